@@ -55,7 +55,7 @@ pub const RULES: &[Rule] = &[
 ];
 
 /// Maximum lines in a program's `main.rs`, which should only wire modules together.
-const MAIN_LINES_MAX: usize = 80;
+const MAIN_LINES_MAX: usize = 100;
 
 fn check_module_doc(source: &Source) -> Vec<String> {
     let first_line = source

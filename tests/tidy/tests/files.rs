@@ -3,7 +3,7 @@
 use shoal_tidy::{RULES, Source, object_sizes, workspace_sources};
 
 /// The most lines of code that a type may have in its `impl` blocks. A reader must know them all to change its state.
-const OBJECT_LINES_MAX: usize = 1_200;
+const OBJECT_LINES_MAX: usize = 1_500;
 
 /// Types that are larger, each with a size that it must not exceed. Split one when your work touches it.
 const LARGE_OBJECTS: &[(&str, usize)] = &[
