@@ -148,7 +148,9 @@ fn refreshed_services(input: Input<'_>) -> Vec<Refreshed> {
         let is_job = service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some();
         let would_run_again = (is_job || has_exited(service, input.swarm)) && !is_started;
         let sees_edits = input.intent.meaning == Meaning::Compose && !is_redefined && !would_run_again;
-        if sees_edits && is_from_this_checkout(input, &service.spec) {
+        // `shoal up` does not record which paths it has sent. These files may name others, such as those of a test.
+        let has_known_paths = read_label(&service.spec).is_some() || is_started;
+        if sees_edits && has_known_paths && is_from_this_checkout(input, &service.spec) {
             let sent = sent_paths(input, &service.spec);
             if !sent.is_empty() || !secret_files::edited(input, &service.spec).is_empty() {
                 refreshed.push(restore_binds(input, service, sent));

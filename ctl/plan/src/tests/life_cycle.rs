@@ -176,6 +176,21 @@ fn edits_reach_a_service_whose_definition_is_not_released() {
 }
 
 #[test]
+fn a_service_of_shoal_up_gets_the_given_files_only_if_the_command_starts_it() {
+    let mut world = World::elsewhere();
+    world.intent.meaning = Meaning::Swarm;
+    world.up(APP);
+    world.disk.version += 1;
+    world.intent.meaning = Meaning::Compose;
+    world.intent.selected = Some(Names::new());
+    world.up("app: {volumes: [./data:/c:ro]}");
+    assert!(world.request.services.is_empty());
+
+    world.intent.started = app();
+    assert_eq!(world.up(APP), "immutable");
+}
+
+#[test]
 fn a_mount_that_has_become_writable_moves_nothing_until_a_writer_is_released() {
     let mut world = World::elsewhere();
     world.up(APP);
