@@ -20,7 +20,7 @@ use crate::directory::normalize;
 use crate::facts::{Input, SwarmFacts};
 use crate::life_cycle::{ContainerIdentity, keeps_definition};
 use crate::paths::{Decisions, Storage};
-use crate::spec::{container, is_bind, mounts, source_path, volume_label};
+use crate::spec::{container, is_bind, mounts, source_path, target_path, targets, volume_label};
 use crate::uses::Uses;
 
 /// The longest name of a service.
@@ -237,7 +237,7 @@ impl Settings {
 fn describe_mounts(mounts: &[Mount], has_read_only_root: bool) -> BTreeSet<String> {
     let mut described = BTreeSet::new();
     for mount in mounts {
-        let target = normalize(Path::new(&mount.target));
+        let target = target_path(mount);
         if !is_anonymous(mount) {
             let subpath = subpath(mount);
             described.insert(format!(
@@ -296,12 +296,11 @@ fn subpath(mount: &Mount) -> &str {
 }
 
 fn has_same_target(one: &Mount, other: &Mount) -> bool {
-    normalize(Path::new(&one.target)) == normalize(Path::new(&other.target))
+    target_path(one) == target_path(other)
 }
 
 fn is_below(inner: &Mount, outer: &Mount) -> bool {
-    !has_same_target(inner, outer)
-        && normalize(Path::new(&inner.target)).starts_with(normalize(Path::new(&outer.target)))
+    !has_same_target(inner, outer) && target_path(inner).starts_with(target_path(outer))
 }
 
 /// Refuses a run whose dependency is left as it is deployed, but writes to other data than the files name.
@@ -325,25 +324,19 @@ pub(crate) fn check_dependencies(input: Input<'_>, uses: &Uses<'_>, decisions: &
     refusals
 }
 
-/// Refuses a run whose dependency is left as it is deployed, although the files may point it at other data by its
-/// variables or its command. `request` has the services with their variables.
+/// Refuses a run whose dependency is left as it is deployed, although the files define it differently. Any difference may
+/// be meant to point it at other data, or at another service. `request` has the services with their variables.
 ///
 /// # Errors
-/// Fails for the first such dependency that is a job or writes to a mount.
+/// Fails for the first such dependency.
 pub fn check_dependency_settings(input: Input<'_>, request: &ReleaseRequest) -> Result<(), Refusal> {
     for wanted in request.services.iter().map(|service| &service.spec) {
         let Some(deployed) = dependency_left_as_deployed(input, &wanted.name) else {
             continue;
         };
-        let writes_data = mounts(deployed).any(|mount| !mount.read_only && !mount.source.is_empty());
-        let is_job = deployed.mode.replicated_job.is_some();
-        if (writes_data || is_job) && !has_same_process(wanted, deployed) {
-            let problem = format!(
-                "service {} has other variables or another command than these files give it",
-                wanted.name
-            );
+        if let Some(difference) = describe_difference(wanted, deployed) {
             return Err(Refusal::new(
-                problem,
+                format!("service {} has {difference} than these files give it", wanted.name),
                 format!("{RELEASE_FIRST}; to use it as it is, add --no-deps"),
             ));
         }
@@ -356,12 +349,59 @@ fn dependency_left_as_deployed<'a>(input: Input<'a>, name: &str) -> Option<&'a S
     if is_left { input.swarm.deployed(name) } else { None }
 }
 
-fn has_same_process(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let Some((one, other)) = container(one).zip(container(other)) else {
-        return true;
-    };
-    let has_same_variables = BTreeSet::from_iter(&one.env) == BTreeSet::from_iter(&other.env);
-    has_same_variables && one.command == other.command && one.args == other.args
+/// Names a setting in which a deployed service differs from its definition in the files.
+fn describe_difference(wanted: &ServiceSpec, deployed: &ServiceSpec) -> Option<&'static str> {
+    let wanted_container = container(wanted)?;
+    let deployed_container = container(deployed)?;
+    if wanted.labels.get(IMAGE_LABEL) != deployed.labels.get(IMAGE_LABEL) {
+        return Some("another image");
+    }
+    if BTreeSet::from_iter(&wanted_container.env) != BTreeSet::from_iter(&deployed_container.env) {
+        return Some("other variables");
+    }
+    if wanted_container.command != deployed_container.command || wanted_container.args != deployed_container.args {
+        return Some("another command");
+    }
+    if BTreeSet::from_iter(&wanted_container.hosts) != BTreeSet::from_iter(&deployed_container.hosts) {
+        return Some("other extra_hosts");
+    }
+    if !has_same_files(wanted, deployed) {
+        return Some("other mounts, secrets or configs");
+    }
+    None
+}
+
+/// Compares what a service only reads, and where. [`check_dependencies`] compares the data that it writes.
+fn has_same_files(wanted: &ServiceSpec, deployed: &ServiceSpec) -> bool {
+    let wanted_targets = targets(wanted);
+    let deployed_targets = targets(deployed);
+    let adds_target = wanted_targets.iter().any(|target| !deployed_targets.contains(target));
+
+    // `up` adds mounts for an image's volumes, and for the parts of a bind mount that live apart from it.
+    let is_writable = |target: &Path| mounts(deployed).any(|mount| !mount.read_only && target_path(mount) == target);
+    let is_named = |target: &Path| wanted_targets.iter().any(|named| target.starts_with(named));
+    let drops_target = deployed_targets
+        .iter()
+        .any(|target| !is_writable(target) && !is_named(target));
+
+    let deployed_sources = read_sources(deployed);
+    let changes_source = !read_sources(wanted).is_subset(&deployed_sources);
+    !adds_target && !drops_target && !changes_source
+}
+
+/// Returns the names of a service's secrets, configs and read-only volumes.
+fn read_sources(spec: &ServiceSpec) -> BTreeSet<&str> {
+    let mut names = BTreeSet::new();
+    if let Some(container) = container(spec) {
+        names.extend(container.secrets.iter().map(|secret| secret.secret_name.as_str()));
+        names.extend(container.configs.iter().map(|config| config.config_name.as_str()));
+    }
+    for mount in mounts(spec) {
+        if mount.read_only && mount.kind == Some(MountType::Volume) && !is_anonymous(mount) {
+            names.insert(mount.source.as_str());
+        }
+    }
+    names
 }
 
 /// Returns a target at which the deployed service writes to data that the files do not name there.

@@ -52,6 +52,11 @@ pub(crate) fn source_path(mount: &Mount) -> PathBuf {
     normalize(Path::new(&mount.source))
 }
 
+/// Returns the normalized target of a mount.
+pub(crate) fn target_path(mount: &Mount) -> PathBuf {
+    normalize(Path::new(&mount.target))
+}
+
 /// Returns the option `device` of a volume, such as the directory of the host that it binds.
 pub(crate) fn volume_device(mount: &Mount) -> Option<&String> {
     mount

@@ -438,6 +438,29 @@ fn a_run_does_not_reach_other_data_through_a_dependency() {
 }
 
 #[test]
+fn a_run_refuses_a_dependency_of_shoal_up_that_the_files_define_differently() {
+    let services = "app: {depends_on: [api]}\napi: {environment: [DB=db], volumes: [./conf:/c:ro, named:/n:ro]}";
+    let mut world = World::elsewhere();
+    world.intent.meaning = Meaning::Swarm;
+    world.up(services);
+    assert_eq!(run(&mut world, services), "shop_app false");
+
+    let other_files = "other mounts, secrets or configs";
+    for (old, new, difference) in [
+        ("DB=db", "DB=testdb", "other variables"),
+        ("api: {", "api: {command: test, ", "another command"),
+        ("api: {", "api: {extra_hosts: ['db=10.0.0.9'], ", "other extra_hosts"),
+        ("api: {", "api: {secrets: [token], ", other_files),
+        ("named:/n:ro", "named:/n:ro, ./app.conf:/app.conf:ro", other_files),
+        ("named:/n:ro", "scratch:/n:ro", other_files),
+        ("./conf:/c:ro, ", "", other_files),
+    ] {
+        let refusal = format!("service shop_api has {difference} than these files give it");
+        assert_eq!(run(&mut world, &services.replace(old, new)), refusal);
+    }
+}
+
+#[test]
 fn only_shoal_up_restarts_a_service_for_an_edit_of_its_mounted_file() {
     let services = "app: {volumes: [./app.conf:/a]}\ndb: {volumes: [./data:/d]}";
     for (meaning, expected) in [(Meaning::Swarm, &["shop_app"][..]), (Meaning::Compose, &[])] {
