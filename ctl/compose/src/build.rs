@@ -40,7 +40,9 @@ pub struct Build {
     pub secrets: Vec<(String, DataSource)>,
 }
 
-fn image_name(stack: &str, service: &str) -> String {
+/// Returns the name that Compose gives the image of a service that has a `build` key but no `image`.
+#[must_use]
+pub fn default_image_name(stack: &str, service: &str) -> String {
     format!("{stack}-{service}").to_lowercase()
 }
 
@@ -53,7 +55,7 @@ pub fn built_images(document: &Value, stack: &str) -> BTreeSet<String> {
             images.insert(
                 service["image"]
                     .as_str()
-                    .map_or_else(|| image_name(stack, key), str::to_owned),
+                    .map_or_else(|| default_image_name(stack, key), str::to_owned),
             );
         }
     }
@@ -67,7 +69,7 @@ pub(super) fn name_built_images(document: &mut Value, stack: &str) -> BTreeSet<S
     for (name, service) in services(document) {
         let build = take(service, "build");
         if !build.is_null() && service["image"].is_null() {
-            service["image"] = image_name(stack, name).into();
+            service["image"] = default_image_name(stack, name).into();
             named.insert(name.clone());
         }
     }
@@ -92,7 +94,7 @@ pub(super) fn read(
         .extend(shape::normalize_at(&path, &mut value, &BUILD)?);
     let mut build: Build = decode_at(&path, value.clone())?;
     if service["image"].is_null() {
-        service["image"] = image_name(scope.context.stack, name).into();
+        service["image"] = default_image_name(scope.context.stack, name).into();
     }
     if let Some(platform) = service["platform"].as_str() {
         build.platforms = vec![platform.to_owned()];

@@ -45,7 +45,7 @@ use shoal_api::types::{
 };
 
 pub use binds::{DeclaredBind, add_mounts, declared_binds};
-pub use build::{Build, built_images};
+pub use build::{Build, built_images, default_image_name};
 use container_file::ContainerFile;
 pub use dotenv::parse_dotenv;
 pub use error::{StackError, VariableError, YamlError};

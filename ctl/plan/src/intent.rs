@@ -39,6 +39,18 @@ pub enum Builds {
     Missing,
 }
 
+/// Which version of its image a deployed service gets, if the files name the same image as before.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ImageUpdates {
+    /// `up`: the version that the command builds, or that the registry has.
+    #[default]
+    Newest,
+    /// `create`: the deployed version, unless the user has built or pulled another.
+    AfterBuildOrPull,
+    /// `scale`, and `run` for its dependencies: the deployed version.
+    None,
+}
+
 /// The flags of a command that affect its release.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Intent {
@@ -51,8 +63,7 @@ pub struct Intent {
     pub one_off: Option<String>,
     pub recreate: Recreate,
     pub builds: Builds,
-    /// The deployed services keep their images, unless the files name others.
-    pub keeps_images: bool,
+    pub image_updates: ImageUpdates,
     /// These get new containers with new anonymous volumes. The old volumes stay on their nodes.
     pub renewed: Names,
     /// `--scale`: the number of replicas, by a service's full name.

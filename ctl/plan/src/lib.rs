@@ -40,7 +40,7 @@ mod uses;
 pub use copies::{CopyOnNode, CopyVolume, NamedPaths, stack_of_copy};
 pub use directory::{Directory, normalize};
 pub use facts::{Disk, FileInfo, Found, HOMES_VERSION, Input, SwarmFacts};
-pub use intent::{Builds, Intent, Meaning, Names, Recreate};
+pub use intent::{Builds, ImageUpdates, Intent, Meaning, Names, Recreate};
 pub use life_cycle::{keep_mode, let_complete};
 pub use old_swarm::{check_old_swarm, forbid_creation};
 pub use other_stacks::{OtherCopies, OtherCopy, UnreachableCopy};

@@ -1,17 +1,19 @@
-//! Finds the images that `shoal compose` neither builds again nor looks up, because Compose would use them as they are.
+//! Chooses the images of `shoal compose` that it neither builds again nor looks up in a registry.
 //!
-//! `up` and `run` build by default, and ask registries. That must not replace the running dependencies of `run`, discard
-//! the arguments of `compose build`, or prefer a registry's image to the project's last build.
+//! Compose uses the image that its daemon has under a name, and changes that only by a build or a pull. Here, the manager
+//! stands for that daemon. Unlike Compose, `up` and `run` build by default and ask registries. That must not replace the
+//! running dependencies of `run`, discard the arguments of `compose build`, or prefer a registry's image to the last build.
 
 use std::collections::BTreeSet;
 
-use shoal_api::types::{ImageInspect, ServiceSpec};
+use shoal_api::types::{ImageInspect, ReleaseRequest, ServiceSpec};
 use shoal_client::Client;
-use shoal_client::images::with_tag;
-use shoal_compose::{IMAGE_LABEL, Pull, Stack};
+use shoal_client::images::{pull_image, with_tag};
+use shoal_compose::{IMAGE_LABEL, Pull, Stack, StackService, default_image_name};
 use shoal_console::error::Error;
+use shoal_console::screen::Screen;
 use shoal_console::streams::note;
-use shoal_plan::{Builds, Intent, Names};
+use shoal_plan::{Builds, ImageUpdates, Intent, Names};
 
 use super::images::{ImageFlags, Pin, Pins, image};
 use super::members::StackObjects;
@@ -25,50 +27,95 @@ pub(super) fn arguments_label(spec: &ServiceSpec) -> String {
     format!("{ARGUMENTS_LABEL}={}", with_tag(image(spec)))
 }
 
+/// Returns whether the service's image has the name that Compose derives from the service. No registry has such an image,
+/// and the name would lead to Docker Hub's official images.
+pub(super) fn has_default_name(stack: &Stack, service: &StackService) -> bool {
+    image(&service.spec) == default_image_name(&stack.name, &service.key)
+}
+
 /// Decides for one command. Its methods take the selected services as `part`.
 pub(super) struct KeptImages<'a> {
     pub(super) client: &'a Client,
     pub(super) intent: &'a Intent,
     pub(super) flags: &'a ImageFlags,
     pub(super) known: &'a StackObjects,
+    /// The whole project.
+    pub(super) stack: &'a Stack,
 }
 
 impl KeptImages<'_> {
-    /// Returns the services that keep their deployed images, and removes their builds.
-    pub(super) fn keep_deployed(&self, part: &mut Stack) -> Names {
-        let mut kept = Names::new();
-        if !self.intent.keeps_images {
-            return kept;
-        }
-        for service in &mut part.services {
-            let Some(deployed) = self.known.service(&service.spec.name) else {
+    /// Pulls to the manager those of the project's own images that the user wants from a registry, unless the command
+    /// builds them anyway. Later commands then find the pulled version in place of the last build.
+    pub(super) async fn pull_built(&self, part: &Stack, quiet: bool) -> Result<(), Error> {
+        let mut pulled = BTreeSet::new();
+        for service in &part.services {
+            let name = with_tag(image(&service.spec));
+            let is_wanted = self.must_pull(service) && self.is_built_by_project(&name);
+            if !is_wanted || self.is_built_anyway(part, &name) || !pulled.insert(name.clone()) {
                 continue;
-            };
-            let names_same_image = deployed.spec.labels.get(IMAGE_LABEL) == service.spec.labels.get(IMAGE_LABEL);
-            let is_rebuilt = service.build.is_some() && self.intent.builds == Builds::All;
-            // A migration runs again before a one-off task, and must fit that task's code.
-            let is_job_of_run = self.intent.one_off.is_some() && deployed.job_status.is_some();
-            if names_same_image && !is_rebuilt && !is_job_of_run && !self.flags.must_pull(service) {
-                service.build = None;
+            }
+            match pull_image(self.client, &name, None, Screen::on_stderr(quiet)).await {
+                // A user who may not pull cannot read the manager's image either, so the registry is asked instead.
+                Ok(()) | Err(Error::Api { status: 403, .. }) => {}
+                Err(error @ (Error::Api { .. } | Error::Stream { .. })) if service.build.is_some() => {
+                    note(&format!(
+                        "WARNING: {name} was not pulled, so its build is used: {error}"
+                    ));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the services that keep their deployed images, and removes their builds.
+    pub(super) async fn keep_deployed(&self, part: &mut Stack) -> Result<Names, Error> {
+        let mut kept = Names::new();
+        for service in &part.services {
+            if self.keeps_image(part, service).await? {
                 kept.insert(service.spec.name.clone());
             }
         }
-        kept
+        for service in &mut part.services {
+            if kept.contains(&service.spec.name) {
+                service.build = None;
+            }
+        }
+        Ok(kept)
+    }
+
+    async fn keeps_image(&self, part: &Stack, service: &StackService) -> Result<bool, Error> {
+        let Some(deployed) = self.known.service(&service.spec.name) else {
+            return Ok(false);
+        };
+        let name = with_tag(image(&service.spec));
+        let names_other_image = deployed.spec.labels.get(IMAGE_LABEL) != service.spec.labels.get(IMAGE_LABEL);
+        let is_built = self.is_built_anyway(part, &name);
+        let is_rebuilt_on_request = is_built && self.intent.builds == Builds::All;
+        let is_pulled_on_request = !is_built && self.must_pull(service);
+        if names_other_image || is_rebuilt_on_request || is_pulled_on_request {
+            return Ok(false);
+        }
+        match self.intent.image_updates {
+            ImageUpdates::Newest => Ok(false),
+            ImageUpdates::AfterBuildOrPull => Ok(!self.has_other_version(&name, &deployed.spec).await?),
+            ImageUpdates::None => Ok(true),
+        }
     }
 
     /// Pins the manager's images that the command does not build again, and removes their builds.
     pub(super) async fn keep_built(&self, part: &mut Stack) -> Result<Pins, Error> {
         let mut pins = Pins::new();
         for service in &mut part.services {
-            let must_build = self.intent.builds == Builds::All || service.pull == Pull::Build;
-            if service.build.is_none() || must_build {
+            let builds = self.builds_of(service);
+            if service.build.is_none() || builds == Builds::All {
                 continue;
             }
             let name = with_tag(image(&service.spec));
             let Some(found) = self.inspect(&name).await? else {
                 continue;
             };
-            if self.intent.builds == Builds::Usual {
+            if builds == Builds::Usual {
                 if found.config.labels.get(ARGUMENTS_LABEL) != Some(&name) {
                     continue;
                 }
@@ -85,11 +132,10 @@ impl KeptImages<'_> {
     }
 
     /// Adds the manager's version of each other image that the project builds.
-    pub(super) async fn pin_last_builds(&self, project: &Stack, part: &Stack, pins: &mut Pins) -> Result<(), Error> {
-        let built: BTreeSet<String> = project.built_images.iter().map(|name| with_tag(name)).collect();
-        for service in part.services.iter().filter(|service| !self.flags.must_pull(service)) {
+    pub(super) async fn pin_last_builds(&self, part: &Stack, pins: &mut Pins) -> Result<(), Error> {
+        for service in &part.services {
             let name = with_tag(image(&service.spec));
-            if !built.contains(&name) || pins.contains_key(&name) {
+            if !self.is_built_by_project(&name) || pins.contains_key(&name) {
                 continue;
             }
             if let Some(found) = self.inspect(&name).await? {
@@ -99,29 +145,108 @@ impl KeptImages<'_> {
         Ok(())
     }
 
-    /// Warns of each kept service that does not run the manager's version of its image.
-    pub(super) async fn warn_of_other_versions(&self, part: &Stack, kept: &Names) -> Result<(), Error> {
-        for service in part.services.iter().filter(|service| kept.contains(&service.spec.name)) {
-            let name = with_tag(image(&service.spec));
+    /// Returns the ID of the manager's image for the service of `run`.
+    pub(super) async fn one_off_image(&self) -> Result<Option<String>, Error> {
+        let mut services = self.stack.services.iter();
+        let Some(template) = services.find(|service| self.is_one_off(service)) else {
+            return Ok(None);
+        };
+        let found = self.inspect(&with_tag(image(&template.spec))).await?;
+        Ok(found.map(|found| found.id))
+    }
+
+    /// Warns of each kept service whose image is older than the user would expect. `request` has the pinned images, and
+    /// `earlier_build` is the result of [`Self::one_off_image`] before the builds.
+    pub(super) async fn warn_of_other_versions(
+        &self,
+        request: &ReleaseRequest,
+        kept: &Names,
+        earlier_build: Option<String>,
+    ) -> Result<(), Error> {
+        let has_new_build = earlier_build.is_some() && earlier_build != self.one_off_image().await?;
+        let mut specs = request.services.iter().map(|service| &service.spec);
+        let task = specs.find(|spec| self.intent.one_off.as_ref() == Some(&spec.name));
+
+        for service in self
+            .stack
+            .services
+            .iter()
+            .filter(|service| kept.contains(&service.spec.name))
+        {
             let Some(deployed) = self.known.service(&service.spec.name) else {
                 continue;
             };
-            let Some(found) = self.inspect(&name).await? else {
+            let key = &service.key;
+            let name = with_tag(image(&service.spec));
+            let task_has_other_version = task.is_some_and(|task| {
+                let has_same_name = task.labels.get(IMAGE_LABEL) == service.spec.labels.get(IMAGE_LABEL);
+                has_same_name && image(task) != image(&deployed.spec)
+            });
+            let reason = if self.has_other_version(&name, &deployed.spec).await? {
+                format!("which differs from the last build or pull of {name}")
+            } else if task_has_other_version {
+                format!("although the task has another version of {name}")
+            } else if has_new_build && self.is_built_by_project(&name) {
+                "although the task's image was built with new code".to_owned()
+            } else {
                 continue;
             };
-            let Some((_, digest)) = image(&deployed.spec).split_once('@') else {
-                continue;
-            };
-            let is_same = digest == found.id || found.repo_digests.iter().any(|known| known.ends_with(digest));
-            if !is_same {
-                note(&format!(
-                    "WARNING: {} keeps its image, which differs from the last build or pull of {name}; `shoal compose \
-                     up --detach {0}` updates it",
-                    service.key
-                ));
-            }
+            note(&format!(
+                "WARNING: {key} keeps its image, {reason}; `shoal compose up --detach {key}` updates it"
+            ));
         }
         Ok(())
+    }
+
+    /// Returns whether the manager has another version of the named image than the one that a service runs.
+    async fn has_other_version(&self, name: &str, deployed: &ServiceSpec) -> Result<bool, Error> {
+        let Some((_, digest)) = image(deployed).split_once('@') else {
+            return Ok(false);
+        };
+        let Some(found) = self.inspect(name).await? else {
+            return Ok(false);
+        };
+        let is_same = digest == found.id || found.repo_digests.iter().any(|known| known.ends_with(digest));
+        Ok(!is_same)
+    }
+
+    /// Returns when the command builds this service's image.
+    fn builds_of(&self, service: &StackService) -> Builds {
+        if self.intent.builds == Builds::All || service.pull == Pull::Build {
+            return Builds::All;
+        }
+        // `run` builds only its own service by default, and not the dependencies that may be running.
+        let is_dependency_of_run = self.intent.one_off.is_some() && !self.is_one_off(service);
+        if is_dependency_of_run && self.known.service(&service.spec.name).is_some() {
+            return Builds::Missing;
+        }
+        self.intent.builds
+    }
+
+    /// Returns whether the command builds the image, even if the manager has it.
+    fn is_built_anyway(&self, part: &Stack, name: &str) -> bool {
+        part.services.iter().any(|service| {
+            let builds_image = service.build.is_some() && with_tag(image(&service.spec)) == name;
+            builds_image && self.builds_of(service) != Builds::Missing
+        })
+    }
+
+    fn is_built_by_project(&self, name: &str) -> bool {
+        self.stack.built_images.iter().any(|built| with_tag(built) == name)
+    }
+
+    fn is_one_off(&self, service: &StackService) -> bool {
+        self.intent.one_off.as_ref() == Some(&service.spec.name)
+    }
+
+    /// Returns whether the user asks for a registry's version of the service's image, and a registry could have it.
+    fn must_pull(&self, service: &StackService) -> bool {
+        let is_local_only = self
+            .stack
+            .services
+            .iter()
+            .any(|other| image(&other.spec) == image(&service.spec) && has_default_name(self.stack, other));
+        self.flags.must_pull(service) && !is_local_only
     }
 
     /// Returns the manager's image. A user who may not build cannot read it.

@@ -7,12 +7,12 @@ use shoal_compose::{Dialect, Stack};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_plan::{
-    Deployment, HOMES_VERSION, Input, Intent, Meaning, Plan, Recreate, SwarmFacts, check_old_swarm, forbid_creation,
-    let_complete, one_off, protected_secrets, unedited_secrets,
+    Deployment, HOMES_VERSION, Input, Intent, Meaning, Names, Plan, Recreate, SwarmFacts, check_old_swarm,
+    forbid_creation, let_complete, one_off, protected_secrets, unedited_secrets,
 };
 
 use super::disk::LocalDisk;
-use super::images::{ImageFlags, ImageVolumes, Pins};
+use super::images::{ImageFlags, ImageVolumes};
 use super::kept_images::KeptImages;
 use super::members::StackObjects;
 use super::transfer::Sender;
@@ -185,28 +185,39 @@ impl Preparation<'_> {
     ) -> Result<ImageVolumes, Error> {
         let Self { client, intent, .. } = self;
         let Prepared { request, known, .. } = prepared;
-        let is_compose = intent.meaning == Meaning::Compose;
-        let mut part = part.clone();
+        if intent.meaning != Meaning::Compose {
+            let mut pins = builds::build(client, part, self.is_dry_run, self.quiet).await?;
+            self.images.pin_present(client, part, known, &mut pins).await?;
+            return self
+                .images
+                .pin(client, request, known, pins, &Names::new(), with_volumes)
+                .await;
+        }
+
         let keeper = KeptImages {
             client,
             intent,
             flags: self.images,
             known,
+            stack,
         };
-        let kept = keeper.keep_deployed(&mut part);
-        let mut pins = if is_compose {
-            keeper.keep_built(&mut part).await?
-        } else {
-            Pins::new()
-        };
-        pins.extend(builds::build(client, &part, self.is_dry_run, self.quiet).await?);
-        keeper.warn_of_other_versions(&part, &kept).await?;
-        part.services.retain(|service| !kept.contains(&service.spec.name));
-        if is_compose {
-            keeper.pin_last_builds(stack, &part, &mut pins).await?;
+        if !self.is_dry_run {
+            keeper.pull_built(part, self.quiet).await?;
         }
+        let earlier_build = keeper.one_off_image().await?;
+        let mut part = part.clone();
+        let kept = keeper.keep_deployed(&mut part).await?;
+        let mut pins = keeper.keep_built(&mut part).await?;
+        pins.extend(builds::build(client, &part, self.is_dry_run, self.quiet).await?);
+        part.services.retain(|service| !kept.contains(&service.spec.name));
+        keeper.pin_last_builds(&part, &mut pins).await?;
         self.images.pin_present(client, &part, known, &mut pins).await?;
-        self.images.pin(client, request, known, pins, &kept, with_volumes).await
+        let volumes = self
+            .images
+            .pin(client, request, known, pins, &kept, with_volumes)
+            .await?;
+        keeper.warn_of_other_versions(request, &kept, earlier_build).await?;
+        Ok(volumes)
     }
 }
 

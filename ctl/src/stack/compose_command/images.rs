@@ -57,9 +57,9 @@ pub(super) struct BuildArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct PullArgs {
-    /// Skip the images that the project builds; this is the default
-    #[arg(long = "ignore-buildable")]
-    _ignore_buildable: bool,
+    /// Skip the images that the project builds
+    #[arg(long)]
+    ignore_buildable: bool,
     /// Report failed pulls, but succeed
     #[arg(long)]
     ignore_pull_failures: bool,
@@ -128,6 +128,12 @@ pub(super) async fn pull(args: PullArgs, project: &ProjectFlags, client: &Client
     }
     let buildable = stack.services.iter().filter(|service| service.build.is_some());
     let built: BTreeSet<String> = buildable.map(|service| with_tag(image(&service.spec))).collect();
+    let mut local_only = BTreeSet::new();
+    for service in &stack.services {
+        if kept_images::has_default_name(&stack, service) {
+            local_only.insert(with_tag(image(&service.spec)));
+        }
+    }
     let mut wanted = BTreeSet::new();
     for service in stack
         .services
@@ -145,12 +151,16 @@ pub(super) async fn pull(args: PullArgs, project: &ProjectFlags, client: &Client
     }
     let mut failures = Vec::new();
     for name in &wanted {
-        if built.contains(name) {
+        let is_buildable = built.contains(name);
+        if is_buildable && (args.ignore_buildable || local_only.contains(name)) {
             note(&format!("Skipping {name}, which the project builds"));
         } else if args.policy.as_deref() == Some("missing") && is_present(client, name).await? {
             Screen::on_stderr(args.quiet).print_line(&format!("Skipping {name}, which the manager has"))?;
         } else if let Err(error) = pull_image(client, name, None, Screen::on_stderr(args.quiet)).await {
-            if args.ignore_pull_failures && matches!(error, Error::Api { .. } | Error::Stream { .. }) {
+            let is_refused = matches!(error, Error::Api { .. } | Error::Stream { .. });
+            if is_refused && is_buildable {
+                note(&format!("WARNING: {name} was not pulled, and must be built: {error}"));
+            } else if is_refused && args.ignore_pull_failures {
                 note(error.report().trim_end());
             } else {
                 failures.push(error);
@@ -196,10 +206,8 @@ async fn push_images(client: &Client, stack: &Stack, names: &Names, quiet: bool)
     {
         let key = select::key(&stack.name, &service.spec.name);
         let name = image(&service.spec);
-        // Such a name would lead to Docker Hub's official images.
-        let has_default_name = name == format!("{}-{key}", stack.name).to_lowercase();
         match &service.build {
-            Some(build) if !has_default_name => {
+            Some(build) if !kept_images::has_default_name(stack, service) => {
                 wanted.insert(with_tag(name));
                 wanted.extend(build.tags.iter().map(|tag| with_tag(tag)));
             }

@@ -11,7 +11,7 @@ use shoal_client::Client;
 use shoal_compose::{Dialect, service_name};
 use shoal_console::error::Error;
 use shoal_plan::one_off::{self, Parent};
-use shoal_plan::{Builds, Intent, Meaning, SwarmFacts};
+use shoal_plan::{Builds, ImageUpdates, Intent, Meaning, SwarmFacts};
 
 use super::access::ProcessFlags;
 use super::readiness;
@@ -93,7 +93,7 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
         selected: Some(selected.clone()),
         one_off: Some(template.clone()),
         builds: if args.build { Builds::All } else { Builds::Usual },
-        keeps_images: true,
+        image_updates: ImageUpdates::None,
         uses_checkout: args.use_checkout,
         ..Intent::default()
     };

@@ -10,7 +10,7 @@ use shoal_client::Client;
 use shoal_compose::service_name;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::is_terminal;
-use shoal_plan::{Builds, Meaning, Names, Recreate};
+use shoal_plan::{Builds, ImageUpdates, Meaning, Names, Recreate};
 
 use super::attach::{AttachFlags, Session};
 use super::options::Options;
@@ -289,6 +289,7 @@ pub(super) async fn create(
     };
     deploy.intent.leaves_stopped = true;
     deploy.intent.builds = Builds::Missing;
+    deploy.intent.image_updates = ImageUpdates::AfterBuildOrPull;
     let selection = prepare(&args.selection, &args.containers, false, options, project, &mut deploy)?;
     release(client, deploy, &selection, None).await?;
     Ok(EXIT_SUCCESS)
@@ -307,7 +308,7 @@ pub(super) async fn scale(
     };
     let mut deploy = DeployFlags::default();
     deploy.intent.builds = Builds::Missing;
-    deploy.intent.keeps_images = true;
+    deploy.intent.image_updates = ImageUpdates::None;
     let selection = prepare(&named, &containers, args.no_deps, options, project, &mut deploy)?;
     release(client, deploy, &selection, None).await?;
     Ok(EXIT_SUCCESS)
@@ -327,6 +328,10 @@ fn prepare(
     let selection = named.load(project, skips_dependencies, deploy)?;
     if containers.no_recreate {
         deploy.intent.recreate = Recreate::Never;
+        // The containers would not get the new images, but later commands would take them for the user's last build.
+        if deploy.intent.builds == Builds::Usual {
+            deploy.intent.builds = Builds::Missing;
+        }
     }
     for Replicas { key, count } in &containers.scale {
         select::resolve(&selection.stack.name, std::slice::from_ref(key), &selection.selected)?;

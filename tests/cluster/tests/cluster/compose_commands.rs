@@ -259,6 +259,18 @@ fn a_built_image_stays_where_compose_would_keep_it() {
     assert_eq!(version_after("shoal compose up -d"), "given");
     assert_eq!(version_after("shoal compose up -d --build"), "unfinished");
     assert_eq!(version_after("shoal compose up -d --no-build --pull always"), "pushed");
+    assert_eq!(version_after("shoal compose up -d --no-build"), "pushed");
+
+    assert_eq!(version_after("shoal compose run --pull always tool true"), "pushed");
+    assert_eq!(
+        version_after("shoal compose up -d --no-recreate && shoal compose create"),
+        "pushed"
+    );
+    assert_eq!(version_after("shoal compose up -d"), "unfinished");
+    assert_eq!(
+        version_after("shoal compose pull && shoal compose up -d --no-build"),
+        "pushed"
+    );
 }
 
 const HOOK_FILE: &str = "
