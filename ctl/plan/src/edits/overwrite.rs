@@ -96,9 +96,9 @@ impl Comparison<'_> {
         for (path, file) in self.local.iter().filter(|(path, _)| self.covers(path)) {
             let found = remote.get(path);
             let new = self.with_owner(path, &file.state, found);
-            // The mode that a service has set stays, unless the user has changed it too, or names the file.
-            let is_named_file = new.kind == FileKind::File && self.is_named(path);
-            let has_new_mode = is_named_file || self.base(path).is_some_and(|base| base.state.mode != new.mode);
+            // A directory keeps the mode that a service has set, such as that of a database, unless the user has changed it too.
+            let has_user_changed_mode = self.base(path).is_some_and(|base| base.state.mode != new.mode);
+            let has_new_mode = new.kind == FileKind::File || has_user_changed_mode;
             let differs = |found: &FileState| !found.has_same_content(&new) || (has_new_mode && found.mode != new.mode);
             if found.is_none_or(differs) {
                 outcome.edits.push(self.edit(path, found, new.clone()));
