@@ -3,17 +3,17 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::limits::CLIENT_FILE_BYTES_MAX;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, DigitallySignedStruct, InconsistentKeys, RootCertStore, SignatureScheme};
+use rustls::{ClientConfig, InconsistentKeys, RootCertStore};
 use shoal_console::error::Error;
 use shoal_console::input;
+use shoal_tls::Verifier;
 
 use crate::config::is_missing;
+use crate::limits::CLIENT_FILE_BYTES_MAX;
 
 #[derive(Debug)]
 pub(crate) struct TlsSettings {
@@ -27,7 +27,12 @@ pub(crate) struct TlsSettings {
 
 /// Returns the paths of `cert.pem` and `key.pem` in `dir`, or `None` if neither exists.
 pub(crate) fn identity_in(dir: &Path) -> Option<(PathBuf, PathBuf)> {
-    Some((dir.join("cert.pem"), dir.join("key.pem"))).filter(|(cert, key)| !is_missing(cert) || !is_missing(key))
+    let cert = dir.join("cert.pem");
+    let key = dir.join("key.pem");
+    if is_missing(&cert) && is_missing(&key) {
+        return None;
+    }
+    Some((cert, key))
 }
 
 impl TlsSettings {
@@ -40,7 +45,7 @@ impl TlsSettings {
         } else {
             builder
                 .dangerous()
-                .with_custom_certificate_verifier(Arc::new(InsecureVerifier))
+                .with_custom_certificate_verifier(Arc::new(Verifier::insecure()))
         };
         Ok(Arc::new(match &self.identity {
             Some((cert, key)) => {
@@ -99,45 +104,5 @@ fn invalid(path: &Path, reason: impl ToString) -> Error {
     Error::TlsFile {
         path: path.to_owned(),
         reason: reason.to_string(),
-    }
-}
-
-/// Accepts every server, for `--tls` and `SkipTLSVerify`. A signature by an unverified key proves nothing, so
-/// handshake signatures are not checked either.
-#[derive(Debug)]
-struct InsecureVerifier;
-
-impl ServerCertVerifier for InsecureVerifier {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        default_provider().signature_verification_algorithms.supported_schemes()
     }
 }

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, ClientConfig, RootCertStore};
 use shoal_manager::ca::{CaError, JoinToken, KeyAndRequest, TokenError};
 use shoal_manager::keys::KeyError;
 use shoal_manager::tls::{
@@ -15,6 +14,7 @@ use shoal_manager::tls::{
 use shoal_proto::grpc::certificate_authority_client::CertificateAuthorityClient;
 use shoal_proto::grpc::{IssueReply, IssueRequest, RootRequest};
 use shoal_proto::model::{Availability, Sensitive, Timestamp};
+use shoal_tls::Verifier;
 
 use super::tls::{TlsError, certified_key, roots};
 use super::{Credentials, Enrolled};
@@ -234,51 +234,9 @@ fn availability_name(availability: Availability) -> &'static str {
 /// Returns a configuration that accepts any server. Used only to fetch the root, which is then checked against the
 /// token's digest.
 fn insecure_config() -> Arc<ClientConfig> {
-    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
     let config = ClientConfig::builder()
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(InsecureVerifier { algorithms }))
+        .with_custom_certificate_verifier(Arc::new(Verifier::insecure()))
         .with_no_client_auth();
     Arc::new(config)
-}
-
-/// Accepts any server certificate. The fetched root is verified by its digest instead.
-#[derive(Debug)]
-struct InsecureVerifier {
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for InsecureVerifier {
-    fn verify_server_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
 }

@@ -12,6 +12,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("support/boxed-async", &[]),
     ("support/fs", &[]),
     ("support/spawn", &[]),
+    ("support/tls", &[]),
     ("proto/template", &[]),
     ("proto/syntax", &[]),
     ("proto", &["shoal-template", "shoal-syntax"]),
@@ -213,7 +214,7 @@ fn crates_depend_only_on_allowed_crates() {
     for (directory, allowed) in ALLOWED_DEPENDENCIES {
         let is_allowed = |name: &str| match name {
             "shoal-backoff" => true,
-            "shoal-boxed-async" | "shoal-fs" | "shoal-spawn" => {
+            "shoal-boxed-async" | "shoal-fs" | "shoal-spawn" | "shoal-tls" => {
                 !WITHOUT_IO.contains(directory) && !CORES.contains(directory)
             }
             _ => allowed.contains(&name),

@@ -1,18 +1,15 @@
-//! HTTPS to tasks.
+//! Opens HTTPS connections from the proxy to tasks, and verifies their certificates as the route says.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::ring::default_provider;
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
 use shoal_proto::model::{RouteSpec, ServiceRecord, TaskTls};
+use shoal_tls::{Trusted, Verifier};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -47,19 +44,14 @@ impl Trust {
         address: SocketAddr,
         is_http2: bool,
     ) -> io::Result<Box<TlsStream<TcpStream>>> {
-        let (name, roots) = match self {
-            Self::Any => (ServerName::from(address.ip()), None),
-            Self::Named { name, roots } => (
-                ServerName::try_from(name.clone()).map_err(io::Error::other)?,
-                Some(CertificateDer::pem_slice_iter(roots.as_bytes()).flatten().collect()),
-            ),
+        let (name, verifier) = match self {
+            Self::Any => (ServerName::from(address.ip()), Verifier::insecure()),
+            Self::Named { name, roots } => {
+                let name = ServerName::try_from(name.clone()).map_err(io::Error::other)?;
+                (name, Verifier::trusting(trusted(roots)))
+            }
         };
-        let provider = default_provider();
-        let verifier = Verifier {
-            roots,
-            algorithms: provider.signature_verification_algorithms,
-        };
-        let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
+        let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .dangerous()
@@ -74,60 +66,14 @@ impl Trust {
     }
 }
 
-#[derive(Debug)]
-struct Verifier {
-    /// With `None`, the certificate is not even parsed, because webpki refuses the X.509 version 1 of old scripts.
-    roots: Option<Vec<CertificateDer<'static>>>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        if let Some(roots) = &self.roots {
-            let parsed = ParsedCertificate::try_from(certificate)?;
-            // A self-signed certificate is often marked as a CA, which webpki refuses as the end of a chain.
-            if !roots.contains(certificate) {
-                let mut store = RootCertStore::empty();
-                store.add_parsable_certificates(roots.iter().cloned());
-                verify_server_cert_signed_by_trust_anchor(&parsed, &store, intermediates, now, self.algorithms.all)?;
-            }
-            verify_server_name(&parsed, name)?;
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        match self.roots {
-            Some(_) => verify_tls12_signature(message, certificate, signature, &self.algorithms),
-            None => Ok(HandshakeSignatureValid::assertion()),
-        }
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        match self.roots {
-            Some(_) => verify_tls13_signature(message, certificate, signature, &self.algorithms),
-            None => Ok(HandshakeSignatureValid::assertion()),
-        }
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+/// Trusts the certificates in a PEM text. A task may present one of them itself, whatever its dates.
+fn trusted(pem: &str) -> Trusted {
+    let listed: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(listed.iter().cloned());
+    Trusted {
+        roots,
+        listed,
+        check_listed: |_, _| Ok(()),
     }
 }

@@ -3,27 +3,21 @@
 //! As in Docker, `*.crt` files hold trusted certificates, and `NAME.cert` with `NAME.key` is a client certificate.
 //! Nothing is cached, so changed files apply to the next pull and an idle daemon holds no certificates.
 
-use std::{
-    fs::{self, File},
-    io::{self, Read as _},
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, InconsistentKeys, RootCertStore, SignatureScheme,
-    client::{
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_cert_signed_by_trust_anchor, verify_server_name,
-    },
-    crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _},
-    server::ParsedCertificate,
-    sign::{CertifiedKey, SingleCertAndKey},
-};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, ClientConfig, InconsistentKeys, RootCertStore};
 use shoal_syntax::human::byte_size;
+use shoal_tls::{Trusted, Verifier};
 
-use crate::{error::ImageError, limits};
+use crate::error::ImageError;
+use crate::limits;
 
 /// Where the certificates for one server come from. The default trusts nothing.
 #[derive(Debug, Default)]
@@ -42,15 +36,15 @@ impl TlsSources {
     pub(super) fn load(&self) -> Result<ClientConfig, ImageError> {
         // Select the provider explicitly, because another crate in the build may enable a second one.
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let trusted = if self.insecure { None } else { Some(self.trusted()?) };
+        let verifier = if self.insecure {
+            Verifier::insecure()
+        } else {
+            Verifier::trusting(self.trusted()?)
+        };
         let identity = self.client_certificate(&provider)?;
-        let verifier = Arc::new(Verifier {
-            trusted,
-            algorithms: provider.signature_verification_algorithms,
-        });
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let builder = builder.map_err(|error| ImageError::malformed("TLS configuration", error.to_string()))?;
-        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
+        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         Ok(match identity {
             Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
             None => builder.with_no_client_auth(),
@@ -60,7 +54,8 @@ impl TlsSources {
     fn trusted(&self) -> Result<Trusted, ImageError> {
         let mut trusted = Trusted {
             roots: RootCertStore::empty(),
-            certificates: self.system.to_vec(),
+            listed: self.system.to_vec(),
+            check_listed: check_validity,
         };
         trusted.roots.add_parsable_certificates(self.system.iter().cloned());
         for path in list(&self.trust, &["crt"])? {
@@ -69,7 +64,7 @@ impl TlsSources {
                     .roots
                     .add(certificate.clone())
                     .map_err(|error| invalid(&path, error))?;
-                trusted.certificates.push(certificate);
+                trusted.listed.push(certificate);
             }
         }
         Ok(trusted)
@@ -161,76 +156,7 @@ fn invalid(path: &Path, reason: impl ToString) -> ImageError {
     }
 }
 
-#[derive(Debug)]
-struct Trusted {
-    roots: RootCertStore,
-    certificates: Vec<CertificateDer<'static>>,
-}
-
-/// Verifies servers. Unlike rustls's verifier, it accepts a server certificate that is itself trusted even if it is
-/// marked as a CA, as those of `openssl req -x509` are.
-#[derive(Debug)]
-struct Verifier {
-    /// `None` accepts any certificate.
-    trusted: Option<Trusted>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let Some(trusted) = &self.trusted else {
-            return Ok(ServerCertVerified::assertion());
-        };
-        let parsed = ParsedCertificate::try_from(end_entity)?;
-        if trusted
-            .certificates
-            .iter()
-            .any(|certificate| certificate[..] == end_entity[..])
-        {
-            check_validity(end_entity, now)?;
-        } else {
-            verify_server_cert_signed_by_trust_anchor(
-                &parsed,
-                &trusted.roots,
-                intermediates,
-                now,
-                self.algorithms.all,
-            )?;
-        }
-        verify_server_name(&parsed, server_name)?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
-}
-
+/// Checks the dates of a certificate that no chain is built for.
 fn check_validity(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), CertificateError> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
