@@ -36,21 +36,29 @@ pub(super) struct Preparation<'a> {
     pub(super) intent: &'a Intent,
     pub(super) images: &'a ImageFlags,
     pub(super) prune: bool,
-    /// It builds, creates and sends nothing.
+    /// A dry run builds, creates and sends nothing.
     pub(super) is_dry_run: bool,
     pub(super) quiet: bool,
 }
 
+/// Whether the `VOLUME` paths of the images are looked up too. Only a project's plan needs them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum VolumeLookup {
+    Needed,
+    Skipped,
+}
+
 impl Preparation<'_> {
+    /// Prepares the release of the selected services. It changes no service, but it may build images and send files.
     pub(super) async fn run(self, stack: &Stack) -> Result<Prepared, Error> {
         let Self { client, intent, .. } = self;
         let mut stack = stack.clone();
         intent.apply_scale(&mut stack)?;
         let known = StackObjects::fetch(client, &stack.name).await?;
-        let mut part = intent
-            .selected
-            .as_ref()
-            .map_or_else(|| stack.clone(), |names| select::part(&stack, names));
+        let mut part = match &intent.selected {
+            Some(names) => select::part(&stack, names),
+            None => stack.clone(),
+        };
         select::drop_absent_dependencies(&mut part, &stack, &known.services);
         let mut request = request::prepare(client, &part, &known).await?;
         request
@@ -78,14 +86,14 @@ impl Preparation<'_> {
             self.complete_project(&stack, &part, &swarm, &mut prepared).await?;
             prepared.swarm = Some(swarm);
         } else {
-            check_old_swarm(&stack, &swarm)?
-                .iter()
-                .for_each(|warning| note(warning));
+            note_all(&check_old_swarm(&stack, &swarm)?);
             self.complete_without_plan(&stack, &part, &mut prepared).await?;
         }
         Ok(prepared)
     }
 
+    /// Plans where the paths of a project live, and completes the request by that plan. `part` has the selected services.
+    /// All refusals come before the edits are sent, because running services see those at once.
     async fn complete_project(
         self,
         stack: &Stack,
@@ -112,9 +120,7 @@ impl Preparation<'_> {
         one_off::check_dependency_settings(input, &prepared.request)?;
         if swarm.is_current() && plan.new_paths().next().is_some() {
             let others = facts::other_copies(client, &stack.name, swarm).await?;
-            plan.check_other_stacks(&others)?
-                .iter()
-                .for_each(|warning| note(warning));
+            note_all(&plan.check_other_stacks(&others)?);
         }
         secrets::omit(&mut prepared.request, &unedited_secrets(input));
         secrets::check_unchanged(
@@ -124,8 +130,9 @@ impl Preparation<'_> {
             &protected_secrets(input, self.prune),
         )
         .await?;
-        let volumes = self.pin_images(stack, part, prepared, true).await?;
-        if intent.meaning == Meaning::Compose && intent.one_off.is_none() && !is_dry_run {
+        let volumes = self.pin_images(stack, part, prepared, VolumeLookup::Needed).await?;
+        let is_compose_up = intent.meaning == Meaning::Compose && intent.one_off.is_none();
+        if is_compose_up && !is_dry_run {
             self.images
                 .check_replacements(client, &prepared.request, &prepared.known)
                 .await?;
@@ -137,34 +144,34 @@ impl Preparation<'_> {
             is_dry_run,
         };
         let edits = sender.compare(&plan.transfers.copies).await?;
-        plan.describe(quiet).iter().for_each(|line| note(line));
+        note_all(&plan.describe(quiet));
         let mut images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
         images.volumes = volumes;
-        plan.adapt(&mut prepared.request, &images)
-            .iter()
-            .for_each(|line| note(line));
+        note_all(&plan.adapt(&mut prepared.request, &images));
         secrets::add_edited(client, &mut prepared.request, deployment.edited_secrets(input)).await?;
         for pending in &edits {
             plan.restart_for_edits(&mut prepared.request, &pending.update.volume, &pending.outcome.edits);
         }
-        if !is_dry_run && edits.iter().any(|pending| !pending.outcome.edits.is_empty()) {
+        let has_edits = edits.iter().any(|pending| !pending.outcome.edits.is_empty());
+        if has_edits && !is_dry_run {
             check_release(client, &stack.name, &prepared.request).await?;
         }
         // `run`, `start` and `restart` hide the release's progress, but an edit overwrites a file.
-        let sends_in_passing = (intent.one_off.is_some() || !intent.started.is_empty()) && !is_dry_run;
+        let hides_release = intent.one_off.is_some() || !intent.started.is_empty();
+        let sends_in_passing = hides_release && !is_dry_run;
         if sends_in_passing {
-            plan.describe_restarts().iter().for_each(|line| note(line));
+            note_all(&plan.describe_restarts());
         }
         sender.send_edits(edits, quiet && !sends_in_passing).await
     }
 
     /// `stack deploy` and an old swarm get the mounts as they are written.
     async fn complete_without_plan(self, stack: &Stack, part: &Stack, prepared: &mut Prepared) -> Result<(), Error> {
-        self.pin_images(stack, part, prepared, false).await?;
+        self.pin_images(stack, part, prepared, VolumeLookup::Skipped).await?;
         let Prepared { request, known, .. } = prepared;
         for spec in request.services.iter_mut().map(|service| &mut service.spec) {
             forbid_creation(spec);
-            if let Some(written) = part.services.iter().find(|it| it.spec.name == spec.name) {
+            if let Some(written) = part.services.iter().find(|written| written.spec.name == spec.name) {
                 let deployed = known.service(&spec.name).map(|service| &service.spec);
                 let_complete(spec, written, deployed, self.intent.meaning);
             }
@@ -181,10 +188,11 @@ impl Preparation<'_> {
         stack: &Stack,
         part: &Stack,
         prepared: &mut Prepared,
-        with_volumes: bool,
+        volume_lookup: VolumeLookup,
     ) -> Result<ImageVolumes, Error> {
         let Self { client, intent, .. } = self;
         let Prepared { request, known, .. } = prepared;
+        let with_volumes = volume_lookup == VolumeLookup::Needed;
         if intent.meaning != Meaning::Compose {
             let mut pins = builds::build(client, part, self.is_dry_run, self.quiet).await?;
             self.images.pin_present(client, part, known, &mut pins).await?;
@@ -240,4 +248,10 @@ async fn check_release(client: &Client, stack: &str, request: &ReleaseRequest) -
         .json(&preview)
         .done()
         .await
+}
+
+fn note_all(lines: &[String]) {
+    for line in lines {
+        note(line);
+    }
 }

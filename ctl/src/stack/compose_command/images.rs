@@ -134,30 +134,15 @@ pub(super) async fn pull(args: PullArgs, project: &ProjectFlags, client: &Client
             local_only.insert(with_tag(image(&service.spec)));
         }
     }
-    let mut wanted = BTreeSet::new();
-    for service in stack
-        .services
-        .iter()
-        .filter(|service| names.contains(&service.spec.name))
-    {
-        wanted.insert(with_tag(image(&service.spec)));
-        wanted.extend(
-            service
-                .pre_start
-                .iter()
-                .filter(|step| !step.image.is_empty())
-                .map(|step| with_tag(&step.image)),
-        );
-    }
     let mut failures = Vec::new();
-    for name in &wanted {
+    for name in &used_images(&stack, &names) {
         let is_buildable = built.contains(name);
         if is_buildable && (args.ignore_buildable || local_only.contains(name)) {
             note(&format!("Skipping {name}, which the project builds"));
         } else if args.policy.as_deref() == Some("missing") && is_present(client, name).await? {
             Screen::on_stderr(args.quiet).print_line(&format!("Skipping {name}, which the manager has"))?;
         } else if let Err(error) = pull_image(client, name, None, Screen::on_stderr(args.quiet)).await {
-            let is_refused = matches!(error, Error::Api { .. } | Error::Stream { .. });
+            let is_refused = is_refusal(&error);
             if is_refused && is_buildable {
                 note(&format!("WARNING: {name} was not pulled, and must be built: {error}"));
             } else if is_refused && args.ignore_pull_failures {
@@ -168,6 +153,27 @@ pub(super) async fn pull(args: PullArgs, project: &ProjectFlags, client: &Client
         }
     }
     Error::all(failures).map(|()| EXIT_SUCCESS)
+}
+
+/// Returns the images of the named services, and of their `pre_start` steps.
+fn used_images(stack: &Stack, names: &Names) -> BTreeSet<String> {
+    let mut images = BTreeSet::new();
+    for service in stack
+        .services
+        .iter()
+        .filter(|service| names.contains(&service.spec.name))
+    {
+        images.insert(with_tag(image(&service.spec)));
+        for step in service.pre_start.iter().filter(|step| !step.image.is_empty()) {
+            images.insert(with_tag(&step.image));
+        }
+    }
+    images
+}
+
+/// Returns whether the daemon or the registry has refused a transfer, as opposed to a lost connection.
+fn is_refusal(error: &Error) -> bool {
+    matches!(error, Error::Api { .. } | Error::Stream { .. })
 }
 
 async fn is_present(client: &Client, name: &str) -> Result<bool, Error> {
@@ -187,12 +193,14 @@ pub(super) async fn push(args: PushArgs, project: &ProjectFlags, client: &Client
     if args.include_deps {
         select::add_dependencies(&stack, &mut names);
     }
-    let mut failures = push_images(client, &stack, &names, args.quiet).await;
-    let is_ignored =
-        |error: &mut Error| args.ignore_push_failures && matches!(error, Error::Api { .. } | Error::Stream { .. });
-    failures
-        .extract_if(.., is_ignored)
-        .for_each(|error| note(error.report().trim_end()));
+    let mut failures = Vec::new();
+    for error in push_images(client, &stack, &names, args.quiet).await {
+        if args.ignore_push_failures && is_refusal(&error) {
+            note(error.report().trim_end());
+        } else {
+            failures.push(error);
+        }
+    }
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 

@@ -118,7 +118,9 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
     } = one_off::choose_parent(&mut prepared.request, &template, &service, swarm, &networks);
     args.command.apply(words, &mut spec)?;
     let uses_template = parent == template;
-    if (uses_template || !spec.command.is_empty()) && !managers_are_current(client).await? {
+    let has_own_entrypoint = !spec.command.is_empty();
+    let needs_current_managers = uses_template || has_own_entrypoint;
+    if needs_current_managers && !managers_are_current(client).await? {
         return Err(Error::usage(
             "the managers are too old to run a service that is not deployed as the files say, or another entrypoint",
             "upgrade them, or run `shoal compose up --detach` and omit --entrypoint",
@@ -131,18 +133,15 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
     };
     let outcome = start.await;
     if uses_template {
-        // If it stays, it has no tasks.
-        drop(
-            client
-                .delete(format!("/services/{template}"), "remove the service")
-                .done()
-                .await,
-        );
+        // The template has no tasks of its own, so it does no harm if this fails.
+        let removal = client.delete(format!("/services/{template}"), "remove the service");
+        let _ignored = removal.done().await;
     }
     outcome
 }
 
 impl CommandFlags {
+    /// Enters the flags in the task's spec. `words` are the arguments after the service's name.
     fn apply(&self, words: &[String], spec: &mut OneOffSpec) -> Result<(), Error> {
         match &self.entrypoint {
             Some(ShellWords(entrypoint)) => {
@@ -159,8 +158,12 @@ impl CommandFlags {
             None => {}
         }
         spec.env = environment(&[] as &[&str], &[spec.env.clone(), self.process.env.clone()].concat())?;
-        spec.user = self.process.user.clone().unwrap_or(spec.user.clone());
-        spec.dir = self.process.workdir.clone().unwrap_or(spec.dir.clone());
+        if let Some(user) = &self.process.user {
+            spec.user.clone_from(user);
+        }
+        if let Some(directory) = &self.process.workdir {
+            spec.dir.clone_from(directory);
+        }
         spec.tty = self.process.has_tty();
         spec.open_stdin = self.process.is_interactive();
         Ok(())

@@ -149,6 +149,19 @@ enum Then {
     Attach,
 }
 
+/// Whether a command also releases the dependencies of the services that it names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Dependencies {
+    Included,
+    Skipped,
+}
+
+impl Dependencies {
+    fn unless(no_deps: bool) -> Self {
+        if no_deps { Self::Skipped } else { Self::Included }
+    }
+}
+
 pub(super) async fn up(
     args: ComposeUpArgs,
     options: &Options,
@@ -173,10 +186,11 @@ pub(super) async fn up(
     deploy.wait_timeout = args.wait_timeout;
     deploy.intent.leaves_stopped = args.no_start;
     deploy.prune |= project.removes_orphans(None)?;
+    let dependencies = Dependencies::unless(args.no_deps);
     let selection = prepare(
         &args.selection,
         &args.containers,
-        args.no_deps,
+        dependencies,
         options,
         project,
         &mut deploy,
@@ -239,7 +253,8 @@ impl ComposeUpArgs {
         if self.containers.no_recreate && recreates {
             return Err(recreate_conflict());
         }
-        if (self.deploy.release.wait.detach || self.wait) && self.attach.needs_attachment() {
+        let detaches = self.deploy.release.wait.detach || self.wait;
+        if detaches && self.attach.needs_attachment() {
             return Err(Error::usage(
                 "--detach and --wait cannot be combined with --abort-on-container-exit, --abort-on-container-failure, \
                  --exit-code-from, --attach or --attach-dependencies",
@@ -290,7 +305,14 @@ pub(super) async fn create(
     deploy.intent.leaves_stopped = true;
     deploy.intent.builds = Builds::Missing;
     deploy.intent.image_updates = ImageUpdates::AfterBuildOrPull;
-    let selection = prepare(&args.selection, &args.containers, false, options, project, &mut deploy)?;
+    let selection = prepare(
+        &args.selection,
+        &args.containers,
+        Dependencies::Included,
+        options,
+        project,
+        &mut deploy,
+    )?;
     release(client, deploy, &selection, None).await?;
     Ok(EXIT_SUCCESS)
 }
@@ -309,7 +331,14 @@ pub(super) async fn scale(
     let mut deploy = DeployFlags::default();
     deploy.intent.builds = Builds::Missing;
     deploy.intent.image_updates = ImageUpdates::None;
-    let selection = prepare(&named, &containers, args.no_deps, options, project, &mut deploy)?;
+    let selection = prepare(
+        &named,
+        &containers,
+        Dependencies::unless(args.no_deps),
+        options,
+        project,
+        &mut deploy,
+    )?;
     release(client, deploy, &selection, None).await?;
     Ok(EXIT_SUCCESS)
 }
@@ -318,14 +347,14 @@ pub(super) async fn scale(
 fn prepare(
     named: &SelectionFlags,
     containers: &ContainerFlags,
-    skips_dependencies: bool,
+    dependencies: Dependencies,
     options: &Options,
     project: &ProjectFlags,
     deploy: &mut DeployFlags,
 ) -> Result<Selection, Error> {
     deploy.intent.meaning = Meaning::Compose;
     deploy.release.dry_run |= options.dry_run;
-    let selection = named.load(project, skips_dependencies, deploy)?;
+    let selection = named.load(project, dependencies == Dependencies::Skipped, deploy)?;
     if containers.no_recreate {
         deploy.intent.recreate = Recreate::Never;
         // The containers would not get the new images, but later commands would take them for the user's last build.
@@ -343,7 +372,8 @@ fn prepare(
     Ok(selection)
 }
 
-/// Returns once the containers have started. A failed first release stays.
+/// Releases the selection, and returns once the containers have started. A failed first release is not removed. With
+/// `stop_seconds`, a container that takes longer to stop is killed.
 async fn release(
     client: &Client,
     mut deploy: DeployFlags,
@@ -354,12 +384,14 @@ async fn release(
     deploy.release.wait.detach = false;
     deploy.release.until_ready = true;
     deploy.release.keeps_failed = managers_are_current(client).await?;
-    let Some(seconds) = stop_seconds.filter(|_| !deploy.release.dry_run) else {
-        return deploy.run(client, stack, true).await.map(drop);
+    let seconds = match stop_seconds {
+        Some(seconds) if !deploy.release.dry_run => seconds,
+        _ => return deploy.run(client, stack, true).await.map(drop),
     };
     let mut running = stack_services(client, &stack.name).await?;
-    running.retain(|it| {
-        selection.selected.contains(&it.spec.name) && it.service_status.is_some_and(|it| it.running_tasks > 0)
+    running.retain(|service| {
+        let has_running_tasks = service.service_status.is_some_and(|status| status.running_tasks > 0);
+        has_running_tasks && selection.selected.contains(&service.spec.name)
     });
     wait::check_timeout(Some(seconds), &running)?;
     tokio::select! {
