@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, error_response, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, error_response, ok, text};
 
 const FILE: &str = "
 name: shop
@@ -27,7 +27,7 @@ struct Outcome {
     code: i32,
     stdout: String,
     stderr: String,
-    requests: Vec<Request>,
+    requests: Vec<RecordedRequest>,
 }
 
 fn service(key: &str) -> Value {
@@ -48,7 +48,7 @@ fn task(key: &str, state: &str) -> Value {
 }
 
 /// Runs a command against a swarm that has `web` and `db`. `special` answers first.
-fn run(arguments: &str, special: fn(&Request) -> Option<FakeResponse>) -> Outcome {
+fn run(arguments: &str, special: fn(&RecordedRequest) -> Option<FakeResponse>) -> Outcome {
     let directory = tempfile::TempDir::new().unwrap();
     std::fs::write(directory.path().join("compose.yaml"), FILE).unwrap();
     std::fs::write(directory.path().join("tag.env"), "TAG=1").unwrap();
@@ -83,7 +83,7 @@ fn run(arguments: &str, special: fn(&Request) -> Option<FakeResponse>) -> Outcom
     }
 }
 
-fn plain(_: &Request) -> Option<FakeResponse> {
+fn plain(_: &RecordedRequest) -> Option<FakeResponse> {
     None
 }
 
@@ -93,7 +93,7 @@ impl Outcome {
             .requests
             .iter()
             .filter(|it| it.method == "POST" && it.path().ends_with(suffix));
-        sent.map(Request::json).collect()
+        sent.map(RecordedRequest::json).collect()
     }
 
     fn release(&self) -> Value {
@@ -147,7 +147,7 @@ fn up_releases_the_named_services_with_their_dependencies_and_keeps_the_others()
 
 #[test]
 fn a_detached_compose_up_returns_when_the_services_are_ready() {
-    fn in_state(request: &Request, state: &str) -> Option<FakeResponse> {
+    fn in_state(request: &RecordedRequest, state: &str) -> Option<FakeResponse> {
         let state = if request.method == "POST" { "applying" } else { state };
         let revision = json!({"Stack": "shop", "Number": 1, "State": state, "Services": [{"Name": "shop_web"}]});
         request.path().contains("/revisions").then(|| ok(revision))
@@ -247,7 +247,7 @@ fn stop_follows_the_dependencies_and_needs_no_variables() {
 
 #[test]
 fn ps_shows_the_states_of_compose() {
-    let tasks = |it: &Request| {
+    let tasks = |it: &RecordedRequest| {
         it.is("GET", "/tasks")
             .then(|| ok(json!([task("web", "running"), task("db", "failed")])))
     };
@@ -261,7 +261,7 @@ fn ps_shows_the_states_of_compose() {
 
 #[test]
 fn run_uses_the_current_image_and_variables_of_the_files() {
-    let refuse = |it: &Request| it.path().ends_with("/run").then(|| error_response(400, "enough"));
+    let refuse = |it: &RecordedRequest| it.path().ends_with("/run").then(|| error_response(400, "enough"));
     let sent = run("compose --env-file tag.env run --rm -e C=1 web migrate -v", refuse);
     assert_eq!(sent.code, 125);
     assert!(sent.bodies("/revisions").is_empty());
@@ -282,7 +282,7 @@ fn run_uses_the_current_image_and_variables_of_the_files() {
 
 #[test]
 fn run_of_a_service_that_is_not_deployed_uses_a_stopped_template_and_removes_it() {
-    let refuse = |it: &Request| it.path().ends_with("/run").then(|| error_response(400, "enough"));
+    let refuse = |it: &RecordedRequest| it.path().ends_with("/run").then(|| error_response(400, "enough"));
     let sent = run("compose --env-file tag.env run tool", refuse);
     let [Value::String(template)] = &sent.released()[..] else {
         panic!("{:?}", sent.released())
@@ -344,7 +344,7 @@ fn volumes(error: &str) -> FakeResponse {
 
 #[test]
 fn down_deletes_only_the_projects_own_volumes_and_only_on_request() {
-    let listed = |it: &Request| it.is("GET", "/shoal/volumes").then(|| volumes(""));
+    let listed = |it: &RecordedRequest| it.is("GET", "/shoal/volumes").then(|| volumes(""));
     assert_eq!(run("compose down --remove-orphans", listed).deleted_volumes(), [""; 0]);
     let removed = run("down -v", listed);
     assert_eq!(removed.code, 0, "{}", removed.stderr);

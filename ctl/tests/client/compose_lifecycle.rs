@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, ok, text};
 
 const FILE: &str = "
 name: shop
@@ -117,7 +117,7 @@ impl Swarm {
         }
     }
 
-    fn answer(&mut self, request: &Request) -> FakeResponse {
+    fn answer(&mut self, request: &RecordedRequest) -> FakeResponse {
         let parts: Vec<&str> = request.path().split('/').skip(1).collect();
         ok(match (request.method.as_str(), &parts[..]) {
             ("GET", ["info"]) => json!({"FormatVersion": 13}),

@@ -8,7 +8,7 @@ use std::sync::{Mutex, mpsc};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, error_response, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, error_response, ok, text};
 
 /// Returns a service with two replicas and a monitor period of only 10 ms.
 fn service(update_status: Value) -> Value {
@@ -38,7 +38,7 @@ fn task(slot: u64, id: &str, state: &str, error: &str) -> Value {
 fn daemon(tasks: impl Fn(usize) -> Value + Send + Sync + 'static, status: Value) -> FakeDaemon {
     let polls = AtomicUsize::new(0);
     FakeDaemon::start(
-        move |request: &Request| match (request.method.as_str(), request.path()) {
+        move |request: &RecordedRequest| match (request.method.as_str(), request.path()) {
             ("POST", "/services/create") => {
                 FakeResponse::Json(201, json!({"ID": "svc1", "Warnings": ["mind the gap"]}))
             }
@@ -135,8 +135,8 @@ fn repeated_task_failures_exit_with_the_reason() {
 #[test]
 fn service_whose_tasks_will_not_be_replaced_is_not_waited_for() {
     let create = |state: &'static str, reason: &'static str| {
-        let fake = FakeDaemon::start(
-            move |request: &Request| match (request.method.as_str(), request.path()) {
+        let fake = FakeDaemon::start(move |request: &RecordedRequest| {
+            match (request.method.as_str(), request.path()) {
                 ("POST", "/services/create") => FakeResponse::Json(201, json!({"ID": "svc1"})),
                 ("GET", "/services/svc1") => ok(service(Value::Null)),
                 ("GET", "/tasks") => ok(json!([task(1, "t1", state, ""), task(2, "b", "running", "")])),
@@ -146,8 +146,8 @@ fn service_whose_tasks_will_not_be_replaced_is_not_waited_for() {
                     ok(json!({"Name": "web.1", "Stage": "ended", "Final": true, "Remedy": remedy, "Reason": reason}))
                 }
                 _ => error_response(404, "not found"),
-            },
-        );
+            }
+        });
         outcome(&fake.shoal(&CREATE))
     };
     let (code, _, err) = create(
@@ -272,7 +272,7 @@ fn unschedulable_task_is_explained_while_the_watch_continues() {
 
 #[test]
 fn a_service_that_vanishes_ends_the_watch() {
-    let fake = FakeDaemon::start(|request: &Request| match request.method.as_str() {
+    let fake = FakeDaemon::start(|request: &RecordedRequest| match request.method.as_str() {
         "POST" => FakeResponse::Json(201, json!({"ID": "svc1"})),
         _ => error_response(404, "service svc1 not found"),
     });

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, docker, error_response, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, docker, error_response, ok, text};
 use crate::objects::{node, service, swarm};
 
 /// A time long ago, so that both clients print the same ages.
@@ -105,7 +105,7 @@ fn plugins() -> Value {
     ])
 }
 
-fn respond(request: &Request) -> FakeResponse {
+fn respond(request: &RecordedRequest) -> FakeResponse {
     match (request.method.as_str(), request.path()) {
         // Docker looks a service up by both ID and name, and must find it only once.
         ("GET", "/services") if request.target.contains("id%22%3A%7B%22web") => ok(json!([])),

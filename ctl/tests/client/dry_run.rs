@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::fake::{FakeDaemon, FakeResponse, Request, error_response, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, error_response, ok, text};
 
 fn explanation(name: &str) -> Value {
     json!({
@@ -13,7 +13,7 @@ fn explanation(name: &str) -> Value {
     })
 }
 
-fn respond(request: &Request) -> FakeResponse {
+fn respond(request: &RecordedRequest) -> FakeResponse {
     match request.path() {
         "/shoal/services/web/explain" => ok(
             json!({"ServiceID": "svc1", "Name": "web", "Wanted": 2, "Running": 1, "Notes": [],

@@ -6,14 +6,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, error_response, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, error_response, ok, text};
 use crate::objects::{node, service};
 
 const VALUE: &str = "x\x1b[2J\u{9b}\x7f\r\nforged\tcell";
 /// How `VALUE` starts once it is escaped.
 const ESCAPED: &str = r"x\u001b[2J\u009b\u007f\r";
 
-fn respond(request: &Request) -> FakeResponse {
+fn respond(request: &RecordedRequest) -> FakeResponse {
     let labels = json!({ VALUE: VALUE });
     let mut service = service();
     service["Spec"]["Labels"] = labels.clone();

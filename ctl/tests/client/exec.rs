@@ -8,12 +8,12 @@ use std::process::{Output, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, error_response, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, error_response, ok, text};
 
 /// Starts a daemon with the container `c`. `session` simulates the command, and `state` is the exec inspect response.
 pub(crate) fn daemon(session: impl Fn(UnixStream) + Send + Sync + Clone + 'static, state: Value) -> FakeDaemon {
     FakeDaemon::start(
-        move |request: &Request| match (request.method.as_str(), request.path()) {
+        move |request: &RecordedRequest| match (request.method.as_str(), request.path()) {
             ("POST", "/containers/c/exec") => FakeResponse::Json(201, json!({"Id": "e1"})),
             ("POST", "/exec/e1/start") if request.json()["Detach"] == json!(true) => ok(Value::Null),
             ("POST", "/exec/e1/start") => {

@@ -13,14 +13,14 @@ use tempfile::TempDir;
 
 /// A received request.
 #[derive(Clone, Debug)]
-pub(crate) struct Request {
+pub(crate) struct RecordedRequest {
     pub(crate) method: String,
     /// The path and query, without the version prefix.
     pub(crate) target: String,
     pub(crate) body: Vec<u8>,
 }
 
-impl Request {
+impl RecordedRequest {
     /// The path without the query.
     pub(crate) fn path(&self) -> &str {
         self.target.split('?').next().unwrap()
@@ -60,11 +60,11 @@ pub(crate) fn error_response(status: u16, message: &str) -> FakeResponse {
 /// The server, which runs until the test process exits.
 pub(crate) struct FakeDaemon {
     directory: TempDir,
-    requests: Arc<Mutex<Vec<Request>>>,
+    requests: Arc<Mutex<Vec<RecordedRequest>>>,
 }
 
 impl FakeDaemon {
-    pub(crate) fn start(handler: impl Fn(&Request) -> FakeResponse + Send + Sync + 'static) -> Self {
+    pub(crate) fn start(handler: impl Fn(&RecordedRequest) -> FakeResponse + Send + Sync + 'static) -> Self {
         let directory = TempDir::new().unwrap();
         let listener = UnixListener::bind(directory.path().join("api.sock")).unwrap();
         let requests = Arc::new(Mutex::new(Vec::new()));
@@ -100,7 +100,7 @@ impl FakeDaemon {
     }
 
     /// Returns and clears the recorded requests.
-    pub(crate) fn take(&self) -> Vec<Request> {
+    pub(crate) fn take(&self) -> Vec<RecordedRequest> {
         std::mem::take(&mut self.requests.lock().unwrap())
     }
 }
@@ -121,7 +121,11 @@ pub(crate) fn docker() -> PathBuf {
     found.expect("the Docker CLI must be on the PATH (Debian: apt-get install docker.io)")
 }
 
-fn serve(stream: UnixStream, handler: &dyn Fn(&Request) -> FakeResponse, recorded: &Mutex<Vec<Request>>) {
+fn serve(
+    stream: UnixStream,
+    handler: &dyn Fn(&RecordedRequest) -> FakeResponse,
+    recorded: &Mutex<Vec<RecordedRequest>>,
+) {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let mut writer = stream;
     while let Some(request) = read(&mut reader) {
@@ -172,7 +176,7 @@ fn serve(stream: UnixStream, handler: &dyn Fn(&Request) -> FakeResponse, recorde
     }
 }
 
-fn read(reader: &mut BufReader<UnixStream>) -> Option<Request> {
+fn read(reader: &mut BufReader<UnixStream>) -> Option<RecordedRequest> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|count| *count > 0)?;
     let mut words = line.split_whitespace();
@@ -202,7 +206,7 @@ fn read(reader: &mut BufReader<UnixStream>) -> Option<Request> {
         Some(bare) => bare.to_owned(),
         None => target,
     };
-    Some(Request { method, target, body })
+    Some(RecordedRequest { method, target, body })
 }
 
 fn read_chunks(reader: &mut BufReader<UnixStream>) -> Option<Vec<u8>> {

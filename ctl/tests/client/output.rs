@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, error_response, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, error_response, ok, text};
 
 fn swarm() -> Value {
     json!({"ID": "swarm1", "Version": {"Index": 5}, "TLSInfo": {"TrustRoot": "PEM\n"},
@@ -20,7 +20,7 @@ fn frame(channel: u8, line: &str) -> Vec<u8> {
     .concat()
 }
 
-fn respond(request: &Request) -> FakeResponse {
+fn respond(request: &RecordedRequest) -> FakeResponse {
     let details =
         "com.docker.swarm.node.id=node1,com.docker.swarm.service.id=svc1,com.docker.swarm.task.id=0123456789abcdef";
     match (request.method.as_str(), request.path()) {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, error_response, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, error_response, ok, text};
 use crate::tasks::{swarm, task};
 
 /// A running `port-forward` to ports 80 and 81 of `web`.
@@ -84,7 +84,7 @@ fn read_all(mut stream: TcpStream) -> Vec<u8> {
     response
 }
 
-fn one_task(request: &Request) -> FakeResponse {
+fn one_task(request: &RecordedRequest) -> FakeResponse {
     match request.target.as_str() {
         "/shoal/containers/c1/forward?port=80" => echo(),
         "/shoal/containers/c1/forward?port=81" => error_response(503, "connection refused"),

@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, docker, error_response, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, docker, error_response, ok, text};
 use crate::objects::{node, service, swarm};
 use serde_json::{Value, json};
 
-pub(crate) fn respond(request: &Request) -> FakeResponse {
+pub(crate) fn respond(request: &RecordedRequest) -> FakeResponse {
     let path = request.path();
     match (request.method.as_str(), path) {
         ("POST", "/services/create") => FakeResponse::Json(201, json!({"ID": "svc1"})),
@@ -40,7 +40,7 @@ pub(crate) fn respond(request: &Request) -> FakeResponse {
 }
 
 /// Runs a client and returns its mutating requests in order.
-pub(crate) fn recorded(fake: &FakeDaemon, program: &Path, arguments: &[&str]) -> Vec<Request> {
+pub(crate) fn recorded(fake: &FakeDaemon, program: &Path, arguments: &[&str]) -> Vec<RecordedRequest> {
     let output = fake.client(program).args(arguments).output().unwrap();
     let printed = format!("{}{}", text(&output.stdout), text(&output.stderr));
     assert!(
@@ -94,7 +94,7 @@ const SIGNIFICANT_WHEN_EMPTY: [&str; 8] = [
     "DNSConfig",
 ];
 
-fn comparable(request: &Request) -> Value {
+fn comparable(request: &RecordedRequest) -> Value {
     let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
     let mut query: Vec<&str> = query.split('&').filter(|pair| !pair.is_empty()).collect();
     query.sort_unstable();

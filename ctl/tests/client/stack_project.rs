@@ -4,13 +4,13 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, ok, text};
 use crate::objects::service;
 use crate::recorded::respond;
 
 /// Deploys `main.yml` as the stack `shop`, which has the service `shop_debug`. Returns the requests that change
 /// something, or the error message.
-fn deploy(files: &[(&str, &str)], flags: &str) -> Result<Vec<Request>, String> {
+fn deploy(files: &[(&str, &str)], flags: &str) -> Result<Vec<RecordedRequest>, String> {
     let directory = tempfile::TempDir::new().unwrap();
     std::fs::create_dir(directory.path().join("part")).unwrap();
     for (name, content) in files {
@@ -34,7 +34,7 @@ fn deploy(files: &[(&str, &str)], flags: &str) -> Result<Vec<Request>, String> {
         .args(arguments.split_whitespace())
         .output()
         .unwrap();
-    let changes: Vec<Request> = fake
+    let changes: Vec<RecordedRequest> = fake
         .take()
         .into_iter()
         .filter(|request| request.method != "GET" && !request.path().ends_with("/revisions"))
@@ -46,15 +46,15 @@ fn deploy(files: &[(&str, &str)], flags: &str) -> Result<Vec<Request>, String> {
     Err(text(&output.stderr))
 }
 
-fn spec(changes: &[Request], name: &str) -> Value {
+fn spec(changes: &[RecordedRequest], name: &str) -> Value {
     let posts = changes.iter().filter(|request| request.method == "POST");
     posts
-        .map(Request::json)
+        .map(RecordedRequest::json)
         .find(|spec| spec["Name"] == name)
         .unwrap_or_default()
 }
 
-fn container(changes: &[Request], name: &str) -> Value {
+fn container(changes: &[RecordedRequest], name: &str) -> Value {
     spec(changes, name)["TaskTemplate"]["ContainerSpec"].take()
 }
 

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use crate::exec::echo;
-use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, error_response, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, error_response, ok, text};
 
 /// Returns a running task of the service `web`. Task `tN` has the container `cN` on the node `hostN`.
 pub(crate) fn task(number: u64, slot: u64) -> Value {
@@ -19,7 +19,7 @@ pub(crate) fn task(number: u64, slot: u64) -> Value {
 }
 
 /// Answers the requests that select a task of `web`, and others as a daemon without the route does.
-pub(crate) fn swarm(request: &Request, tasks: &[Value]) -> FakeResponse {
+pub(crate) fn swarm(request: &RecordedRequest, tasks: &[Value]) -> FakeResponse {
     let node = |number: u64| {
         let description = json!({"Hostname": format!("host{number}")});
         json!({"ID": format!("n{number}"), "Description": description, "Status": {"State": "ready"}})

@@ -5,14 +5,14 @@ use std::net::Shutdown;
 
 use serde_json::{Value, json};
 
-use crate::fake::{FakeDaemon, Request, error_response, text};
+use crate::fake::{FakeDaemon, RecordedRequest, error_response, text};
 use crate::ui_harness::{Dashboard, HIDDEN};
 
 fn is_snapshot(message: &Value) -> bool {
     message["type"] == "snapshot"
 }
 
-fn posts(ui: &Dashboard) -> Vec<Request> {
+fn posts(ui: &Dashboard) -> Vec<RecordedRequest> {
     ui.daemon
         .take()
         .into_iter()
@@ -338,7 +338,7 @@ fn service_actions_apply_the_spec_that_was_planned() {
             ui.post("/api/apply", &confirmation).json(),
             json!({"warnings": ["a warning"]})
         );
-        let [plan, update] = <[Request; 2]>::try_from(posts(&ui)).unwrap();
+        let [plan, update] = <[RecordedRequest; 2]>::try_from(posts(&ui)).unwrap();
         assert_eq!(update.target, "/services/s1/update?version=7&registryAuthFrom=spec");
         assert_eq!(plan.json()["Spec"], update.json());
         assert_eq!(update.json().pointer(pointer), Some(&expected));
@@ -360,7 +360,7 @@ fn node_actions_change_only_the_availability() {
     for (kind, field, availability) in [("drain", "Drain", "drain"), ("activate", "Activate", "active")] {
         let confirmation = preview(&ui, json!({"kind": kind, "node": "n1"}));
         assert_eq!(ui.post("/api/apply", &confirmation).status, 200);
-        let [plan, update] = <[Request; 2]>::try_from(posts(&ui)).unwrap();
+        let [plan, update] = <[RecordedRequest; 2]>::try_from(posts(&ui)).unwrap();
         assert_eq!(
             (plan.json(), update.target.as_str()),
             (json!({field: ["n1"]}), "/nodes/n1/update?version=3")

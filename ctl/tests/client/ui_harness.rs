@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, error_response, ok};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, error_response, ok};
 
 /// A value that the daemon returns in every place that must stay hidden from the browser.
 pub(crate) const HIDDEN: &str = "aHVudGVy";
@@ -69,7 +69,7 @@ fn logs_of(service: &str, times: impl Iterator<Item = u32>) -> FakeResponse {
     FakeResponse::WithHeader(format!("{}: 1", shoal_api::GREP_HEADER), body)
 }
 
-fn respond(shared: &Arc<Mutex<Swarm>>, request: &Request) -> FakeResponse {
+fn respond(shared: &Arc<Mutex<Swarm>>, request: &RecordedRequest) -> FakeResponse {
     let swarm = shared.lock().unwrap();
     let node = json!({"ID": "n1", "Version": {"Index": 3}, "Description": {"Hostname": "one"},
         "Spec": {"Role": "manager", "Availability": "pause", "Labels": {"rack": "a"}}});

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::fake::{FakeDaemon, Request, SHOAL, ok, text};
+use crate::fake::{FakeDaemon, RecordedRequest, SHOAL, ok, text};
 
 struct Outcome {
-    requests: Vec<Request>,
+    requests: Vec<RecordedRequest>,
     stderr: String,
     /// The request for the release, or null.
     release: Value,
@@ -45,7 +45,7 @@ fn run(files: &[(&str, &str)], arguments: &str) -> Outcome {
     let release = requests
         .iter()
         .find(|it| it.path().ends_with("/revisions"))
-        .map(Request::json)
+        .map(RecordedRequest::json)
         .unwrap_or_default();
     let stderr = text(&output.stderr);
     assert_eq!(output.status.success(), !release.is_null(), "{stderr}");

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::fake::{FakeDaemon, Request, SHOAL, ok, text};
+use crate::fake::{FakeDaemon, RecordedRequest, SHOAL, ok, text};
 
 /// Runs the command for the stack `shop`, which has these networks. Returns the release's request, or null, and stderr.
 fn run(file: &str, networks: Value, arguments: &str) -> (Value, String) {
@@ -29,7 +29,7 @@ fn run(file: &str, networks: Value, arguments: &str) -> (Value, String) {
         .take()
         .iter()
         .find(|it| it.path().ends_with("/revisions"))
-        .map(Request::json)
+        .map(RecordedRequest::json)
         .unwrap_or_default();
     let stderr = text(&output.stderr);
     assert_eq!(output.status.success(), !release.is_null(), "{stderr}");

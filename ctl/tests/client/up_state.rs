@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
-use crate::fake::{FakeDaemon, Request, SHOAL, ok, text};
+use crate::fake::{FakeDaemon, RecordedRequest, SHOAL, ok, text};
 
 /// The project `shop`, and a swarm of the nodes `a` and `b` that remembers the last release.
 struct Project {
@@ -22,7 +22,7 @@ struct Project {
 
 struct Outcome {
     release: Value,
-    uploads: Vec<Request>,
+    uploads: Vec<RecordedRequest>,
     stderr: String,
 }
 
@@ -104,7 +104,7 @@ impl Project {
         let release = requests
             .iter()
             .find(|it| it.path().ends_with("/revisions"))
-            .map(Request::json)
+            .map(RecordedRequest::json)
             .unwrap_or_default();
         let stderr = text(&output.stderr);
         assert_eq!(output.status.success(), !release.is_null(), "{stderr}");

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, docker, error_response, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, docker, error_response, ok, text};
 use crate::objects::service;
 use crate::recorded;
 
@@ -45,7 +45,7 @@ fn the_closest_command_is_suggested_first() {
     );
 }
 
-fn respond(request: &Request) -> FakeResponse {
+fn respond(request: &RecordedRequest) -> FakeResponse {
     match request.path() {
         _ if request.method == "POST" => error_response(400, SENT),
         "/services/agent" => {

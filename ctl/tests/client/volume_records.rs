@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, error_response, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, error_response, ok, text};
 use crate::moves::{run, targets};
 use crate::objects::{node, swarm};
 
@@ -39,7 +39,7 @@ fn copies() -> Value {
         {"Hostname": "host3", "Volumes": [{"Name": "data", "Unlisted": true, "Records": [left]}]}]})
 }
 
-fn respond(request: &Request) -> FakeResponse {
+fn respond(request: &RecordedRequest) -> FakeResponse {
     let idle_move = |phase: &str| {
         ok(
             json!([{"ID": "move1", "Kind": "task", "Name": "db.1", "To": {"Hostname": "host2"}, "Phase": phase,
@@ -134,7 +134,7 @@ fn the_swarm_s_default_is_a_label() {
 
 #[test]
 fn swarm_update_adds_and_removes_labels() {
-    let fake = FakeDaemon::start(|request: &Request| match request.path() {
+    let fake = FakeDaemon::start(|request: &RecordedRequest| match request.path() {
         "/swarm" => ok(json!({"Spec": {"Labels": {"kept": "1", "old": "2"}}})),
         _ => respond(request),
     });
