@@ -1,4 +1,7 @@
 //! Collects Traefik's static configuration and its named objects, from the services and from its own files.
+//!
+//! The *static* configuration has the entry points and providers, and comes from Traefik's arguments, variables or
+//! file. The *dynamic* configuration has the named objects, and comes from the services' labels or from other files.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +19,15 @@ pub(crate) struct Definition {
     pub(crate) owner: Option<usize>,
 }
 
+/// Identifies a definition.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct DefinitionId {
+    /// Such as `http.routers`.
+    pub(crate) kind: String,
+    /// In lower case. The names from files end in `@file`.
+    pub(crate) name: String,
+}
+
 /// Which of Traefik's two configurations a file has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FileKind {
@@ -29,8 +41,7 @@ pub(crate) struct Config {
     pub(crate) services: Vec<Service>,
     /// Traefik's static configuration.
     pub(crate) statics: Settings,
-    /// By kind, such as `http.routers`, and name. The names from files end in `@file`.
-    pub(crate) definitions: BTreeMap<(String, String), Definition>,
+    pub(crate) definitions: BTreeMap<DefinitionId, Definition>,
 }
 
 impl Config {
@@ -59,26 +70,22 @@ impl Config {
         for (key, value) in self.services.iter().flat_map(Service::statics) {
             add(&mut self.statics, key, &value);
         }
-        let has_provider = self.statics.keys().any(|key| key.starts_with("providers."));
-        let is_exposed_by_default = has_provider
-            && self
-                .provider_values("exposedbydefault")
-                .iter()
-                .all(|value| is_true(value));
+        let is_exposed_by_default = self.is_exposed_by_default();
         let constraints = self.provider_values("constraints");
         let mut notes = Vec::new();
         for index in 0..self.services.len() {
             let service = &self.services[index];
-            let is_enabled = service
-                .labels
-                .get("traefik.enable")
-                .map_or(is_exposed_by_default, |it| is_true(it));
+            let is_enabled = match service.labels.get("traefik.enable") {
+                Some(value) => is_true(value),
+                None => is_exposed_by_default,
+            };
             let mut settings = section(&service.labels, "traefik.");
             let has = |part: &str| settings.keys().any(|key| key.contains(part));
             let has_routers = has(".routers.");
             let is_for_version_1 = has("frontend.rule") && !has_routers;
             let wants_a_router = has("enable") || has("http.services.");
             let has_default_router = wants_a_router && !has_routers && !has(".middlewares.");
+            // A router that Traefik creates by itself is defined with an empty rule, so that it is reported.
             if is_for_version_1 {
                 settings.insert(format!("v1.routers.{}.rule", service.key), String::new());
             } else if !is_enabled {
@@ -93,16 +100,21 @@ impl Config {
                 settings.insert(format!("http.routers.{}.rule", service.key), String::new());
             }
             if !constraints.iter().all(|constraint| service.meets(constraint)) {
-                let rules: Vec<String> = settings.keys().filter(|key| key.ends_with(".rule")).cloned().collect();
-                settings.extend(
-                    rules
-                        .iter()
-                        .map(|key| (format!("{key}.constraints"), constraints.join(" "))),
-                );
+                mark_unmet_constraints(&mut settings, &constraints);
             }
             self.define(settings, Some(index));
         }
         notes
+    }
+
+    /// Returns whether Traefik serves a service that lacks the label `traefik.enable`.
+    fn is_exposed_by_default(&self) -> bool {
+        let has_provider = self.statics.keys().any(|key| key.starts_with("providers."));
+        has_provider
+            && self
+                .provider_values("exposedbydefault")
+                .iter()
+                .all(|value| is_true(value))
     }
 
     /// Returns the values that the providers for Docker and Swarm have for a setting.
@@ -111,21 +123,27 @@ impl Config {
         keys.iter().filter_map(|key| self.statics.get(key)).cloned().collect()
     }
 
+    /// Groups settings such as `http.routers.NAME.rule` by their object, and adds the objects.
     fn define(&mut self, settings: Settings, owner: Option<usize>) {
-        let mut found: BTreeMap<(String, String), Settings> = BTreeMap::new();
+        let mut objects: BTreeMap<DefinitionId, Settings> = BTreeMap::new();
         for (key, value) in settings {
-            if let [protocol, kind, name, ref rest @ ..] = key.split('.').collect::<Vec<_>>()[..] {
-                let id = (format!("{protocol}.{kind}"), qualified(name, owner));
-                found.entry(id).or_default().insert(rest.join("."), value);
+            let parts: Vec<&str> = key.split('.').collect();
+            if let [protocol, kind, name, rest @ ..] = parts.as_slice() {
+                let id = DefinitionId {
+                    kind: format!("{protocol}.{kind}"),
+                    name: qualified(name, owner),
+                };
+                objects.entry(id).or_default().insert(rest.join("."), value);
             }
         }
-        for (id, settings) in found {
-            let known = self.definitions.entry(id.clone()).or_insert(Definition {
+        for (id, settings) in objects {
+            // Several services may repeat one middleware.
+            let may_be_repeated = id.kind == "http.middlewares";
+            let known = self.definitions.entry(id).or_insert(Definition {
                 settings: settings.clone(),
                 owner,
             });
-            // Several services may repeat one middleware.
-            let has_two_owners = known.owner != owner && id.0 != "http.middlewares";
+            let has_two_owners = known.owner != owner && !may_be_repeated;
             if known.settings != settings || has_two_owners {
                 known.settings.insert(CONFLICT.to_owned(), String::new());
             }
@@ -134,7 +152,11 @@ impl Config {
 
     /// Returns an object that a definition of `owner` refers to.
     pub(crate) fn find(&self, kind: &str, name: &str, owner: Option<usize>) -> Result<Definition, Obstacle> {
-        match self.definitions.get(&(kind.to_owned(), qualified(name, owner))) {
+        let id = DefinitionId {
+            kind: kind.to_owned(),
+            name: qualified(name, owner),
+        };
+        match self.definitions.get(&id) {
             Some(found) if found.settings.contains_key(CONFLICT) => {
                 Err(Obstacle(format!("{name} is defined more than once")))
             }
@@ -145,22 +167,30 @@ impl Config {
         }
     }
 
-    /// Returns the service that Traefik reaches at a host name. The stack's own comes first.
-    pub(crate) fn service_named(&self, host: &str) -> Option<usize> {
+    /// Returns the service that Traefik reaches at a host name. Of several, it returns the converted stack's own.
+    pub(crate) fn service_named(&self, host: &str) -> Option<&Service> {
         let host = host.strip_prefix("tasks.").unwrap_or(host);
-        let mut found: Vec<usize> = (0..self.services.len())
-            .filter(|it| self.services[*it].is_named(host))
-            .collect();
+        let mut found: Vec<&Service> = self.services.iter().filter(|service| service.is_named(host)).collect();
         if found.len() > 1 {
-            found.retain(|index| self.services[*index].is_own);
+            found.retain(|service| service.is_own);
         }
-        if let [index] = found[..] { Some(index) } else { None }
+        if let [service] = found[..] { Some(service) } else { None }
     }
 }
 
 /// Marks a definition that another one contradicts. No key from the input has capitals.
 const CONFLICT: &str = "CONFLICT";
 
+/// Adds the setting `rule.constraints` to each router, which keeps it from being converted.
+fn mark_unmet_constraints(settings: &mut Settings, constraints: &[String]) {
+    let rules: Vec<String> = settings.keys().filter(|key| key.ends_with(".rule")).cloned().collect();
+    for rule in rules {
+        settings.insert(format!("{rule}.constraints"), constraints.join(" "));
+    }
+}
+
+/// Normalizes a name with its provider: an object from labels has no suffix, and one from a file has `@file`. A name
+/// without a provider has that of the definition in which it appears. Dots become spaces, as in [`flatten`].
 fn qualified(name: &str, owner: Option<usize>) -> String {
     let name = name.to_lowercase().replace('.', " ");
     match name.split_once('@') {

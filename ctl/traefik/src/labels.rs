@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use shoal_syntax::label::{ROUTE, ROUTE_BASIC_AUTH};
 
-use crate::middleware::Route;
 use crate::overlap;
+use crate::route::Route;
 use crate::router::Router;
 use crate::settings::Settings;
 
@@ -22,29 +22,30 @@ type ServiceRoutes<'a> = BTreeMap<String, ServedRoute<'a>>;
 /// Adds the services' labels, and the secrets that those name, to a Compose document.
 pub(crate) fn add_to(document: &mut Value, routers: &[Router]) {
     let mut services: BTreeMap<&String, ServiceRoutes<'_>> = BTreeMap::new();
-    for (converted, route) in overlap::routes(routers).filter(|(_, route)| !overlap::is_replaced(route, routers)) {
+    for (converted, route) in overlap::routes(routers) {
+        if overlap::is_replaced(route, routers) {
+            continue;
+        }
         let selector = format!("{}/{}", route.term.host, route.term.path.trim_start_matches('/'));
-        services.entry(&converted.service).or_default().insert(
-            selector,
-            ServedRoute {
-                route,
-                port: converted.port,
-            },
-        );
+        let served = ServedRoute {
+            route,
+            port: converted.port,
+        };
+        services.entry(&converted.service).or_default().insert(selector, served);
     }
     document["services"] = json!({});
     for (service, routes) in services {
-        for secret in routes
-            .values()
-            .filter_map(|served| served.route.options.get(ROUTE_BASIC_AUTH))
-        {
-            document["secrets"][secret]["file"] = format!("{secret}.htpasswd").into();
+        for served in routes.values() {
+            if let Some(secret) = served.route.options.get(ROUTE_BASIC_AUTH) {
+                document["secrets"][secret]["file"] = format!("{secret}.htpasswd").into();
+            }
         }
         document["services"][service]["deploy"]["labels"] = labels(&routes).into_iter().collect();
     }
 }
 
-/// An option gets the widest selector whose routes all have its value.
+/// Returns a service's labels. Each option gets the widest selector whose routes all share its value: none for the
+/// whole service, `@HOST`, or `@HOST/PATH`.
 fn labels(routes: &ServiceRoutes<'_>) -> Settings {
     let mut labels = Settings::new();
     let mut addresses = Vec::new();

@@ -3,343 +3,263 @@
 use shoal_syntax::label::{self, ROUTE_OPTION_PREFIX};
 
 use crate::config::Config;
+use crate::headers;
 use crate::obstacle::Obstacle;
-use crate::rule::Term;
-use crate::settings::{Settings, check_known, is_true, list, section};
+use crate::pattern::{PrefixExchange, UNSUPPORTED_PATTERN};
+use crate::route::Route;
+use crate::settings::{Settings, check_known, is_enabled, list, section};
 
-/// The settings of `headers` that set a response header, with the value for `true`. A later one replaces an earlier one.
-const HEADERS: [(&str, &str, &str); 11] = [
-    ("framedeny", "x-frame-options", "DENY"),
-    ("customframeoptionsvalue", "x-frame-options", ""),
-    ("contenttypenosniff", "x-content-type-options", "nosniff"),
-    ("browserxssfilter", "x-xss-protection", "1; mode=block"),
-    ("custombrowserxssvalue", "x-xss-protection", ""),
-    ("contentsecuritypolicy", "content-security-policy", ""),
-    (
-        "contentsecuritypolicyreportonly",
-        "content-security-policy-report-only",
-        "",
-    ),
-    ("publickey", "public-key-pins", ""),
-    ("referrerpolicy", "referrer-policy", ""),
-    ("featurepolicy", "feature-policy", ""),
-    ("permissionspolicy", "permissions-policy", ""),
-];
-
-/// The headers that Traefik's users set, and that the managers would refuse.
-const FIXED: [&str; 5] = [
-    "connection",
-    "content-length",
-    "keep-alive",
-    "transfer-encoding",
-    "upgrade",
-];
-
-pub(crate) struct Route {
-    pub(crate) term: Term,
-    pub(crate) is_tls: bool,
-    /// What the middlewares have made of the route's path.
-    pub(crate) prefix: String,
-    /// By label, without a selector.
-    pub(crate) options: Settings,
-    /// Where the meaning differs, and what the user must do.
-    pub(crate) notes: Vec<String>,
+/// A middleware that a router uses.
+pub(crate) struct Middleware {
+    /// As the router, entry point or chain spells it.
+    pub(crate) name: String,
+    /// Each key begins with the middleware's kind, as in `stripprefix.prefixes`.
+    pub(crate) settings: Settings,
 }
 
-impl Route {
-    pub(crate) fn set(&mut self, key: &str, value: &str) -> Result<(), Obstacle> {
-        match self.options.insert(key.to_owned(), value.to_owned()) {
-            Some(earlier) if earlier != value => Err(Obstacle(format!("a route can have only one {key}"))),
-            _ => Ok(()),
-        }
+impl Middleware {
+    /// Returns whether it only lists other middlewares.
+    pub(crate) fn is_chain(&self) -> bool {
+        self.settings.contains_key("chain.middlewares")
     }
 
-    pub(crate) fn apply(&mut self, name: &str, settings: &Settings, config: &Config) -> Result<(), Obstacle> {
-        let kind = settings
-            .keys()
-            .next()
-            .and_then(|key| key.split('.').next())
-            .unwrap_or_default();
-        check_known(settings, kind)?;
-        let own = section(settings, &format!("{kind}."));
-        let get = |key: &str| own.get(key).map_or("", String::as_str);
-        let known = |keys: &str| check_known(&own, keys);
+    /// Returns whether it only redirects to HTTPS on the standard port.
+    pub(crate) fn is_https_redirect(&self) -> bool {
+        let is_to_https = self
+            .settings
+            .get("redirectscheme.scheme")
+            .is_some_and(|scheme| scheme == "https");
+        let is_to_standard_port = self
+            .settings
+            .get("redirectscheme.port")
+            .is_none_or(|port| port == "443");
+        is_to_https && is_to_standard_port && check_known(&self.settings, "redirectscheme").is_ok()
+    }
+
+    /// Adds the options and notes that replace this middleware to a route.
+    pub(crate) fn apply(&self, route: &mut Route, config: &Config) -> Result<(), Obstacle> {
+        let kind = self.kind();
+        check_known(&self.settings, kind)?;
+        let settings = section(&self.settings, &format!("{kind}."));
+        let is_switched_off = self.settings.get(kind).is_some_and(|value| value == "false");
+        let has_source_range = !text(&settings, "sourcerange").is_empty();
         match kind {
-            "addprefix" => {
-                self.prefix.insert_str(0, get("prefix").trim_end_matches('/'));
-                known("prefix")
-            }
-            "basicauth" => {
-                known("users usersfile realm removeheader")?;
-                self.basic_auth(name, &own, config)
-            }
-            "buffering" => {
-                known(
-                    "maxrequestbodybytes maxresponsebodybytes memrequestbodybytes memresponsebodybytes retryexpression",
-                )?;
-                self.note("Shoal streams bodies instead of buffering them, and does not limit responses.");
-                let limit = get("maxrequestbodybytes");
-                if matches!(limit, "" | "0") {
-                    Ok(())
-                } else {
-                    self.set(label::ROUTE_MAX_BODY, limit)
-                }
-            }
-            "compress" if settings.get(kind).is_none_or(|value| value != "false") => {
-                known("excludedcontenttypes includedcontenttypes minresponsebodybytes encodings defaultencoding")?;
-                self.note("Shoal compresses only text, and chooses the encodings and the minimum size itself.");
-                self.set(label::ROUTE_COMPRESS, "true")
-            }
-            "forwardauth" => {
-                known("address authresponseheaders trustforwardheader maxresponsebodysize")?;
-                self.forward_auth(&own, config)
-            }
-            "headers" => self.headers(own),
-            "ipallowlist" | "ipwhitelist" if !get("sourcerange").is_empty() => {
-                known("sourcerange")?;
-                self.set(label::ROUTE_ALLOW, &list(own.get("sourcerange")).join(","))
-            }
-            "ratelimit" => known("average period burst").and_then(|()| self.rate_limit(&own)),
-            "redirectregex" => known("regex replacement permanent").and_then(|()| self.redirect(&own)),
-            "redirectscheme" if self.is_tls && is_https_redirect(settings) => Ok(()),
-            "replacepathregex" => {
-                known("regex replacement")?;
-                let (from, to) = literal_prefixes(get("regex").strip_prefix('^').ok_or(PATTERN)?, get("replacement"))?;
-                self.replace_prefix(&from, &to).map(drop)
-            }
-            "retry" => {
-                self.note("Shoal retries by its own rules, on another task.");
-                known("attempts initialinterval")
-            }
-            "stripprefix" => known("prefixes forceslash").and_then(|()| self.strip_prefix(&own)),
+            "addprefix" => add_prefix(route, &settings),
+            "basicauth" => basic_auth(route, &self.name, &settings, config),
+            "buffering" => buffering(route, &settings),
+            "compress" if !is_switched_off => compress(route, &settings),
+            "forwardauth" => forward_auth(route, &settings, config),
+            "headers" => headers::apply(route, settings),
+            "ipallowlist" | "ipwhitelist" if has_source_range => allow_list(route, &settings),
+            "ratelimit" => rate_limit(route, &settings),
+            "redirectregex" => redirect(route, &settings),
+            // An HTTPS route redirects HTTP anyway.
+            "redirectscheme" if route.is_tls && self.is_https_redirect() => Ok(()),
+            "replacepathregex" => replace_path(route, &settings),
+            "retry" => retry(route, &settings),
+            "stripprefix" => strip_prefix(route, &settings),
             _ => Err(Obstacle(format!("Shoal has no equivalent of this {kind}"))),
         }
     }
 
-    pub(crate) fn note(&mut self, text: &str) {
-        self.notes.push(text.to_owned());
-    }
-
-    /// Returns whether the route's requests have the prefix `from`.
-    fn replace_prefix(&mut self, from: &str, to: &str) -> Result<bool, Obstacle> {
-        let from = from.trim_end_matches('/');
-        match self.prefix.strip_prefix(from) {
-            Some(rest) if rest.is_empty() || rest.starts_with('/') => {
-                self.prefix = format!("{}{rest}", to.trim_end_matches('/'));
-                Ok(true)
-            }
-            None if !from.starts_with(&format!("{}/", self.prefix)) => Ok(false),
-            _ => Err(Obstacle(format!(
-                "{from} is not the router's path: give it a router with that PathPrefix"
-            ))),
-        }
-    }
-
-    fn strip_prefix(&mut self, own: &Settings) -> Result<(), Obstacle> {
-        for prefix in list(own.get("prefixes")) {
-            if !self.replace_prefix(&prefix, "")? {
-                continue;
-            }
-            if prefix == self.term.path {
-                return self.set(label::ROUTE_STRIP_PREFIX, "true");
-            }
-            return self.set(
-                &format!("{ROUTE_OPTION_PREFIX}request-header.x-forwarded-prefix"),
-                &prefix,
-            );
-        }
-        Ok(())
-    }
-
-    fn basic_auth(&mut self, name: &str, own: &Settings, config: &Config) -> Result<(), Obstacle> {
-        let secret = secret_name(name);
-        for ((_, other), definition) in &config.definitions {
-            let users = section(&definition.settings, "basicauth.");
-            if !users.is_empty() && users != *own && secret_name(other) == secret {
-                return Err(Obstacle(format!(
-                    "the users of another middleware would have the same secret, {secret}: rename one"
-                )));
-            }
-        }
-        let name = name.split('@').next().unwrap_or(name).to_lowercase();
-        let is_bcrypt = list(own.get("users")).iter().all(|user| user.contains(":$2"));
-        let hashes = if is_bcrypt {
-            "They must have bcrypt hashes"
-        } else {
-            "Their hashes are not bcrypt"
-        };
-        self.note(&format!(
-            "Write the users of {name} to {secret}.htpasswd. {hashes}: use `htpasswd -nB USER`."
-        ));
-        if !own.get("removeheader").is_some_and(|value| is_true(value)) {
-            self.note("Behind basic authentication, tasks no longer get the Authorization header.");
-        }
-        self.set(label::ROUTE_BASIC_AUTH, &secret)
-    }
-
-    fn forward_auth(&mut self, own: &Settings, config: &Config) -> Result<(), Obstacle> {
-        if self.prefix != self.term.path {
-            return Err("Shoal asks the sign-in service before it changes the path".into());
-        }
-        let outside = "Shoal asks only a service of the swarm, at an address such as http://authelia:9091/PATH";
-        let address = own
-            .get("address")
-            .and_then(|address| address.strip_prefix("http://"))
-            .ok_or(outside)?;
-        let (authority, target) = address.split_at(address.find('/').unwrap_or(address.len()));
-        let (host, port) = authority.split_once(':').unwrap_or((authority, "80"));
-        let name = match config.service_named(host).map(|index| &config.services[index]) {
-            Some(service) if service.is_own => &service.key,
-            Some(service) => &service.name,
-            None if host.contains('.') || host == "localhost" => return Err(outside.into()),
-            None => host,
-        };
-        self.note("The sign-in service gets no header that a middleware sets, and none from an untrusted proxy.");
-        let headers = list(own.get("authresponseheaders"));
-        if !headers.is_empty() {
-            self.set(label::ROUTE_IDENTITY_HEADERS, &headers.join(","))?;
-        }
-        self.set(label::ROUTE_FORWARD_AUTH, &format!("{name}:{port}{target}"))
-    }
-
-    fn rate_limit(&mut self, own: &Settings) -> Result<(), Obstacle> {
-        let Some(average) = own.get("average").filter(|average| *average != "0") else {
-            return Ok(());
-        };
-        let period = own.get("period").map_or("1s", String::as_str);
-        let unit = if period.ends_with(|last: char| last.is_ascii_digit()) {
-            "s"
-        } else {
-            ""
-        };
-        self.note("Each node counts a client's requests alone, and refuses an early request instead of delaying it.");
-        self.set(label::ROUTE_RATE_LIMIT, &format!("{average}/{period}{unit}"))?;
-        self.set(
-            label::ROUTE_RATE_BURST,
-            own.get("burst")
-                .filter(|burst| *burst != "0")
-                .map_or("1", String::as_str),
-        )
-    }
-
-    fn redirect(&mut self, own: &Settings) -> Result<(), Obstacle> {
-        let (regex, replacement) = own.get("regex").zip(own.get("replacement")).ok_or(PATTERN)?;
-        let (from, to) = literal_prefixes(
-            &regex.trim_start_matches('^').replacen("https?", "https", 1),
-            replacement,
-        )?;
-        let scheme = if self.is_tls || regex.contains("https?") {
-            "https"
-        } else {
-            "http"
-        };
-        if !from.starts_with("http") || self.term.host.starts_with('*') {
-            return Err(PATTERN.into());
-        }
-        let url = format!("{scheme}://{}{}/", self.term.host, self.prefix);
-        let Some(rest) = url.strip_prefix(&from) else {
-            return if from.starts_with(&url) {
-                Err(PATTERN.into())
-            } else {
-                Ok(())
-            };
-        };
-        let status = if own.get("permanent").is_some_and(|value| is_true(value)) {
-            301
-        } else {
-            302
-        };
-        self.set(
-            label::ROUTE_REDIRECT_TO,
-            &format!("{status} {}/*", format!("{to}{rest}").trim_end_matches('/')),
-        )
-    }
-
-    fn headers(&mut self, mut own: Settings) -> Result<(), Obstacle> {
-        own.retain(|key, value| key.contains('.') || !matches!(value.as_str(), "false" | ""));
-        let mut response = Settings::new();
-        for (key, name, fixed) in HEADERS {
-            if let Some(value) = own.remove(key) {
-                response.insert(name.to_owned(), if fixed.is_empty() { value } else { fixed.to_owned() });
-            }
-        }
-        if let Some(seconds) = own.get("stsseconds").filter(|seconds| *seconds != "0")
-            && (self.is_tls || own.contains_key("forcestsheader"))
-        {
-            let subdomains = if own.contains_key("stsincludesubdomains") {
-                "; includeSubDomains"
-            } else {
-                ""
-            };
-            let preload = if own.contains_key("stspreload") {
-                "; preload"
-            } else {
-                ""
-            };
-            response.insert(
-                "strict-transport-security".to_owned(),
-                format!("max-age={seconds}{subdomains}{preload}"),
-            );
-        }
-        response.extend(section(&own, "customresponseheaders."));
-        let request = section(&own, "customrequestheaders.");
-        if let Some(name) = response
-            .keys()
-            .chain(request.keys())
-            .find(|name| FIXED.contains(&name.as_str()))
-        {
-            return Err(Obstacle(format!("only the proxy can set the header {name}")));
-        }
-        // The first middleware is the last to see a response.
-        for (name, value) in response {
-            self.options
-                .entry(format!("{ROUTE_OPTION_PREFIX}response-header.{name}"))
-                .or_insert(value);
-        }
-        for (name, value) in request {
-            self.options
-                .insert(format!("{ROUTE_OPTION_PREFIX}request-header.{name}"), value);
-        }
-        if self.is_tls {
-            own.remove("sslredirect");
-        }
-        let known = "customrequestheaders customresponseheaders stsseconds stsincludesubdomains stspreload \
-                     forcestsheader sslproxyheaders hostsproxyheaders";
-        check_known(&own, known)
+    fn kind(&self) -> &str {
+        let first_key = self.settings.keys().next().map_or("", String::as_str);
+        first_key.split('.').next().unwrap_or_default()
     }
 }
 
-fn secret_name(middleware: &str) -> String {
-    let name = middleware.split('@').next().unwrap_or(middleware).to_lowercase();
-    name.replace(|character: char| !character.is_ascii_alphanumeric(), "-") + "-users"
+/// Returns a setting's value, which is empty if the setting is absent.
+fn text<'a>(settings: &'a Settings, key: &str) -> &'a str {
+    settings.get(key).map_or("", String::as_str)
 }
 
-const PATTERN: &str = "Shoal has no patterns, and only ^PREFIX(.*) with OTHER${1} for a whole route is converted";
+fn add_prefix(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> {
+    check_known(settings, "prefix")?;
+    route
+        .prefix
+        .insert_str(0, text(settings, "prefix").trim_end_matches('/'));
+    Ok(())
+}
 
-/// Reads a pattern and its replacement that only exchange one prefix for another.
-fn literal_prefixes(regex: &str, replacement: &str) -> Result<(String, String), Obstacle> {
-    let from = regex
-        .trim_end_matches('$')
-        .strip_suffix("(.*)")
-        .ok_or(PATTERN)?
-        .replace("\\.", ".")
-        .replace("\\/", "/");
-    let to = replacement
-        .strip_suffix("${1}")
-        .or(replacement.strip_suffix("$1"))
-        .ok_or(PATTERN)?;
-    let is_literal = !from.contains(['\\', '(', '[', '{', '*', '+', '?', '|', '^', '$']) && !to.contains(['$', '?']);
-    if is_literal && from.ends_with('/') == to.ends_with('/') {
-        Ok((from, to.to_owned()))
+fn strip_prefix(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> {
+    check_known(settings, "prefixes forceslash")?;
+    // Traefik strips only the first prefix that matches.
+    for prefix in list(settings.get("prefixes")) {
+        let Some(rest) = path_after(route, &prefix)? else {
+            continue;
+        };
+        route.prefix = rest;
+        if prefix == route.term.path {
+            return route.set(label::ROUTE_STRIP_PREFIX, "true");
+        }
+        let header = format!("{ROUTE_OPTION_PREFIX}request-header.x-forwarded-prefix");
+        return route.set(&header, &prefix);
+    }
+    Ok(())
+}
+
+fn replace_path(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> {
+    check_known(settings, "regex replacement")?;
+    let regex = text(settings, "regex").strip_prefix('^').ok_or(UNSUPPORTED_PATTERN)?;
+    let PrefixExchange { from, to } = PrefixExchange::parse(regex, text(settings, "replacement"))?;
+    if let Some(rest) = path_after(route, &from)? {
+        route.prefix = format!("{}{rest}", to.trim_end_matches('/'));
+    }
+    Ok(())
+}
+
+/// Returns what follows `prefix` in the route's current path, or `None` if none of its requests has that prefix. Fails
+/// if only some of them have it, or if it ends inside a segment.
+fn path_after(route: &Route, prefix: &str) -> Result<Option<String>, Obstacle> {
+    let prefix = prefix.trim_end_matches('/');
+    let is_below_route = prefix.starts_with(&format!("{}/", route.prefix));
+    match route.prefix.strip_prefix(prefix) {
+        Some(rest) if rest.is_empty() || rest.starts_with('/') => Ok(Some(rest.to_owned())),
+        None if !is_below_route => Ok(None),
+        _ => Err(Obstacle(format!(
+            "{prefix} is not the router's path: give it a router with that PathPrefix"
+        ))),
+    }
+}
+
+fn allow_list(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> {
+    check_known(settings, "sourcerange")?;
+    route.set(label::ROUTE_ALLOW, &list(settings.get("sourcerange")).join(","))
+}
+
+fn basic_auth(route: &mut Route, name: &str, settings: &Settings, config: &Config) -> Result<(), Obstacle> {
+    check_known(settings, "users usersfile realm removeheader")?;
+    let secret = secret_name(name);
+    for (id, definition) in &config.definitions {
+        let users = section(&definition.settings, "basicauth.");
+        let has_other_users = !users.is_empty() && users != *settings;
+        if has_other_users && secret_name(&id.name) == secret {
+            return Err(Obstacle(format!(
+                "the users of another middleware would have the same secret, {secret}: rename one"
+            )));
+        }
+    }
+    let name = without_provider(name);
+    // Each user is `NAME:HASH`, and a bcrypt hash begins with `$2`.
+    let is_bcrypt = list(settings.get("users")).iter().all(|user| user.contains(":$2"));
+    let hashes = if is_bcrypt {
+        "They must have bcrypt hashes"
     } else {
-        Err(PATTERN.into())
+        "Their hashes are not bcrypt"
+    };
+    route.note(&format!(
+        "Write the users of {name} to {secret}.htpasswd. {hashes}: use `htpasswd -nB USER`."
+    ));
+    if !is_enabled(settings, "removeheader") {
+        route.note("Behind basic authentication, tasks no longer get the Authorization header.");
+    }
+    route.set(label::ROUTE_BASIC_AUTH, &secret)
+}
+
+/// Returns the name of the secret that holds the users of a `basicauth` middleware.
+fn secret_name(middleware: &str) -> String {
+    without_provider(middleware).replace(|character: char| !character.is_ascii_alphanumeric(), "-") + "-users"
+}
+
+/// Converts `NAME@PROVIDER` to the name in lower case.
+fn without_provider(middleware: &str) -> String {
+    middleware.split('@').next().unwrap_or(middleware).to_lowercase()
+}
+
+fn forward_auth(route: &mut Route, settings: &Settings, config: &Config) -> Result<(), Obstacle> {
+    const OUTSIDE_SWARM: &str =
+        "Shoal asks only a service of the swarm, at an address such as http://authelia:9091/PATH";
+    check_known(
+        settings,
+        "address authresponseheaders trustforwardheader maxresponsebodysize",
+    )?;
+    if route.prefix != route.term.path {
+        return Err("Shoal asks the sign-in service before it changes the path".into());
+    }
+    let address = text(settings, "address").strip_prefix("http://").ok_or(OUTSIDE_SWARM)?;
+    let (authority, target) = address.split_at(address.find('/').unwrap_or(address.len()));
+    let (host, port) = authority.split_once(':').unwrap_or((authority, "80"));
+    let name = match config.service_named(host) {
+        Some(service) if service.is_own => &service.key,
+        Some(service) => &service.name,
+        None if host.contains('.') || host == "localhost" => return Err(OUTSIDE_SWARM.into()),
+        None => host,
+    };
+    route.note("The sign-in service gets no header that a middleware sets, and none from an untrusted proxy.");
+    let headers = list(settings.get("authresponseheaders"));
+    if !headers.is_empty() {
+        route.set(label::ROUTE_IDENTITY_HEADERS, &headers.join(","))?;
+    }
+    route.set(label::ROUTE_FORWARD_AUTH, &format!("{name}:{port}{target}"))
+}
+
+fn buffering(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> {
+    let known = "maxrequestbodybytes maxresponsebodybytes memrequestbodybytes memresponsebodybytes retryexpression";
+    check_known(settings, known)?;
+    route.note("Shoal streams bodies instead of buffering them, and does not limit responses.");
+    match text(settings, "maxrequestbodybytes") {
+        "" | "0" => Ok(()),
+        limit => route.set(label::ROUTE_MAX_BODY, limit),
     }
 }
 
-pub(crate) fn is_https_redirect(settings: &Settings) -> bool {
-    settings
-        .get("redirectscheme.scheme")
-        .is_some_and(|scheme| scheme == "https")
-        && settings.get("redirectscheme.port").is_none_or(|port| port == "443")
-        && check_known(settings, "redirectscheme").is_ok()
+fn compress(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> {
+    let known = "excludedcontenttypes includedcontenttypes minresponsebodybytes encodings defaultencoding";
+    check_known(settings, known)?;
+    route.note("Shoal compresses only text, and chooses the encodings and the minimum size itself.");
+    route.set(label::ROUTE_COMPRESS, "true")
+}
+
+fn rate_limit(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> {
+    check_known(settings, "average period burst")?;
+    let nonzero = |key: &str| settings.get(key).map(String::as_str).filter(|value| *value != "0");
+    let Some(average) = nonzero("average") else {
+        return Ok(());
+    };
+    let period = settings.get("period").map_or("1s", String::as_str);
+    // Traefik reads a bare number as seconds.
+    let is_bare_number = period.ends_with(|last: char| last.is_ascii_digit());
+    let unit = if is_bare_number { "s" } else { "" };
+    route.note("Each node counts a client's requests alone, and refuses an early request instead of delaying it.");
+    route.set(label::ROUTE_RATE_LIMIT, &format!("{average}/{period}{unit}"))?;
+    route.set(label::ROUTE_RATE_BURST, nonzero("burst").unwrap_or("1"))
+}
+
+/// Converts a pattern that redirects all of the route's URLs. One that matches none of them is ignored.
+fn redirect(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> {
+    check_known(settings, "regex replacement permanent")?;
+    let regex = settings.get("regex").ok_or(UNSUPPORTED_PATTERN)?;
+    let replacement = settings.get("replacement").ok_or(UNSUPPORTED_PATTERN)?;
+    // A pattern for both schemes is compared with the HTTPS form of the route's URL.
+    let https_regex = regex.trim_start_matches('^').replacen("https?", "https", 1);
+    let scheme = if route.is_tls || regex.contains("https?") {
+        "https"
+    } else {
+        "http"
+    };
+    let PrefixExchange { from, to } = PrefixExchange::parse(&https_regex, replacement)?;
+    if !from.starts_with("http") || route.term.host.starts_with('*') {
+        return Err(UNSUPPORTED_PATTERN.into());
+    }
+    let url = format!("{scheme}://{}{}/", route.term.host, route.prefix);
+    let Some(rest) = url.strip_prefix(&from) else {
+        let matches_some_urls = from.starts_with(&url);
+        return if matches_some_urls {
+            Err(UNSUPPORTED_PATTERN.into())
+        } else {
+            Ok(())
+        };
+    };
+    let status = if is_enabled(settings, "permanent") { 301 } else { 302 };
+    let target = format!("{to}{rest}");
+    route.set(
+        label::ROUTE_REDIRECT_TO,
+        &format!("{status} {}/*", target.trim_end_matches('/')),
+    )
+}
+
+fn retry(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> {
+    check_known(settings, "attempts initialinterval")?;
+    route.note("Shoal retries by its own rules, on another task.");
+    Ok(())
 }

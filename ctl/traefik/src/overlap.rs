@@ -5,37 +5,138 @@
 
 use shoal_syntax::label::{ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_FORWARD_AUTH};
 
-use crate::middleware::Route;
+use crate::backend::Converted;
 use crate::obstacle::Obstacle;
-use crate::router::{Converted, Router};
+use crate::route::Route;
+use crate::router::Router;
+use crate::rule::Term;
 
-/// Returns warnings about the routers that remain.
+/// The options that restrict who may use a route.
+const GUARDS: [&str; 3] = [ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_FORWARD_AUTH];
+
+/// Leaves out routers until none overlaps with another. Returns warnings about those that remain.
 pub(crate) fn resolve(routers: &mut [Router]) -> Vec<String> {
-    while let Some((index, problem)) = (0..routers.len()).find_map(|it| Some((it, problem(&routers[it], routers)?))) {
-        routers[index].outcome = Err(Obstacle(problem));
+    // Leaving one router out can affect those that were checked before it, so each search starts from the beginning.
+    while let Some((index, obstacle)) = first_obstacle(routers) {
+        routers[index].outcome = Err(obstacle);
     }
+    let mut warnings = narrowed_guard_warnings(routers);
+    warnings.extend(sign_in_warnings(routers));
+    warnings
+}
+
+/// Returns the routes of all converted routers.
+pub(crate) fn routes(routers: &[Router]) -> impl Iterator<Item = (&Converted, &Route)> {
+    let converted = routers.iter().filter_map(|router| router.outcome.as_ref().ok());
+    converted.flat_map(|converted| converted.routes.iter().map(move |route| (converted, route)))
+}
+
+/// Returns whether this HTTP route gives way to an HTTPS route with its host and path.
+pub(crate) fn is_replaced(route: &Route, routers: &[Router]) -> bool {
+    !route.is_tls && routes(routers).any(|(_, other)| other.is_tls && other.term.has_same_address(&route.term))
+}
+
+/// Returns the index of the first converted router that must be left out, and the reason.
+fn first_obstacle(routers: &[Router]) -> Option<(usize, Obstacle)> {
+    for (index, router) in routers.iter().enumerate() {
+        if let Ok(converted) = &router.outcome
+            && let Err(obstacle) = check(router, converted, routers)
+        {
+            return Some((index, obstacle));
+        }
+    }
+    None
+}
+
+fn check(router: &Router, converted: &Converted, all: &[Router]) -> Result<(), Obstacle> {
+    let only_redirects = converted.routes.is_empty();
+    if only_redirects && !has_https_route(router, all) {
+        return Err("it only redirects to HTTPS, and no HTTPS router of its host is converted".into());
+    }
+    for route in converted.routes.iter().filter(|route| !is_replaced(route, all)) {
+        for rival in all.iter().filter(|other| is_rival(other, router)) {
+            if rival.terms.iter().any(|term| takes_requests(&route.term, term, all)) {
+                let state = if rival.outcome.is_ok() {
+                    "has no lower priority"
+                } else {
+                    "is not converted"
+                };
+                return Err(Obstacle(format!(
+                    "it would get the requests of router {}, which {state}",
+                    rival.name
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether any converted HTTPS route serves a host of this router.
+fn has_https_route(router: &Router, all: &[Router]) -> bool {
+    let shares_host = |route: &Route| router.terms.iter().any(|term| term.shares_host(&route.term));
+    routes(all).any(|(_, route)| route.is_tls && shares_host(route))
+}
+
+/// Returns whether Traefik may prefer `other` for a request that both routers match.
+fn is_rival(other: &Router, router: &Router) -> bool {
+    let is_left_out_on_https_port = other.is_on_https_port && other.outcome.is_err();
+    let may_guard_https = !other.is_plain || is_left_out_on_https_port;
+    let may_share_scheme = router.is_plain || may_guard_https;
+    other.name != router.name && other.priority >= router.priority && may_share_scheme
+}
+
+/// Returns whether Shoal would give the route for `own` a request that matches the term of a rival.
+fn takes_requests(own: &Term, rival: &Term, all: &[Router]) -> bool {
+    let paths_overlap = own.path.starts_with(&rival.path) || is_below(&rival.path, &own.path);
+    if !own.shares_host(rival) || !paths_overlap {
+        return false;
+    }
+    // The rival keeps its requests if it has a more specific route.
+    let is_more_specific = if rival.host == own.host {
+        is_below(&rival.path, &own.path)
+    } else {
+        own.covers(&rival.host)
+    };
+    let has_route = routes(all).any(|(_, route)| route.term.has_same_address(rival));
+    !(is_more_specific && has_route)
+}
+
+/// Traefik's `PathPrefix(/admin)` also matches `/admin.php`. In Shoal such a request goes to the route of a parent
+/// path, so this warns if that route lacks a guard.
+fn narrowed_guard_warnings(routers: &[Router]) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (_, route) in routes(routers).filter(|(_, route)| !route.term.path.is_empty()) {
-        let is_open = |wider: &Route| {
-            let mut guards = [ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_FORWARD_AUTH].into_iter();
-            guards.any(|key| {
-                route
-                    .options
-                    .get(key)
-                    .is_some_and(|value| wider.options.get(key) != Some(value))
-            })
-        };
-        let host = &route.term.host;
-        let path = &route.term.path;
-        if routes(routers).any(|(_, it)| it.term.host == *host && is_below(path, &it.term.path) && is_open(it)) {
+    for (_, route) in routes(routers) {
+        let Term { host, path, .. } = &route.term;
+        let is_parent = |other: &Route| other.term.host == *host && is_below(path, &other.term.path);
+        if routes(routers).any(|(_, other)| is_parent(other) && lacks_guard_of(other, route)) {
             warnings.push(format!(
                 "WARNING: {host}{path} no longer restricts paths that only begin like it, such as {path}.php: \
                  add a route for each that the application serves."
             ));
         }
     }
-    for address in routes(routers).filter_map(|(_, route)| route.options.get(ROUTE_FORWARD_AUTH)?.split('/').next()) {
-        if !routes(routers).any(|(it, _)| address == format!("{}:{}", it.service, it.port)) {
+    warnings
+}
+
+fn lacks_guard_of(parent: &Route, route: &Route) -> bool {
+    GUARDS.iter().any(|key| {
+        let guard = route.options.get(*key);
+        guard.is_some() && parent.options.get(*key) != guard
+    })
+}
+
+/// Warns of each sign-in service whose port has no converted route.
+fn sign_in_warnings(routers: &[Router]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (_, route) in routes(routers) {
+        let Some(target) = route.options.get(ROUTE_FORWARD_AUTH) else {
+            continue;
+        };
+        // The target is `SERVICE:PORT/PATH`.
+        let address = target.split('/').next().unwrap_or_default();
+        let has_route =
+            routes(routers).any(|(converted, _)| address == format!("{}:{}", converted.service, converted.port));
+        if !has_route {
             warnings.push(format!(
                 "The sign-in service {address} needs a route to that port. In another stack, its name is STACK_SERVICE."
             ));
@@ -44,57 +145,7 @@ pub(crate) fn resolve(routers: &mut [Router]) -> Vec<String> {
     warnings
 }
 
-pub(crate) fn routes(routers: &[Router]) -> impl Iterator<Item = (&Converted, &Route)> {
-    let converted = routers.iter().filter_map(|router| router.outcome.as_ref().ok());
-    converted.flat_map(|converted| converted.routes.iter().map(move |route| (converted, route)))
-}
-
-/// Returns whether this HTTP route gives way to an HTTPS route with its host and path.
-pub(crate) fn is_replaced(route: &Route, routers: &[Router]) -> bool {
-    let is_twin = |other: &Route| other.term.host == route.term.host && other.term.path == route.term.path;
-    !route.is_tls && routes(routers).any(|(_, other)| other.is_tls && is_twin(other))
-}
-
+/// Returns whether `path` has all segments of `parent`, and more.
 fn is_below(path: &str, parent: &str) -> bool {
     path.strip_prefix(parent).is_some_and(|rest| rest.starts_with('/'))
-}
-
-fn problem(router: &Router, all: &[Router]) -> Option<String> {
-    let converted = router.outcome.as_ref().ok()?;
-    let is_target = |route: &Route| route.is_tls && router.terms.iter().any(|term| term.shares_host(&route.term));
-    if converted.routes.is_empty() && !routes(all).any(|(_, route)| is_target(route)) {
-        return Some("it only redirects to HTTPS, and no HTTPS router of its host is converted".to_owned());
-    }
-    let rivals = all.iter().filter(|other| {
-        let may_guard_https = !other.is_plain || (other.is_on_https_port && other.outcome.is_err());
-        other.name != router.name && other.priority >= router.priority && (router.is_plain || may_guard_https)
-    });
-    for route in converted.routes.iter().filter(|route| !is_replaced(route, all)) {
-        let own = &route.term;
-        for (other, term) in rivals
-            .clone()
-            .flat_map(|other| other.terms.iter().map(move |term| (other, term)))
-        {
-            if !own.shares_host(term) || !(own.path.starts_with(&term.path) || is_below(&term.path, &own.path)) {
-                continue;
-            }
-            let is_narrower = if term.host == own.host {
-                is_below(&term.path, &own.path)
-            } else {
-                own.covers(&term.host)
-            };
-            if !is_narrower || !routes(all).any(|(_, it)| it.term.host == term.host && it.term.path == term.path) {
-                let state = if other.outcome.is_ok() {
-                    "has no lower priority"
-                } else {
-                    "is not converted"
-                };
-                return Some(format!(
-                    "it would get the requests of router {}, which {state}",
-                    other.name
-                ));
-            }
-        }
-    }
-    None
 }

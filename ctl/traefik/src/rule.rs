@@ -3,9 +3,11 @@
 //! A matcher that Shoal lacks is read as matching more than it does. The alternatives therefore cover every request
 //! that the router can get, also when it cannot be converted.
 
-use crate::limits::ITEMS_MAX;
 use shoal_compose::STACK_DEPTH_MAX;
 
+use crate::limits::ITEMS_MAX;
+
+/// One alternative of a rule: the requests with this host and this path prefix.
 #[derive(Clone, Debug)]
 pub(crate) struct Term {
     /// In lower case. A leading `*` stands for any text.
@@ -17,6 +19,7 @@ pub(crate) struct Term {
 }
 
 impl Term {
+    /// Returns the term that matches every request.
     fn any(problem: Option<String>) -> Self {
         Self {
             host: "*".to_owned(),
@@ -25,46 +28,41 @@ impl Term {
         }
     }
 
+    /// Reads one argument of a matcher, such as the name in ``Host(`example.org`)``.
     fn of(matcher: &str, value: &str) -> Self {
         let mut term = Self::any(Some(format!("Shoal has no equivalent of {matcher}(`{value}`)")));
-        let is_in_name = |character: char| character.is_ascii_alphanumeric() || "-.".contains(character);
-        let is_in_path = |character: char| is_in_name(character) || "_~/@+=".contains(character);
-        let mut is_exact = false;
         match matcher.to_ascii_lowercase().as_str() {
             "host" | "hostheader" if !value.contains("{{") => {
                 term.host = value.trim_end_matches('.').to_ascii_lowercase();
-                let mut labels = value.strip_prefix("*.").unwrap_or(value).split('.');
-                is_exact = labels.all(|label| !label.is_empty() && label.chars().all(is_in_name));
-                term.problem = Some(format!("{value:?} is not a host name"));
+                term.problem = if is_host_name(value) {
+                    None
+                } else {
+                    Some(format!("{value:?} is not a host name"))
+                };
             }
-            "hostregexp" if !value.contains('|') => {
-                let pattern = value.trim_end_matches('$').replace("\\.", ".").to_ascii_lowercase();
-                let suffix = pattern
-                    .rsplit(|character| !is_in_name(character))
-                    .next()
-                    .unwrap_or_default();
-                term.host += suffix.find('.').map_or("", |dot| &suffix[dot..]);
-            }
+            "hostregexp" if !value.contains('|') => term.host = format!("*{}", literal_domain(value)),
             name @ ("path" | "pathprefix") if value.starts_with('/') => {
-                let plain = value
+                let literal = value
                     .split(|character| !is_in_path(character))
                     .next()
                     .unwrap_or_default();
-                term.path = plain.trim_end_matches('/').to_owned();
-                is_exact = name == "pathprefix" && plain == value;
+                term.path = literal.trim_end_matches('/').to_owned();
+                if name == "pathprefix" && literal == value {
+                    term.problem = None;
+                }
             }
             _ => {}
-        }
-        if is_exact {
-            term.problem = None;
         }
         term
     }
 
+    /// Combines the two sides of `&&`.
     fn and(&self, other: &Self) -> Self {
         let mut term = self.clone();
         term.problem = term.problem.or_else(|| other.problem.clone());
-        if (term.host != "*" && other.host != "*") || (!term.path.is_empty() && !other.path.is_empty()) {
+        let has_two_hosts = term.host != "*" && other.host != "*";
+        let has_two_paths = !term.path.is_empty() && !other.path.is_empty();
+        if has_two_hosts || has_two_paths {
             term.problem
                 .get_or_insert_with(|| "its rule requires two hosts or two paths at once".to_owned());
         }
@@ -79,16 +77,47 @@ impl Term {
 
     /// Returns whether the names that `host` stands for may match this term's host. A pattern need not be anchored.
     pub(crate) fn covers(&self, host: &str) -> bool {
-        self.host
-            .strip_prefix('*')
-            .map_or(self.host == host, |part| host.contains(part))
+        match self.host.strip_prefix('*') {
+            Some(part) => host.contains(part),
+            None => self.host == host,
+        }
     }
 
+    pub(crate) fn has_same_address(&self, other: &Self) -> bool {
+        self.host == other.host && self.path == other.path
+    }
+
+    /// Returns whether some host may match both terms.
     pub(crate) fn shares_host(&self, other: &Self) -> bool {
         self.covers(&other.host) || other.covers(&self.host)
     }
 }
 
+fn is_in_name(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "-.".contains(character)
+}
+
+fn is_in_path(character: char) -> bool {
+    is_in_name(character) || "_~/@+=".contains(character)
+}
+
+/// Accepts a name, or a wildcard such as `*.example.org`.
+fn is_host_name(text: &str) -> bool {
+    let mut labels = text.strip_prefix("*.").unwrap_or(text).split('.');
+    labels.all(|label| !label.is_empty() && label.chars().all(is_in_name))
+}
+
+/// Returns the literal domain at the end of a host pattern, with its leading dot, or an empty string.
+fn literal_domain(regex: &str) -> String {
+    let pattern = regex.trim_end_matches('$').replace("\\.", ".").to_ascii_lowercase();
+    let suffix = pattern
+        .rsplit(|character| !is_in_name(character))
+        .next()
+        .unwrap_or_default();
+    suffix.find('.').map_or("", |dot| &suffix[dot..]).to_owned()
+}
+
+/// Returns the rule's alternatives. An invalid rule gives one that matches every request, and has a problem.
 pub(crate) fn parse(rule: &str) -> Vec<Term> {
     let mut rest = rule;
     match alternatives(&mut rest, 0) {
@@ -100,12 +129,15 @@ pub(crate) fn parse(rule: &str) -> Vec<Term> {
     }
 }
 
+/// Advances `rest` past `token` if that comes next, and returns whether it did.
 fn skip(rest: &mut &str, token: &str) -> bool {
     let after = rest.trim_start().strip_prefix(token);
     *rest = after.unwrap_or(rest);
     after.is_some()
 }
 
+/// Parses operands joined by `&&` and `||`, and multiplies out each `&&`. Returns `None` for a syntax error, or beyond
+/// the limits.
 fn alternatives(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
     let mut all = Vec::new();
     loop {
@@ -127,28 +159,47 @@ fn alternatives(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
     }
 }
 
+/// Parses a negation, an expression in parentheses, or a matcher with its arguments.
 fn operand(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
     if depth == STACK_DEPTH_MAX {
         return None;
     }
     if skip(rest, "!") {
         operand(rest, depth + 1)?;
-        return Some(vec![Term::any(Some(
-            "Shoal has no equivalent of ! in a rule".to_owned(),
-        ))]);
+        let problem = "Shoal has no equivalent of ! in a rule".to_owned();
+        return Some(vec![Term::any(Some(problem))]);
     }
-    let mut terms = Vec::new();
-    if skip(rest, "(") {
-        terms = alternatives(rest, depth + 1)?;
+    let terms = if skip(rest, "(") {
+        alternatives(rest, depth + 1)?
     } else {
-        let (matcher, arguments) = rest.trim_start().split_once('(')?;
-        *rest = arguments;
-        while terms.is_empty() || (skip(rest, ",") && terms.len() < ITEMS_MAX) {
-            let quote = ["`", "\""].into_iter().find(|quote| skip(rest, quote))?;
-            let (value, after) = rest.split_once(quote)?;
-            terms.push(Term::of(matcher.trim_end(), value));
-            *rest = after;
+        matcher(rest)?
+    };
+    let is_closed = skip(rest, ")");
+    is_closed.then_some(terms)
+}
+
+/// Parses a matcher up to its closing parenthesis. Each of its arguments is an alternative.
+fn matcher(rest: &mut &str) -> Option<Vec<Term>> {
+    let (name, arguments) = rest.trim_start().split_once('(')?;
+    *rest = arguments;
+    let mut terms = Vec::new();
+    loop {
+        terms.push(Term::of(name.trim_end(), quoted(rest)?));
+        let has_more = skip(rest, ",");
+        if !has_more || terms.len() >= ITEMS_MAX {
+            return Some(terms);
         }
     }
-    skip(rest, ")").then_some(terms)
+}
+
+/// Parses a string in backticks or double quotes.
+fn quoted<'a>(rest: &mut &'a str) -> Option<&'a str> {
+    for quote in ["`", "\""] {
+        if skip(rest, quote) {
+            let (value, after) = rest.split_once(quote)?;
+            *rest = after;
+            return Some(value);
+        }
+    }
+    None
 }

@@ -43,22 +43,22 @@ struct PublishedPort {
 
 impl Service {
     /// Reads a service of a Compose file.
-    pub(crate) fn from_file(key: &str, keys: &Value) -> Self {
-        let list = |key: &str| keys[key].as_array().into_iter().flatten();
-        let text = |key: &str| keys[key].as_str().unwrap_or_default().to_owned();
+    pub(crate) fn from_file(key: &str, service: &Value) -> Self {
+        let list = |key: &str| service[key].as_array().into_iter().flatten();
+        let text = |key: &str| service[key].as_str().unwrap_or_default().to_owned();
         let entries = |value: &Value| texts(&map_to_list(value.clone()));
-        let networks = keys["networks"].as_object().into_iter().flatten();
+        let networks = service["networks"].as_object().into_iter().flatten();
         let mut aliases: Vec<String> = networks.flat_map(|(_, network)| texts(&network["aliases"])).collect();
-        aliases.extend(texts(&keys["container_name"]));
-        let labels = [entries(&keys["labels"]), entries(&keys["deploy"]["labels"])].concat();
+        aliases.extend(texts(&service["container_name"]));
+        let labels = [entries(&service["labels"]), entries(&service["deploy"]["labels"])].concat();
         Self {
             key: key.to_owned(),
             name: key.to_owned(),
             is_own: false,
             labels: lower_keys(labels.iter().map(|entry| split_entry(entry))),
             image: text("image"),
-            arguments: [texts(&keys["entrypoint"]), texts(&keys["command"])].concat(),
-            environment: entries(&keys["environment"]),
+            arguments: [texts(&service["entrypoint"]), texts(&service["command"])].concat(),
+            environment: entries(&service["environment"]),
             aliases,
             network_mode: text("network_mode"),
             published: list("ports").map(PublishedPort::from_file).collect(),
@@ -105,7 +105,8 @@ impl Service {
         }
     }
 
-    /// Returns the static configuration in its arguments and variables.
+    /// Returns Traefik's static configuration from the service's arguments and variables. It is empty for a service
+    /// that is not Traefik.
     pub(crate) fn statics(&self) -> Settings {
         let mut settings = Settings::new();
         for (name, value) in self.environment.iter().map(|entry| split_entry(entry)) {
@@ -113,6 +114,7 @@ impl Service {
                 settings.insert(key.replace('_', ".").to_lowercase(), value.to_owned());
             }
         }
+        // The arguments are joined and split again, because they may be one script for a shell.
         let line = format!(" {}", self.arguments.join(" "))
             .replace(['"', '\''], "")
             .replace('\n', " ");
@@ -147,7 +149,8 @@ impl Service {
         })
     }
 
-    /// Traefik would also see the ports of the image, so a choice among several would be a guess.
+    /// Returns the port that the service publishes or exposes, if there is exactly one. Traefik would also see the
+    /// ports of the image, so a choice among several would be a guess.
     pub(crate) fn only_port(&self) -> Option<&String> {
         let ports: BTreeSet<&String> = self
             .published
@@ -162,6 +165,7 @@ impl Service {
         }
     }
 
+    /// Returns `false` if it uses the network of the host, or of another service or container.
     pub(crate) fn has_own_network(&self) -> bool {
         self.network_mode != "host" && !self.network_mode.contains(':')
     }

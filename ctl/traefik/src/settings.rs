@@ -10,7 +10,7 @@ use crate::obstacle::Obstacle;
 /// Keys such as `tls.certresolver`. A list of texts is joined with commas, as in labels.
 pub(crate) type Settings = BTreeMap<String, String>;
 
-/// Keeps both values of a repeated key, so that no middleware is lost.
+/// Adds a setting. A repeated key keeps both values, joined by a comma, so that no middleware is lost.
 pub(crate) fn add(settings: &mut Settings, key: String, value: &str) {
     let known = settings.entry(key).or_insert_with(|| value.to_owned());
     if known != value {
@@ -29,11 +29,8 @@ pub(crate) fn flatten(key: &str, value: &Value, settings: &mut Settings) {
                 } else {
                     name.clone()
                 };
-                flatten(
-                    format!("{key}.{}", name.to_lowercase()).trim_start_matches('.'),
-                    member,
-                    settings,
-                );
+                let member_key = format!("{key}.{}", name.to_lowercase());
+                flatten(member_key.trim_start_matches('.'), member, settings);
             }
         }
         Value::Object(_) => add(settings, key.to_owned(), "true"),
@@ -54,27 +51,37 @@ pub(crate) fn is_true(value: &str) -> bool {
     matches!(value.to_ascii_lowercase().as_str(), "true" | "t" | "1")
 }
 
+/// Returns whether a boolean setting is present and true.
+pub(crate) fn is_enabled(settings: &Settings, key: &str) -> bool {
+    settings.get(key).is_some_and(|value| is_true(value))
+}
+
 /// Splits a value at its commas.
 pub(crate) fn list(value: Option<&String>) -> Vec<String> {
     let items = value.into_iter().flat_map(|value| value.split(',')).map(str::trim);
     items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 
-/// Fails if a setting is not in `known`, which is separated by spaces. A known key includes those below it.
-/// Only a list of objects can have indexes, because a list of texts is read from its own key.
+/// Fails if a setting has a template, or is not among the keys in `known`, which are separated by spaces.
 pub(crate) fn check_known(settings: &Settings, known: &str) -> Result<(), Obstacle> {
-    let is_known = |key: &str| {
-        known
-            .split(' ')
-            .filter_map(|it| key.strip_prefix(it))
-            .any(|rest| rest.is_empty() || rest.starts_with('.') || (rest.starts_with('[') && rest.contains("].")))
-    };
-    match settings
-        .iter()
-        .find(|(key, value)| !is_known(key) || value.contains("{{"))
-    {
-        Some((key, _)) if is_known(key) => Err(Obstacle(format!("{key} has a template: write its value"))),
-        Some((key, _)) => Err(Obstacle(format!("Shoal has no equivalent of {key}"))),
-        None => Ok(()),
+    for (key, value) in settings {
+        if !known.split(' ').any(|parent| is_within(key, parent)) {
+            return Err(Obstacle(format!("Shoal has no equivalent of {key}")));
+        }
+        if value.contains("{{") {
+            return Err(Obstacle(format!("{key} has a template: write its value")));
+        }
     }
+    Ok(())
+}
+
+/// Returns whether `key` is `parent` itself or a setting below it.
+fn is_within(key: &str, parent: &str) -> bool {
+    let Some(rest) = key.strip_prefix(parent) else {
+        return false;
+    };
+    // An index is accepted only in a list of objects, as in `domains[0].main`. A list of texts is read from its own
+    // key, so its indexed items would be lost.
+    let is_field_of_item = rest.starts_with('[') && rest.contains("].");
+    rest.is_empty() || rest.starts_with('.') || is_field_of_item
 }

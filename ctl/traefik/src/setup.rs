@@ -1,7 +1,5 @@
 //! Collects the inputs of one conversion, and carries it out.
 
-use std::collections::BTreeSet;
-
 use serde_json::{Value, json};
 use shoal_api::types::ServiceSpec;
 use shoal_compose::texts;
@@ -18,7 +16,7 @@ pub struct Setup {
     config: Config,
     /// The kinds of Traefik's own files that were added.
     files: Vec<FileKind>,
-    /// That of the converted file. Older Docker clients merge only files of one version.
+    /// The `version` of the converted file. Older Docker clients merge only files of one version.
     version: Option<String>,
 }
 
@@ -82,7 +80,9 @@ impl Setup {
             ));
         }
         notes.extend(self.notes_on_traefik());
-        entry_points.iter().try_for_each(|entry| self.add_entry_point(entry))?;
+        for entry in entry_points {
+            self.add_entry_point(entry)?;
+        }
         let mut routers = router::routers(&self.config);
         notes.extend(overlap::resolve(&mut routers));
 
@@ -93,13 +93,14 @@ impl Setup {
         labels::add_to(&mut document, &routers);
         if routers.iter().any(|router| router.is_reported) {
             notes.extend(overlap::routes(&routers).flat_map(|(_, route)| route.notes.clone()));
-            notes = BTreeSet::from_iter(notes).into_iter().collect();
+            notes.sort();
+            notes.dedup();
         }
         let reported = routers.into_iter().filter(|router| router.is_reported);
         let routers = reported
-            .map(|it| RouterOutcome {
-                name: it.name,
-                obstacle: it.outcome.err(),
+            .map(|router| RouterOutcome {
+                name: router.name,
+                obstacle: router.outcome.err(),
             })
             .collect();
         Ok(Conversion {
@@ -113,6 +114,7 @@ impl Setup {
         self.config.services.iter().filter(|service| service.is_traefik())
     }
 
+    /// Returns whether some entry point is known, and no static file of Traefik's is missing.
     fn has_whole_static_configuration(&self) -> bool {
         let reads_file =
             self.config.has_static_key("configfile") || self.traefik_services().any(Service::mounts_static_file);
@@ -165,5 +167,5 @@ fn services_of(document: &Value) -> impl Iterator<Item = Service> {
         .as_object()
         .into_iter()
         .flatten()
-        .map(|(key, keys)| Service::from_file(key, keys))
+        .map(|(key, service)| Service::from_file(key, service))
 }
