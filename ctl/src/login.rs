@@ -7,7 +7,7 @@ use clap::Args;
 use shoal_api::types::{AuthConfig, AuthStatus, LoginRequest, UserCredentials};
 use shoal_client::limits::CLIENT_FILE_BYTES_MAX;
 use shoal_client::registry_auth::{for_registry, key_for_server};
-use shoal_client::select::Selection;
+use shoal_client::select::{IdentityFiles, Selection};
 use shoal_client::{Client, ConfigDir, credential_store};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::input::{read_hidden, read_text};
@@ -77,7 +77,7 @@ pub(crate) async fn login(args: LoginArgs, client: &Client) -> Result<u8, Error>
 
 /// Stores the certificate where both clients look for that of the selected daemon.
 pub(crate) async fn with_oidc(args: LoginArgs, selection: &Selection) -> Result<u8, Error> {
-    let (endpoint, [certificate, key]) = selection.anonymous_endpoint()?;
+    let (endpoint, IdentityFiles { certificate, key }) = selection.anonymous_endpoint()?;
     let token = match std::env::var("SHOAL_OIDC_TOKEN") {
         Ok(token) if !args.password_stdin => token,
         _ if stdin_is_terminal() => String::new(),

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use crate::limits::RESPONSE_BYTES_MAX;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -11,6 +10,7 @@ use hyper::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, UPGRADE};
 use hyper::upgrade::Upgraded;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shoal_api::types::{ErrorResponse, decode};
@@ -18,25 +18,35 @@ use shoal_console::error::{Error, daemon_text};
 use shoal_syntax::reason::ErrorCode;
 
 use crate::connections::{Connection, Connections, RequestBody};
+use crate::limits::RESPONSE_BYTES_MAX;
 
 /// The `filters` parameter of a list request: the accepted values for each key.
 pub type Filters = BTreeMap<String, BTreeMap<String, bool>>;
+
+/// The bytes that are percent-encoded in a query parameter: all but the unreserved characters of RFC 3986.
+const ENCODED_IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// A path also keeps its separators, and those of the image references in it.
+const ENCODED_IN_PATH: &AsciiSet = &ENCODED_IN_QUERY.remove(b'/').remove(b':').remove(b'@');
 
 /// A request that is being built.
 #[derive(Debug)]
 pub struct Call<'a> {
     connections: &'a Connections,
     method: Method,
+    /// The path and the query, percent-encoded.
     target: String,
+    /// Completes "failed to ..." in error messages.
     action: &'static str,
     headers: Vec<(&'static str, String)>,
+    /// A failure to encode the body is kept here, and reported when the request is sent.
     body: Result<Option<RequestBody>, serde_json::Error>,
-    json: bool,
+    is_json: bool,
 }
 
 impl<'a> Call<'a> {
+    /// Starts a call to exactly this path, without adding the API version.
     pub(crate) fn unversioned(connections: &'a Connections, method: Method, path: &str, action: &'static str) -> Self {
-        let target = escaped(path, b"/:@");
+        let target = utf8_percent_encode(path, ENCODED_IN_PATH).to_string();
         Self {
             connections,
             method,
@@ -44,20 +54,24 @@ impl<'a> Call<'a> {
             action,
             headers: Vec::new(),
             body: Ok(None),
-            json: false,
+            is_json: false,
         }
     }
 
     /// Adds a query parameter.
     pub fn query(mut self, key: &str, value: impl AsRef<str>) -> Self {
         let separator = if self.target.contains('?') { '&' } else { '?' };
-        let _infallible = write!(self.target, "{separator}{key}={}", escaped(value.as_ref(), b""));
+        let value = utf8_percent_encode(value.as_ref(), ENCODED_IN_QUERY);
+        let _infallible = write!(self.target, "{separator}{key}={value}");
         self
     }
 
     /// Adds a query parameter if it has a value.
     pub fn query_if(self, key: &str, value: Option<impl AsRef<str>>) -> Self {
-        value.into_iter().fold(self, |call, value| call.query(key, value))
+        match value {
+            Some(value) => self.query(key, value),
+            None => self,
+        }
     }
 
     /// Adds filters, unless there are none.
@@ -69,6 +83,7 @@ impl<'a> Call<'a> {
         self.query("filters", text)
     }
 
+    /// Adds a request header.
     pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.headers.push((name, value.into()));
         self
@@ -76,9 +91,8 @@ impl<'a> Call<'a> {
 
     /// Sends `body` as JSON.
     pub fn json(mut self, body: &impl Serialize) -> Self {
-        self.body = serde_json::to_vec(body)
-            .map(|bytes| Some(Full::new(Bytes::from(bytes)).map_err(|never| match never {}).boxed()));
-        self.json = true;
+        self.body = serde_json::to_vec(body).map(|bytes| Some(body_in_memory(bytes.into())));
+        self.is_json = true;
         self
     }
 
@@ -159,20 +173,21 @@ impl<'a> Call<'a> {
             .header(UPGRADE.as_str(), protocol);
         let action = call.action;
         let (response, _) = call.send().await?;
-        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return Err(match response.status().is_success() {
-                true => Error::NotUpgraded {
-                    action,
-                    status: response.status().as_u16(),
-                },
-                false => failure(&read(response, action).await?, action),
+        let status = response.status();
+        if status.is_success() {
+            return Err(Error::NotUpgraded {
+                action,
+                status: status.as_u16(),
             });
         }
-        let content = header_text(&response, CONTENT_TYPE.as_str());
+        if status != StatusCode::SWITCHING_PROTOCOLS {
+            return Err(failure(&read(response, action).await?, action));
+        }
+        let content_type = header_text(&response, CONTENT_TYPE.as_str());
         let upgraded = hyper::upgrade::on(response)
             .await
             .map_err(|source| Error::Transport { action, source })?;
-        Ok((content, TokioIo::new(upgraded)))
+        Ok((content_type, TokioIo::new(upgraded)))
     }
 
     async fn send(self) -> Result<(Response<Incoming>, Connection), Error> {
@@ -181,7 +196,7 @@ impl<'a> Call<'a> {
         let mut request = Request::builder().method(&self.method).uri(&self.target);
         request = request.header(HOST, self.connections.endpoint.host.header());
         request = request.header("user-agent", concat!("shoal/", env!("CARGO_PKG_VERSION")));
-        if self.json {
+        if self.is_json {
             request = request.header(CONTENT_TYPE, "application/json");
         }
         if body.is_none() && self.method == Method::POST {
@@ -190,7 +205,7 @@ impl<'a> Call<'a> {
         for (name, value) in self.headers {
             request = request.header(name, value);
         }
-        let body = body.unwrap_or_else(|| Full::default().map_err(|never| match never {}).boxed());
+        let body = body.unwrap_or_else(|| body_in_memory(Bytes::new()));
         let request = request.body(body).map_err(|source| Error::Request { action, source })?;
         self.connections.send(request, action).await
     }
@@ -201,6 +216,11 @@ pub fn header_text<B>(response: &Response<B>, name: &str) -> Option<String> {
     response.headers().get(name)?.to_str().ok().map(str::to_owned)
 }
 
+fn body_in_memory(bytes: Bytes) -> RequestBody {
+    Full::new(bytes).map_err(|never| match never {}).boxed()
+}
+
+/// Reads the whole body, up to [`RESPONSE_BYTES_MAX`].
 async fn read(response: Response<Incoming>, action: &'static str) -> Result<Response<Bytes>, Error> {
     let (head, body) = response.into_parts();
     match Limited::new(body, RESPONSE_BYTES_MAX).collect().await {
@@ -209,46 +229,36 @@ async fn read(response: Response<Incoming>, action: &'static str) -> Result<Resp
     }
 }
 
+/// Converts a response with a failure status to an error.
 fn failure(response: &Response<Bytes>, action: &'static str) -> Error {
-    let (status, bytes) = (response.status(), response.body());
-    let message = decode(bytes)
-        .map(|body: ErrorResponse| body.message)
-        .ok()
-        .filter(|text| !text.is_empty())
-        .unwrap_or_else(|| {
-            let text = String::from_utf8_lossy(bytes).trim().to_owned();
-            if text.is_empty() {
-                status.canonical_reason().unwrap_or("no message").to_owned()
-            } else {
-                text
-            }
-        });
-    let message = message
+    let status = response.status().as_u16();
+    let message = failure_message(response)
         .trim_end_matches(ErrorResponse::OUT_OF_SEQUENCE_SUFFIX)
         .to_owned();
     let code = match header_text(response, ErrorCode::HEADER) {
         Some(name) => Some(ErrorCode::from_name(&name)),
-        None => daemon_text::error_code(status.as_u16(), &message),
+        None => daemon_text::error_code(status, &message),
     };
     Error::Api {
         action,
-        status: status.as_u16(),
+        status,
         code,
         message,
     }
 }
 
-/// Percent-encodes all but letters, digits, `-._~` and the bytes in `kept`.
-fn escaped(text: &str, kept: &[u8]) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || kept.contains(&byte) {
-            out.push(byte.into());
-        } else {
-            let _infallible = write!(out, "%{byte:02X}");
-        }
+/// Returns the message in the JSON body, or else the body as text, or else the name of the status.
+fn failure_message(response: &Response<Bytes>) -> String {
+    if let Ok(ErrorResponse { message, .. }) = decode(response.body())
+        && !message.is_empty()
+    {
+        return message;
     }
-    out
+    let text = String::from_utf8_lossy(response.body()).trim().to_owned();
+    if !text.is_empty() {
+        return text;
+    }
+    response.status().canonical_reason().unwrap_or("no message").to_owned()
 }
 
 #[cfg(test)]
@@ -258,9 +268,12 @@ mod tests {
     #[test]
     fn paths_and_parameters_are_escaped() {
         assert_eq!(
-            escaped("/images/127.0.0.1:5000/a b/json", b"/:@"),
+            utf8_percent_encode("/images/127.0.0.1:5000/a b/json", ENCODED_IN_PATH).to_string(),
             "/images/127.0.0.1:5000/a%20b/json"
         );
-        assert_eq!(escaped(r#"{"a":true}"#, b""), "%7B%22a%22%3Atrue%7D");
+        assert_eq!(
+            utf8_percent_encode(r#"{"a":true}"#, ENCODED_IN_QUERY).to_string(),
+            "%7B%22a%22%3Atrue%7D"
+        );
     }
 }

@@ -1,21 +1,22 @@
 //! A client for one daemon's API. It negotiates the API version, and builds calls.
 
-use crate::limits::{API_VERSION_MAX, API_VERSION_MIN, MANAGER_TIMEOUT};
 use hyper::Method;
 use shoal_api::types::{SystemInfo, UserCredentials};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 
+use crate::api_version::ApiVersion;
 use crate::call::{Call, header_text};
 use crate::connections::Connections;
 use crate::endpoint::Endpoint;
+use crate::limits::{API_VERSION_MAX, API_VERSION_MIN, MANAGER_TIMEOUT};
 
 /// A client with a negotiated API version. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
     connections: Connections,
-    version: (u16, u16),
-    /// The daemon is a manager's port for users.
+    version: ApiVersion,
+    /// Whether the connection goes to the port on which a manager serves users, who sign in with certificates.
     is_user: bool,
 }
 
@@ -23,26 +24,23 @@ impl Client {
     /// Connects to the endpoint, or else to another manager that its context names. They are tried in turn, because
     /// each `ssh` may prompt.
     pub async fn connect(endpoint: Endpoint) -> Result<Self, Error> {
-        let outcome = Self::ping(endpoint.clone()).await;
-        let (Err(_), Some(context)) = (&outcome, &endpoint.swarm) else {
-            return outcome;
+        let error = match Self::ping(endpoint.clone()).await {
+            Ok(client) => return Ok(client),
+            Err(error) => error,
+        };
+        let Some(context) = &endpoint.swarm else {
+            return Err(error);
         };
         for host in context.managers.iter().filter(|host| **host != endpoint.host) {
-            let Ok(client) = Self::ping(Endpoint {
+            let fallback = Endpoint {
                 host: host.clone(),
                 ..endpoint.clone()
-            })
-            .await
-            else {
+            };
+            let Ok(client) = Self::ping(fallback).await else {
                 continue;
             };
-            let info: SystemInfo = client
-                .get("/info", "identify the swarm")
-                .fetch()
-                .await
-                .unwrap_or_default();
             // The host may have left, and manage another swarm by now.
-            if info.swarm.cluster.is_some_and(|cluster| cluster.id == context.swarm) {
+            if client.manages_swarm(&context.swarm).await {
                 note(&format!(
                     "WARNING: the manager at {} is unavailable; using {host}",
                     endpoint.host
@@ -50,7 +48,13 @@ impl Client {
                 return Ok(client);
             }
         }
-        outcome
+        Err(error)
+    }
+
+    async fn manages_swarm(&self, swarm_id: &str) -> bool {
+        let call = self.get("/info", "identify the swarm");
+        let info: SystemInfo = call.fetch().await.unwrap_or_default();
+        info.swarm.cluster.is_some_and(|cluster| cluster.id == swarm_id)
     }
 
     /// Pings the daemon and negotiates the newest API version that both sides support.
@@ -60,39 +64,35 @@ impl Client {
             version: API_VERSION_MAX,
             is_user: false,
         };
-        let ping = match Call::unversioned(&client.connections, Method::HEAD, "/_ping", "reach the daemon")
-            .buffered()
-            .await
-        {
+        let call = Call::unversioned(&client.connections, Method::HEAD, "/_ping", "reach the daemon");
+        let ping = match call.buffered().await {
             // A failed ssh login, or a client certificate rejected under TLS 1.3, shows only in the first response.
             Err(Error::Transport { source, .. }) => {
-                return Err(client
-                    .endpoint()
-                    .dialer
-                    .handshake_error(&client.endpoint().host, &source));
+                let endpoint = client.endpoint();
+                return Err(endpoint.dialer.handshake_error(&endpoint.host, &source));
             }
             result => result?,
         };
-        if let Some(version) = header_text(&ping, "api-version").as_deref().and_then(parse_version) {
+        if let Some(version) = header_text(&ping, "api-version").as_deref().and_then(ApiVersion::parse) {
             if version < API_VERSION_MIN {
                 return Err(Error::VersionTooOld {
-                    server: format!("{}.{}", version.0, version.1),
+                    server: version.to_string(),
                 });
             }
             client.version = version.min(API_VERSION_MAX);
         }
         if let Some(list) = header_text(&ping, UserCredentials::MANAGERS_HEADER) {
             client.is_user = true;
-            client
-                .endpoint()
-                .managers
-                .iter()
-                .for_each(|managers| managers.learn(&list));
+            if let Some(managers) = &client.endpoint().managers {
+                managers.learn(&list);
+            }
         }
         Ok(client)
     }
 
-    /// A manager closes the connections of a user who was changed or removed, and cannot say so on them.
+    /// Replaces the error for a lost connection with its likely cause. When a user is changed or removed, the manager
+    /// closes their connections without a message, so this asks it in a new request. Other errors are returned
+    /// unchanged.
     pub async fn explain_lost_connection(&self, error: Error) -> Error {
         let (Error::Transport { action, .. } | Error::Body { action, .. }) = error else {
             return error;
@@ -100,13 +100,17 @@ impl Client {
         if !self.is_user {
             return error;
         }
-        match tokio::time::timeout(MANAGER_TIMEOUT, self.get("/shoal/whoami", action).done()).await {
-            Ok(Err(refusal @ Error::Api { status: 401, .. })) => refusal,
-            Ok(Ok(())) => Error::Task {
+        let whoami = self.get("/shoal/whoami", action).done();
+        let Ok(response) = tokio::time::timeout(MANAGER_TIMEOUT, whoami).await else {
+            return error;
+        };
+        match response {
+            Ok(()) => Error::Task {
                 message: error.to_string(),
                 hint: "your roles may have changed, or the manager may have stopped: run the command again".to_owned(),
             },
-            Ok(Err(_)) | Err(_) => error,
+            Err(refusal @ Error::Api { status: 401, .. }) => refusal,
+            Err(_) => error,
         }
     }
 
@@ -121,44 +125,27 @@ impl Client {
 
     /// Returns the negotiated API version.
     pub fn version(&self) -> String {
-        format!("{}.{}", self.version.0, self.version.1)
+        self.version.to_string()
     }
 
     /// Starts a call. `action` completes "failed to ..." in error messages. `path` must not include the version prefix.
     pub fn call(&self, method: Method, path: impl AsRef<str>, action: &'static str) -> Call<'_> {
-        Call::unversioned(
-            &self.connections,
-            method,
-            &format!("/v{}{}", self.version(), path.as_ref()),
-            action,
-        )
+        let path = format!("/v{}{}", self.version, path.as_ref());
+        Call::unversioned(&self.connections, method, &path, action)
     }
 
+    /// Like [`Self::call`], for a GET request.
     pub fn get(&self, path: impl AsRef<str>, action: &'static str) -> Call<'_> {
         self.call(Method::GET, path, action)
     }
 
+    /// Like [`Self::call`], for a POST request.
     pub fn post(&self, path: impl AsRef<str>, action: &'static str) -> Call<'_> {
         self.call(Method::POST, path, action)
     }
 
+    /// Like [`Self::call`], for a DELETE request.
     pub fn delete(&self, path: impl AsRef<str>, action: &'static str) -> Call<'_> {
         self.call(Method::DELETE, path, action)
-    }
-}
-
-fn parse_version(text: &str) -> Option<(u16, u16)> {
-    let (major, minor) = text.split_once('.')?;
-    Some((major.parse().ok()?, minor.parse().ok()?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn versions_compare_by_their_numbers() {
-        assert!(parse_version("1.9").unwrap() < parse_version("1.41").unwrap());
-        assert_eq!(parse_version("nonsense"), None);
     }
 }

@@ -9,7 +9,6 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-use crate::limits::CLIENT_FILE_BYTES_MAX;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -19,6 +18,7 @@ use shoal_console::input;
 use shoal_fs::{AtomicFile, Durability};
 
 use crate::host::DaemonAddress;
+use crate::limits::CLIENT_FILE_BYTES_MAX;
 
 /// The configuration directory, such as `~/.docker`. It need not exist.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ pub(crate) struct Context {
     /// The addresses of the swarm's managers, if the context is a user's.
     #[serde(skip)]
     pub(crate) managers: Vec<String>,
-    /// Holds a newer list of them. `docker context rm` removes it with the context.
+    /// The file in which commands save the current list of managers. `docker context rm` removes it with the context.
     #[serde(skip)]
     pub(crate) managers_file: PathBuf,
     /// The swarm's ID, if `swarm create` has made the context.
@@ -51,7 +51,7 @@ pub struct SwarmContext {
     pub name: String,
     /// The swarm's ID.
     pub swarm: String,
-    /// The first is the context's own address, and the only one that `docker` uses.
+    /// The managers' addresses. The first is the context's own address, and the only one that `docker` uses.
     pub managers: Vec<DaemonAddress>,
 }
 
@@ -152,6 +152,8 @@ impl ConfigDir {
         }))
     }
 
+    /// Returns a context's directory in the store `meta` or `tls`. Docker names it after the hash of the context's
+    /// name.
     fn context_directory(&self, store: &str, name: &str) -> PathBuf {
         self.0
             .join("contexts")
@@ -159,14 +161,17 @@ impl ConfigDir {
             .join(shoal_syntax::hex::encode(Sha256::digest(name)))
     }
 
+    /// Returns whether a context of this name exists, without reading it.
     pub fn has_context(&self, name: &str) -> bool {
         !is_missing(&self.context_directory("meta", name).join("meta.json"))
     }
 
+    /// Loads a context that `swarm create` has made. Returns `None` for a missing context, and for any other kind.
     pub fn swarm_context(&self, name: &str) -> Result<Option<SwarmContext>, Error> {
         Ok(self.context(name)?.and_then(|context| context.of_swarm(name)))
     }
 
+    /// Creates or replaces the context in Docker's context store.
     pub fn save_swarm_context(&self, context: &SwarmContext) -> Result<(), Error> {
         let managers: Vec<String> = context.managers.iter().map(DaemonAddress::to_string).collect();
         let meta = json!({
@@ -185,13 +190,15 @@ impl ConfigDir {
     /// Makes this the current context, like `docker context use`.
     pub fn select_context(&self, name: &str) -> Result<(), Error> {
         if self.current_context()?.as_deref() != Some(name) {
-            self.update(|settings| drop(settings.insert("currentContext".to_owned(), name.into())))?;
+            self.update(|settings| {
+                settings.insert("currentContext".to_owned(), name.into());
+            })?;
         }
         Ok(())
     }
 }
 
-/// Replaces a file, or the target of a symlink. It keeps its owner, who may have run the command with sudo.
+/// Replaces a file, or the target of a symlink. The file keeps its owner, who may have run the command with sudo.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let temporary = target.with_added_extension("new");

@@ -5,7 +5,6 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::limits::SSH_IDLE_WAIT;
 use bytes::Bytes;
 use http_body_util::combinators::BoxBody;
 use hyper::body::Incoming;
@@ -15,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use shoal_console::error::Error;
 
 use crate::endpoint::Endpoint;
-use crate::host::DaemonAddress;
+use crate::limits::SSH_IDLE_WAIT;
 
 /// A request body: bytes in memory, or a streamed file.
 pub type RequestBody = BoxBody<Bytes, std::io::Error>;
@@ -23,7 +22,7 @@ pub type RequestBody = BoxBody<Bytes, std::io::Error>;
 /// The sending side of an HTTP connection.
 pub(crate) type Connection = SendRequest<RequestBody>;
 
-/// Clones share their idle connections.
+/// Opens connections to an endpoint, and keeps the idle ones that can be reused. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Connections {
     pub(crate) endpoint: Endpoint,
@@ -47,14 +46,11 @@ impl Connections {
     ) -> Result<(Response<Incoming>, Connection), Error> {
         let transport_error = |source| Error::Transport { action, source };
         if let Some(mut connection) = self.take_idle() {
-            return Ok((
-                connection.send_request(request).await.map_err(transport_error)?,
-                connection,
-            ));
+            let response = connection.send_request(request).await.map_err(transport_error)?;
+            return Ok((response, connection));
         }
-        let (mut connection, driver) = handshake(TokioIo::new(self.endpoint.dial().await?))
-            .await
-            .map_err(transport_error)?;
+        let stream = self.endpoint.dial().await?;
+        let (mut connection, driver) = handshake(TokioIo::new(stream)).await.map_err(transport_error)?;
         // The request is queued before the driver starts, so that even an immediate failure reaches it with its cause.
         let response = connection.send_request(request);
         shoal_spawn::spawn(driver.with_upgrades());
@@ -63,16 +59,14 @@ impl Connections {
 
     /// Offers a connection for reuse after its response was read to the end.
     pub(crate) async fn release(&self, mut connection: Connection) {
-        if matches!(self.endpoint.host, DaemonAddress::Ssh(_))
-            && matches!(
-                tokio::time::timeout(SSH_IDLE_WAIT, connection.ready()).await,
-                Ok(Ok(()))
-            )
-        {
-            self.idle
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push(connection);
+        if self.endpoint.ssh_host().is_none() {
+            return;
+        }
+        let readiness = tokio::time::timeout(SSH_IDLE_WAIT, connection.ready()).await;
+        let is_idle = readiness.is_ok_and(|ready| ready.is_ok());
+        if is_idle {
+            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            idle.push(connection);
         }
     }
 

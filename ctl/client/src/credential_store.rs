@@ -10,7 +10,9 @@ use shoal_api::types::AuthConfig;
 use shoal_console::error::Error;
 
 use crate::config::ConfigDir;
-use crate::registry_auth::{Config, HELPER_PREFIX, TOKEN_USERNAME, is_installed, key_for_server, run_helper};
+use crate::registry_auth::{
+    CredentialSettings, HELPER_PREFIX, TOKEN_USERNAME, is_installed, key_for_server, run_helper,
+};
 
 /// Saves credentials under their server address. Returns the file's path if no helper keeps them.
 pub fn save(directory: &ConfigDir, credentials: &AuthConfig) -> Result<Option<PathBuf>, Error> {
@@ -21,7 +23,7 @@ pub fn save(directory: &ConfigDir, credentials: &AuthConfig) -> Result<Option<Pa
         server_address: registry,
         ..
     } = credentials;
-    let config = directory.settings::<Config>()?;
+    let config = directory.settings::<CredentialSettings>()?;
     let helper = config.helper(registry, is_installed);
     // With a helper, an empty entry records which registries have a login.
     let mut entry = json!({});
@@ -49,7 +51,9 @@ pub fn save(directory: &ConfigDir, credentials: &AuthConfig) -> Result<Option<Pa
         .is_some_and(|helpers| helpers.contains_key(registry));
     let path = directory.update(|settings| {
         // A default helper applies only while the file has no entries, so it is recorded.
-        if let Some(helper) = helper.filter(|_| !has_own_helper) {
+        if let Some(helper) = helper
+            && !has_own_helper
+        {
             settings.insert("credsStore".to_owned(), helper.into());
         }
         settings.entry("auths").or_insert(Value::Null)[registry] = entry;
@@ -59,12 +63,14 @@ pub fn save(directory: &ConfigDir, credentials: &AuthConfig) -> Result<Option<Pa
 
 /// Erases a registry's credentials from its helper and from the file. Returns whether there were any.
 pub fn erase(directory: &ConfigDir, registry: &str) -> Result<bool, Error> {
-    let config = directory.settings::<Config>()?;
+    let config = directory.settings::<CredentialSettings>()?;
     let is_match = |key: &String| key_for_server(key) == registry;
     let in_file = config.auths.iter().flatten().any(|(key, _)| is_match(key));
-    let in_helper = config
-        .helper(registry, is_installed)
-        .map_or(Ok(false), |helper| run(helper, "erase", registry));
+    // If the helper fails, the file is still cleaned before the error is returned.
+    let in_helper = match config.helper(registry, is_installed) {
+        Some(helper) => run(helper, "erase", registry),
+        None => Ok(false),
+    };
     if in_file {
         directory.update(|settings| {
             if let Some(Value::Object(entries)) = settings.get_mut("auths") {
@@ -75,7 +81,7 @@ pub fn erase(directory: &ConfigDir, registry: &str) -> Result<bool, Error> {
     Ok(in_helper? || in_file)
 }
 
-/// Returns `false` if the helper has no such credentials.
+/// Runs one operation of a credential helper. Returns `false` if the helper has no such credentials.
 fn run(helper: &str, operation: &str, request: &str) -> Result<bool, Error> {
     let program = format!("{HELPER_PREFIX}{helper}");
     let output = run_helper(Command::new(&program).arg(operation), request);

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::limits::CONNECT_TIMEOUT;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use shoal_console::error::{AddressOrigin, Error, reason};
@@ -13,6 +12,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
 use crate::host::DaemonAddress;
+use crate::limits::CONNECT_TIMEOUT;
 use crate::ssh::{RootShell, SshStream};
 
 /// A connection over any transport.
@@ -32,6 +32,7 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
+    /// Connects to `host`, and completes the TLS handshake if there is one.
     pub(crate) async fn dial(&self, host: &DaemonAddress) -> Result<Box<dyn Stream>, Error> {
         let connect_error = |source| Error::Connect {
             host: host.to_string(),

@@ -40,36 +40,25 @@ pub async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> Result<
             return Ok(());
         }
         let is_stuck = !status.remaining.is_empty() && status.is_stuck();
-        stuck_since = if is_stuck {
-            stuck_since.or(Some(Instant::now()))
+        if is_stuck {
+            // Wait a while before failing, because a suitable node may be about to return.
+            let since = stuck_since.get_or_insert_with(Instant::now);
+            if since.elapsed() >= STABLE_FOR {
+                return Err(Error::NotDrained {
+                    node: name.to_owned(),
+                    is_kept_by_volume: status.is_kept_by_volume(),
+                    reason: status.message,
+                });
+            }
         } else {
-            None
-        };
-        // Wait a while before failing, because a suitable node may be about to return.
-        if stuck_since.is_some_and(|since| since.elapsed() >= STABLE_FOR) {
-            let mut wanted = status
-                .all
-                .iter()
-                .filter(|task| task.desired_state <= TaskState::Running);
-            let is_remaining = |task: &Task| {
-                status
-                    .remaining
-                    .iter()
-                    .any(|old| old.service_id == task.service_id && old.slot == task.slot)
-            };
-            let is_kept_by_volume =
-                wanted.any(|task| is_remaining(task) && daemon_text::waits_for_volume(&task.status));
-            return Err(Error::NotDrained {
-                node: name.to_owned(),
-                reason: status.message,
-                is_kept_by_volume,
-            });
+            stuck_since = None;
         }
         follow.pause().await?;
     }
 }
 
-/// A swarm with older managers refuses the request, and has no floating addresses.
+/// Returns whether the node is still handing a floating address over to another. A swarm with older managers refuses
+/// the request, and has no floating addresses.
 async fn is_handing_over(client: &Client, id: &str) -> bool {
     let call = client.get("/shoal/swarm/addresses", "read the floating addresses");
     let status: FloatingStatus = call.fetch().await.unwrap_or_default();
@@ -89,16 +78,15 @@ async fn poll_drain(client: &Client, id: &str) -> Result<DrainStatus, Error> {
     // Tasks of a removed service are about to stop, and that service can no longer be queried.
     let wanted = remaining.iter().filter(|task| task.desired_state < TaskState::Remove);
     let services: BTreeMap<String, bool> = wanted.map(|task| (task.service_id.clone(), true)).collect();
-    let all = match services.is_empty() {
-        true => Vec::new(),
-        false => {
-            let service_filter = Filters::from([("service".to_owned(), services)]);
-            client
-                .get("/tasks", "list the tasks")
-                .filters(&service_filter)
-                .fetch()
-                .await?
-        }
+    let all = if services.is_empty() {
+        Vec::new()
+    } else {
+        let of_services = Filters::from([("service".to_owned(), services)]);
+        client
+            .get("/tasks", "list the tasks")
+            .filters(&of_services)
+            .fetch()
+            .await?
     };
     let status = DrainStatus {
         message: node.status.message,
@@ -115,21 +103,15 @@ impl DrainStatus {
     /// remains only while its replacement is not running yet.
     fn for_absent_node(self) -> Self {
         let Self { mut remaining, all, .. } = self;
-        let replacement = |task: &Task| {
-            let same_slot = |other: &&Task| (&other.service_id, other.slot) == (&task.service_id, task.slot);
-            let mut wanted = all
-                .iter()
-                .filter(same_slot)
-                .filter(|other| other.desired_state <= TaskState::Running);
-            let is_served = wanted.clone().any(|other| other.status.state == TaskState::Running);
-            wanted.next().filter(|_| task.slot != 0 && !is_served)
-        };
-        remaining.retain(|task| task.desired_state <= TaskState::Complete || replacement(task).is_some());
+        remaining.retain(|task| {
+            let was_told_to_stop = task.desired_state > TaskState::Complete;
+            !was_told_to_stop || pending_replacement(task, &all).is_some()
+        });
         let error = remaining
             .iter()
-            .filter_map(replacement)
+            .filter_map(|task| pending_replacement(task, &all))
             .map(|task| &task.status.err)
-            .find(|err| !err.is_empty());
+            .find(|error| !error.is_empty());
         let message = match (remaining.len(), error) {
             (0, _) => "drained; the node is unreachable, so its containers may still be running".to_owned(),
             (count, None) => format!("the node is unreachable; tasks left to replace on other nodes: {count}"),
@@ -145,44 +127,98 @@ impl DrainStatus {
         }
     }
 
+    /// Returns whether a task in the slot of a remaining one waits for its local volumes or its home node.
+    fn is_kept_by_volume(&self) -> bool {
+        let is_in_remaining_slot = |task: &Task| self.remaining.iter().any(|old| is_same_slot(old, task));
+        self.all
+            .iter()
+            .any(|task| is_wanted(task) && is_in_remaining_slot(task) && daemon_text::waits_for_volume(&task.status))
+    }
+
     /// Returns whether every remaining task belongs to a service whose replacement tasks are unschedulable or failing.
     /// The check is per service, because not all of its tasks are replaced at once.
     fn is_stuck(&self) -> bool {
+        self.remaining.iter().all(|task| {
+            // On a reachable node, a task that was told to stop will do so without a replacement.
+            let needs_replacement = is_wanted(task) || self.is_away;
+            needs_replacement && self.is_blocked(&task.service_id)
+        })
+    }
+
+    /// Returns whether the service's replacement tasks keep failing, or cannot be scheduled while none is starting.
+    fn is_blocked(&self, service_id: &str) -> bool {
+        let mut remaining = self.remaining.iter().filter(|task| task.service_id == service_id);
+        if remaining.any(|task| self.replacements_fail(task)) {
+            return true;
+        }
+        let wanted = || {
+            self.all
+                .iter()
+                .filter(|task| task.service_id == service_id && is_wanted(task))
+        };
         let is_unschedulable = |task: &Task| task.status.state < TaskState::Assigned && !task.status.err.is_empty();
         // A task that is kept for its data may itself be starting, if its health check has not passed.
-        let is_starting = |task: &Task| {
+        let is_starting_elsewhere = |task: &Task| {
             (TaskState::Assigned..TaskState::Running).contains(&task.status.state)
                 && self.remaining.iter().all(|remaining| remaining.id != task.id)
         };
-        self.remaining.iter().all(|task| {
-            let is_wanted =
-                |other: &&Task| other.service_id == task.service_id && other.desired_state <= TaskState::Running;
-            let others = || self.all.iter().filter(is_wanted);
-            let fails = |remaining: &Task| remaining.service_id == task.service_id && self.replacements_fail(remaining);
-            let is_blocked =
-                self.remaining.iter().any(fails) || (others().any(is_unschedulable) && !others().any(is_starting));
-            (task.desired_state <= TaskState::Running || self.is_away) && is_blocked
-        })
+        wanted().any(is_unschedulable) && !wanted().any(is_starting_elsewhere)
     }
 
     /// Returns whether the task's replacements have failed repeatedly, or failed with no further retry.
     fn replacements_fail(&self, task: &Task) -> bool {
-        let is_replacement = |other: &&Task| {
-            (&other.service_id, other.slot) == (&task.service_id, task.slot) && other.created_at > task.created_at
-        };
-        let replacements = || self.all.iter().filter(is_replacement).filter(|_| task.slot != 0);
-        let has_exited = |task: &&Task| {
-            matches!(
-                task.status.state,
-                TaskState::Complete | TaskState::Failed | TaskState::Rejected
-            )
+        if is_global(task) {
+            return false;
+        }
+        let replacements = || {
+            self.all
+                .iter()
+                .filter(|other| is_same_slot(other, task) && other.created_at > task.created_at)
         };
         // A task that is waiting for its restart delay has the desired state Ready.
-        let is_in_progress = |task: &Task| task.desired_state == TaskState::Running && !has_exited(&task);
-        let no_retry_left = !replacements().any(|task| task.desired_state <= TaskState::Running);
-        !replacements().any(is_in_progress)
-            && replacements().filter(has_exited).count() >= if no_retry_left { 1 } else { FAILURES_MAX }
+        let is_in_progress = |task: &Task| task.desired_state == TaskState::Running && !has_exited(task);
+        if replacements().any(is_in_progress) {
+            return false;
+        }
+        let failures = replacements().filter(|task| has_exited(task)).count();
+        let will_retry = replacements().any(is_wanted);
+        if will_retry {
+            failures >= FAILURES_MAX
+        } else {
+            failures > 0
+        }
     }
+}
+
+/// Returns the task that is to take over the slot of `task`, unless the slot has a running task already.
+fn pending_replacement<'a>(task: &Task, all: &'a [Task]) -> Option<&'a Task> {
+    if is_global(task) {
+        return None;
+    }
+    let mut wanted = all.iter().filter(|other| is_same_slot(other, task) && is_wanted(other));
+    let is_served = wanted.clone().any(|other| other.status.state == TaskState::Running);
+    if is_served { None } else { wanted.next() }
+}
+
+/// The tasks of a global service have no slot, and no task on another node replaces them.
+fn is_global(task: &Task) -> bool {
+    task.slot == 0
+}
+
+fn is_same_slot(left: &Task, right: &Task) -> bool {
+    left.service_id == right.service_id && left.slot == right.slot
+}
+
+/// Returns whether the managers want the task to run, now or after its restart delay.
+fn is_wanted(task: &Task) -> bool {
+    task.desired_state <= TaskState::Running
+}
+
+fn has_exited(task: &Task) -> bool {
+    matches!(
+        task.status.state,
+        TaskState::Complete | TaskState::Failed | TaskState::Rejected
+    )
 }
 
 #[cfg(test)]

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::limits::CONNECT_TIMEOUT;
 use shoal_console::error::{AddressOrigin, Error};
 
 use crate::config::{ConfigDir, SwarmContext};
 use crate::dialer::{Dialer, Stream};
 use crate::host::{DaemonAddress, SshHost};
+use crate::limits::CONNECT_TIMEOUT;
 use crate::managers::Managers;
 use crate::ssh::RootShell;
 
@@ -42,6 +42,7 @@ impl Endpoint {
         }
     }
 
+    /// Returns the daemon's host, if it is reached over SSH.
     pub fn ssh_host(&self) -> Option<&SshHost> {
         if let DaemonAddress::Ssh(host) = &self.host {
             Some(host)
@@ -50,6 +51,7 @@ impl Endpoint {
         }
     }
 
+    /// Returns the selected context, if `swarm create` has made it.
     pub fn swarm_context(&self) -> Option<&SwarmContext> {
         self.swarm.as_deref()
     }
@@ -63,6 +65,7 @@ impl Endpoint {
         self.host.to_string()
     }
 
+    /// Opens a byte stream to the daemon. A user's context falls back to the swarm's other managers.
     pub async fn dial(&self) -> Result<Box<dyn Stream>, Error> {
         match &self.managers {
             Some(managers) => managers.dial(&self.dialer, &self.host).await,

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use percent_encoding::percent_decode_str;
 use shoal_console::error::HostError;
 
 /// The address of a daemon's API.
@@ -54,11 +55,13 @@ impl DaemonAddress {
 }
 
 impl SshHost {
+    /// Parses the part of an address after `ssh://`.
     pub fn parse(text: &str) -> Result<Self, HostError> {
         let (login, path) = text.split_at(text.find('/').unwrap_or(text.len()));
-        let (user, address) = login
-            .rsplit_once('@')
-            .map_or((None, login), |(user, address)| (Some(user), address));
+        let (user, address) = match login.rsplit_once('@') {
+            Some((user, address)) => (Some(user), address),
+            None => (None, login),
+        };
         if user.is_some_and(|user| user.contains(':')) {
             return Err(HostError::SshPassword);
         }
@@ -74,6 +77,7 @@ impl SshHost {
             user: user.map(|user| ssh_word(user, "user name")).transpose()?,
             name: ssh_word(name, "host name")?,
             port,
+            // An empty path, or only a slash, means the default socket.
             socket: (socket.len() > 1).then_some(socket),
         })
     }
@@ -86,17 +90,20 @@ fn ssh_word(text: &str, part: &'static str) -> Result<String, HostError> {
     percent_decode(text).filter(is_word).ok_or(HostError::SshPart(part))
 }
 
+/// Returns `None` if a `%` is not followed by two hexadecimal digits, or if the result is not UTF-8.
 fn percent_decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
+    // The decoder itself would pass a malformed escape through.
+    for after_percent in text.split('%').skip(1) {
+        let digits = after_percent.get(..2)?;
+        if !digits.chars().all(|digit| digit.is_ascii_hexdigit()) {
+            return None;
+        }
     }
-    String::from_utf8(bytes).ok()
+    let decoded = percent_decode_str(text).decode_utf8().ok()?;
+    Some(decoded.into_owned())
 }
 
+/// Splits `address[:port]`, and removes the brackets of an IPv6 address.
 fn split_port(text: &str) -> Result<(&str, Option<u16>), HostError> {
     let (address, port) = match text.rsplit_once(':') {
         // A colon inside a bracketed IPv6 address is not a port separator.
@@ -137,6 +144,7 @@ impl fmt::Display for DaemonAddress {
     }
 }
 
+/// Formats `address[:port]`, with brackets around an IPv6 address.
 fn authority(address: &str, port: Option<u16>) -> String {
     let port = port.map(|port| format!(":{port}")).unwrap_or_default();
     if address.contains(':') {

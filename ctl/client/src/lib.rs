@@ -7,6 +7,7 @@
 //!
 //! The other public modules have the typed requests and the waits that several commands share.
 
+mod api_version;
 mod call;
 mod client;
 mod config;
@@ -36,6 +37,7 @@ pub mod task_logs;
 mod tls;
 pub mod volume_records;
 
+pub use api_version::ApiVersion;
 pub use call::{Call, Filters, header_text};
 pub use client::Client;
 pub use config::{ConfigDir, SwarmContext};

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use crate::api_version::ApiVersion;
+
 /// The newest API version that this client supports. It negotiates down for older servers.
-pub const API_VERSION_MAX: (u16, u16) = (1, 50);
+pub const API_VERSION_MAX: ApiVersion = ApiVersion { major: 1, minor: 50 };
 /// The oldest API version that this client supports. Older ones have no job modes and no `status` in service lists.
-pub const API_VERSION_MIN: (u16, u16) = (1, 41);
+pub const API_VERSION_MIN: ApiVersion = ApiVersion { major: 1, minor: 41 };
 /// The maximum size of a JSON response. A list of 100,000 tasks is about 200 MB; more indicates a faulty server.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// The maximum line length in a progress or event stream. Messages are under 1 kB; this guards against a server that

@@ -7,7 +7,6 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
-use crate::limits::{MANAGER_TIMEOUT, NEXT_MANAGER_DELAY};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http_body_util::Empty;
@@ -22,12 +21,16 @@ use tokio::time::timeout;
 use crate::config::replace;
 use crate::dialer::{Dialer, Stream};
 use crate::host::DaemonAddress;
+use crate::limits::{MANAGER_TIMEOUT, NEXT_MANAGER_DELAY};
 
+/// The managers that a user's context can fall back to.
 #[derive(Debug)]
 pub(crate) struct Managers {
+    /// Their addresses, as of the last command.
     known: Vec<String>,
+    /// Where the addresses are saved for later commands.
     file: PathBuf,
-    /// A command stays with one manager while it can, because images and execs belong to one.
+    /// The manager in use. A command stays with it while it can, because images and execs exist on only one node.
     chosen: Mutex<Option<DaemonAddress>>,
 }
 
@@ -40,31 +43,21 @@ impl Managers {
         }
     }
 
-    /// Saves the list in the response to a ping. It is empty for a client that is not signed in.
+    /// Saves the comma-separated addresses from the response to a ping. The list is empty for a client that is not
+    /// signed in.
     pub(crate) fn learn(&self, list: &str) {
         if !list.is_empty() && list != self.known.join(",") {
-            let _read_only = replace(&self.file, list);
+            // The configuration directory may be read-only, and the command works without the new list.
+            let _ignored = replace(&self.file, list);
         }
     }
 
     /// Connects to `first`, or else to another manager.
     pub(crate) async fn dial(&self, dialer: &Dialer, first: &DaemonAddress) -> Result<Box<dyn Stream>, Error> {
-        let chosen = self.chosen.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some(host) = chosen
-            && let Ok(Ok(stream)) = timeout(MANAGER_TIMEOUT, dialer.dial(&host)).await
-        {
+        if let Some(stream) = self.dial_chosen(dialer).await {
             return Ok(stream);
         }
-        let mut hosts = vec![first.clone()];
-        for host in self
-            .known
-            .iter()
-            .filter_map(|address| DaemonAddress::parse(address).ok())
-        {
-            if matches!(host, DaemonAddress::Tcp(..)) && !hosts.contains(&host) {
-                hosts.push(host);
-            }
-        }
+        let hosts = self.candidates(first);
         if hosts.len() == 1 {
             return dialer.dial(first).await;
         }
@@ -75,12 +68,33 @@ impl Managers {
         *self.chosen.lock().unwrap_or_else(PoisonError::into_inner) = Some(host.clone());
         dialer.dial(&host).await
     }
+
+    /// Connects to the manager in use. Returns `None` if there is none yet, or if it is unavailable.
+    async fn dial_chosen(&self, dialer: &Dialer) -> Option<Box<dyn Stream>> {
+        let host = self.chosen.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let outcome = timeout(MANAGER_TIMEOUT, dialer.dial(&host)).await.ok()?;
+        outcome.ok()
+    }
+
+    /// Returns `first`, followed by the other known TCP addresses.
+    fn candidates(&self, first: &DaemonAddress) -> Vec<DaemonAddress> {
+        let mut hosts = vec![first.clone()];
+        for address in &self.known {
+            if let Ok(host @ DaemonAddress::Tcp(..)) = DaemonAddress::parse(address)
+                && !hosts.contains(&host)
+            {
+                hosts.push(host);
+            }
+        }
+        hosts
+    }
 }
 
 /// What a ping has shown of a manager.
 enum Probe {
+    /// The manager serves users.
     Serves,
-    /// It responds, but does not serve users. Its response to the next request will say why.
+    /// The manager responds, but does not serve users. Its response to the next request will say why.
     Refuses,
     Failed(Error),
     TimedOut,
@@ -98,12 +112,14 @@ async fn choose(dialer: &Dialer, first: &DaemonAddress, hosts: Vec<DaemonAddress
             probes.push(async move { (probe(dialer, &host).await, host) });
         }
         let Ok(next) = timeout(NEXT_MANAGER_DELAY, probes.next()).await else {
+            // The probes so far are slow. They continue while the next manager is tried.
             continue;
         };
-        let Some((found, host)) = next else {
+        let Some((outcome, host)) = next else {
+            // All probes have ended, and no manager serves users.
             return responding.ok_or(error);
         };
-        match found {
+        match outcome {
             Probe::Serves => return Ok(host),
             Probe::Refuses => responding = responding.or(Some(host)),
             Probe::Failed(failure) if host == *first => error = failure,
@@ -141,10 +157,7 @@ async fn ping(dialer: &Dialer, host: &DaemonAddress) -> Result<Probe, Error> {
     })?;
     let response = connection.send_request(request);
     shoal_spawn::spawn(driver);
-    let serves_users = response
-        .await
-        .map_err(failed)?
-        .headers()
-        .contains_key(UserCredentials::MANAGERS_HEADER);
+    let response = response.await.map_err(failed)?;
+    let serves_users = response.headers().contains_key(UserCredentials::MANAGERS_HEADER);
     Ok(if serves_users { Probe::Serves } else { Probe::Refuses })
 }

@@ -1,4 +1,7 @@
 //! Follows moves until each has an outcome or is stuck. Ctrl-C stops the watch but not the moves.
+//!
+//! A move takes a task and its local volumes to another node. Its *obstacle* is the reason why the task does not start
+//! there; a move whose obstacle persists is *stuck*.
 
 use std::time::Duration;
 
@@ -37,49 +40,54 @@ pub fn note_groups(moves: &[Move]) {
 /// Waits for the moves. Fails if one of them does not succeed.
 pub async fn wait(client: &Client, moves: Vec<Move>, screen: Screen) -> Result<(), Error> {
     let mut follow = Follow::new(Operation::Move, screen)?;
-    let mut watched: Vec<Watched> = moves
+    let mut watched: Vec<WatchedMove> = moves
         .into_iter()
-        .map(|status| Watched {
+        .map(|status| WatchedMove {
             status,
             since: Instant::now(),
         })
         .collect();
     let is_live = follow.screen.is_live();
     loop {
-        watched
+        for entry in &watched {
+            follow.screen.show(&line(&entry.status, is_live))?;
+        }
+        if watched
             .iter()
-            .try_for_each(|it| follow.screen.show(&line(&it.status, is_live)))?;
-        if watched.iter().all(|it| is_settled(&it.status, it.since.elapsed())) {
-            return Error::all(watched.into_iter().filter_map(|it| failure(it.status)).collect());
+            .all(|entry| is_settled(&entry.status, entry.since.elapsed()))
+        {
+            let failures = watched.into_iter().filter_map(|entry| failure(entry.status));
+            return Error::all(failures.collect());
         }
         follow.pause().await?;
         let listed = follow.fetch(|| fetch_moves(client)).await?;
-        watched.iter_mut().try_for_each(|it| it.update(&listed))?;
+        for entry in &mut watched {
+            entry.update(&listed)?;
+        }
     }
 }
 
-struct Watched {
+struct WatchedMove {
     status: Move,
     /// When the phase last changed, or an obstacle appeared or disappeared.
     since: Instant,
 }
 
-impl Watched {
+impl WatchedMove {
     fn update(&mut self, listed: &[Move]) -> Result<(), Error> {
-        let Some(status) = listed.iter().find(|it| it.id == self.status.id) else {
+        let Some(status) = listed.iter().find(|status| status.id == self.status.id) else {
             // The managers list only the most recent of the finished moves.
-            let missing = || Error::NotFound {
+            if has_outcome(&self.status) {
+                return Ok(());
+            }
+            return Err(Error::NotFound {
                 kind: "move",
                 name: self.status.id.clone(),
-            };
-            return if has_outcome(&self.status) {
-                Ok(())
-            } else {
-                Err(missing())
-            };
+            });
         };
-        let stage = |it: &Move| (it.phase, it.obstacle.is_empty());
-        if stage(status) != stage(&self.status) {
+        let phase_changed = status.phase != self.status.phase;
+        let obstacle_came_or_went = status.obstacle.is_empty() != self.status.obstacle.is_empty();
+        if phase_changed || obstacle_came_or_went {
             self.since = Instant::now();
         }
         self.status.clone_from(status);
@@ -103,6 +111,7 @@ fn is_settled(status: &Move, elapsed: Duration) -> bool {
     }
 }
 
+/// Returns the error for a settled move, or `None` if it has succeeded.
 fn failure(status: Move) -> Option<Error> {
     let subject = match &status.members[..] {
         [] => format!("{} {}", status.kind, status.name),
@@ -122,17 +131,20 @@ fn failure(status: Move) -> Option<Error> {
                 reason,
             })
         }
-        _ => Some(Error::MoveStuck {
-            id: status.id,
-            subject,
-            target,
-            reason: status.obstacle,
-        }),
+        MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping | MovePhase::Committed => {
+            Some(Error::MoveStuck {
+                id: status.id,
+                subject,
+                target,
+                reason: status.obstacle,
+            })
+        }
     }
 }
 
 fn line(status: &Move, is_live: bool) -> Line {
-    let (source, target) = (&status.from.hostname, &status.to.hostname);
+    let source = &status.from.hostname;
+    let target = &status.to.hostname;
     let text = match status.phase {
         MovePhase::Copying => format!("copying from {source} to {target}"),
         MovePhase::Stopping if status.idle => "copying the last changes".to_owned(),
@@ -144,12 +156,12 @@ fn line(status: &Move, is_live: bool) -> Line {
         MovePhase::Started => format!("moved to {target}"),
         phase @ (MovePhase::Checking | MovePhase::Aborted | MovePhase::Abandoned) => phase_name(phase).to_owned(),
     };
-    match copied(status).filter(|_| is_live) {
-        Some(copied) => Line {
+    match copied(status) {
+        Some(copied) if is_live => Line {
             bar: Some((status.progress.done, status.progress.total)),
             ..Line::new(&status.name, format!("{text} {copied}"))
         },
-        None => Line::new(&status.name, text),
+        _ => Line::new(&status.name, text),
     }
 }
 

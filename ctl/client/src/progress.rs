@@ -23,7 +23,9 @@ pub async fn follow_progress(call: Call<'_>, action: &'static str, mut screen: S
             screen.close();
             return Err(Error::Stream { action, message });
         }
-        aux = message.aux.clone().unwrap_or(aux);
+        if let Some(latest) = &message.aux {
+            aux = latest.clone();
+        }
         show(&mut screen, message)?;
     }
     screen.close();
@@ -32,10 +34,14 @@ pub async fn follow_progress(call: Call<'_>, action: &'static str, mut screen: S
 
 /// Returns the error that a message reports.
 pub fn failure(message: &ProgressMessage) -> Option<String> {
-    let detail = message.error_detail.as_ref().map(|detail| detail.message.clone());
-    detail.or_else(|| (!message.error.is_empty()).then(|| message.error.clone()))
+    match &message.error_detail {
+        Some(detail) => Some(detail.message.clone()),
+        None if message.error.is_empty() => None,
+        None => Some(message.error.clone()),
+    }
 }
 
+/// Shows one message. A message about the progress of a layer replaces the earlier line of that layer.
 pub fn show(screen: &mut Screen, message: ProgressMessage) -> Result<(), Error> {
     if !message.stream.is_empty() {
         return screen.print_line(message.stream.trim_end_matches('\n'));
@@ -43,15 +49,12 @@ pub fn show(screen: &mut Screen, message: ProgressMessage) -> Result<(), Error> 
     if message.status.is_empty() {
         return Ok(());
     }
-    if message.id.is_empty() || message.progress_detail.is_none() {
-        let text = if message.id.is_empty() {
-            message.status
-        } else {
-            format!("{}: {}", message.id, message.status)
-        };
-        return screen.print_line(&text);
+    if message.id.is_empty() {
+        return screen.print_line(&message.status);
     }
-    let detail = message.progress_detail.unwrap_or_default();
+    let Some(detail) = message.progress_detail else {
+        return screen.print_line(&format!("{}: {}", message.id, message.status));
+    };
     let mut line = Line::new(message.id, message.status);
     if detail.total > 0
         && let (Ok(current), Ok(total)) = (u64::try_from(detail.current), u64::try_from(detail.total))

@@ -27,10 +27,10 @@ impl Endpoint {
             };
             let lower = format!("{kind}_proxy");
             for name in [lower.to_ascii_uppercase(), lower] {
-                if variables
+                let is_set = variables
                     .iter()
-                    .all(|variable| variable.split('=').next() != Some(&name))
-                {
+                    .any(|variable| variable.split('=').next() == Some(&name));
+                if !is_set {
                     variables.push(format!("{name}={value}"));
                 }
             }

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
 
-use crate::limits::CLIENT_FILE_BYTES_MAX;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
@@ -18,6 +17,7 @@ use shoal_console::streams::note;
 use shoal_syntax::reference::Parts;
 
 use crate::client::Client;
+use crate::limits::CLIENT_FILE_BYTES_MAX;
 
 /// Returns the header value for an image. The credentials are empty if there are none for its registry.
 pub fn for_image(client: &Client, image: &str) -> Result<String, Error> {
@@ -31,7 +31,7 @@ pub fn for_registry(client: &Client, registry: &str) -> Result<AuthConfig, Error
 
 /// Returns the credentials of every registry that `config.json` names. A build can pull from any of them.
 pub fn all(client: &Client) -> Result<BTreeMap<String, AuthConfig>, Error> {
-    let config = client.endpoint().config.settings::<Config>()?;
+    let config = client.endpoint().config.settings::<CredentialSettings>()?;
     let keys = config
         .auths
         .iter()
@@ -44,7 +44,8 @@ pub fn all(client: &Client) -> Result<BTreeMap<String, AuthConfig>, Error> {
         .collect())
 }
 
-fn find(config: &Config, registry: &str) -> AuthConfig {
+/// Looks up a registry's credentials. A failure prints a warning and gives empty credentials.
+fn find(config: &CredentialSettings, registry: &str) -> AuthConfig {
     let answer = config.helper(registry, is_installed).map(|helper| {
         let program = format!("{HELPER_PREFIX}{helper}");
         from_helper(Command::new(&program).arg("get"), registry)
@@ -82,20 +83,23 @@ fn key_of(host: &str) -> &str {
     }
 }
 
+/// The parts of `config.json` that hold credentials, or name the helpers that hold them.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Config {
+pub(crate) struct CredentialSettings {
     pub(crate) auths: Option<BTreeMap<String, AuthConfig>>,
     creds_store: Option<String>,
     pub(crate) cred_helpers: Option<BTreeMap<String, String>>,
 }
 
-impl Config {
+impl CredentialSettings {
     /// Returns the name of the helper that holds a registry's credentials, or `None` if they are in the file.
     pub(crate) fn helper(&self, registry: &str, is_installed: impl Fn(&str) -> bool) -> Option<&str> {
         let store = self.creds_store.as_deref().unwrap_or_default();
         let has_helpers = self.cred_helpers.as_ref().is_some_and(|helpers| !helpers.is_empty());
-        if store.is_empty() && !has_helpers && self.auths.as_ref().is_none_or(BTreeMap::is_empty) {
+        let has_entries = self.auths.as_ref().is_some_and(|entries| !entries.is_empty());
+        // Without any settings, `docker` uses the platform's default helper if that is installed.
+        if store.is_empty() && !has_helpers && !has_entries {
             let default = if is_installed("pass") { "pass" } else { "secretservice" };
             return is_installed(&format!("{HELPER_PREFIX}{default}")).then_some(default);
         }
@@ -111,9 +115,10 @@ impl Config {
                 .is_ok_and(|found| !found.password.is_empty() || !found.identity_token.is_empty())
         };
         let stored = self.stored(registry);
-        answer
-            .filter(|answer| has_secret(answer) || !has_secret(&stored))
-            .unwrap_or(stored)
+        match answer {
+            Some(answer) if has_secret(&answer) || !has_secret(&stored) => answer,
+            _ => stored,
+        }
     }
 
     /// Returns the entry in `auths`. Its key may be a URL, such as `https://HOST/v2/`.
@@ -145,8 +150,10 @@ fn host_of(key: &str) -> &str {
     rest.split_once('/').map_or(rest, |(host, _)| host)
 }
 
+/// Returns whether the program is on the `PATH`.
 pub(crate) fn is_installed(program: &str) -> bool {
-    std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|it| it.join(program).is_file()))
+    std::env::var_os("PATH")
+        .is_some_and(|path| std::env::split_paths(&path).any(|directory| directory.join(program).is_file()))
 }
 
 /// Runs a helper and returns its output, or `None` if it has no credentials. A helper that fails prints the reason.
@@ -156,10 +163,10 @@ pub(crate) fn run_helper(command: &mut Command, request: &str) -> io::Result<Opt
         // If the helper exits without reading, its status and output say why.
         let _ignored = input.write_all(request.as_bytes());
     }
-    let output = child
-        .stdout
-        .take()
-        .map_or(Ok(Vec::new()), |output| read_bounded(output, CLIENT_FILE_BYTES_MAX))?;
+    let output = match child.stdout.take() {
+        Some(stdout) => read_bounded(stdout, CLIENT_FILE_BYTES_MAX)?,
+        None => Vec::new(),
+    };
     let status = child.wait()?;
     if !status.success() {
         return match String::from_utf8_lossy(&output).trim() {
@@ -219,7 +226,7 @@ mod tests {
 
     use super::*;
 
-    fn config(value: Value) -> Config {
+    fn config(value: Value) -> CredentialSettings {
         serde_json::from_value(value).unwrap()
     }
 
@@ -280,12 +287,12 @@ mod tests {
             [Some("own"), None, Some("all")]
         );
         assert_eq!(config(json!({"auths": {"a": {}}})).helper("a", |_| true), None);
-        assert_eq!(Config::default().helper("a", |_| true), Some("pass"));
+        assert_eq!(CredentialSettings::default().helper("a", |_| true), Some("pass"));
         assert_eq!(
-            Config::default().helper("a", |program| program != "pass"),
+            CredentialSettings::default().helper("a", |program| program != "pass"),
             Some("secretservice")
         );
-        assert_eq!(Config::default().helper("a", |_| false), None);
+        assert_eq!(CredentialSettings::default().helper("a", |_| false), None);
     }
 
     #[test]

@@ -7,14 +7,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::limits::{CONNECT_TIMEOUT, MANAGER_TIMEOUT};
 use shoal_console::error::{AddressOrigin, Error, HostError};
 use shoal_console::streams::note;
 
-use crate::config::{ConfigDir, is_missing};
+use crate::config::{ConfigDir, SwarmContext, is_missing};
 use crate::dialer::Dialer;
 use crate::endpoint::Endpoint;
 use crate::host::{DEFAULT_SOCKET, DaemonAddress};
+use crate::limits::{CONNECT_TIMEOUT, MANAGER_TIMEOUT};
 use crate::managers::Managers;
 use crate::tls::{TlsSettings, identity_in};
 
@@ -38,6 +38,80 @@ pub struct TlsSelection {
     pub key: Option<PathBuf>,
 }
 
+/// Where the client's certificate and its key are stored.
+#[derive(Debug)]
+pub struct IdentityFiles {
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+}
+
+/// A context's name, and the setting that has selected it.
+struct SelectedContext {
+    name: String,
+    selected_by: &'static str,
+}
+
+/// The selected daemon, before its address is parsed and its TLS files are loaded.
+struct SelectedDaemon {
+    address: String,
+    origin: AddressOrigin,
+    tls: Option<TlsSettings>,
+    managers: Option<Arc<Managers>>,
+    swarm: Option<Arc<SwarmContext>>,
+}
+
+impl SelectedDaemon {
+    /// Applies the TLS settings only to a TCP address.
+    fn into_endpoint(self, config: ConfigDir) -> Result<Endpoint, Error> {
+        let host = self.host()?;
+        let tls = match self.tls {
+            Some(settings) if matches!(host, DaemonAddress::Tcp(..)) => Some(settings.load()?),
+            _ => None,
+        };
+        let has_other_managers = self.swarm.as_ref().is_some_and(|swarm| swarm.managers.len() > 1);
+        let ssh_timeout = if has_other_managers {
+            MANAGER_TIMEOUT
+        } else {
+            CONNECT_TIMEOUT
+        };
+        let dialer = Dialer {
+            origin: self.origin,
+            tls,
+            shell: None,
+            ssh_timeout,
+        };
+        Ok(Endpoint {
+            host,
+            dialer,
+            managers: self.managers,
+            swarm: self.swarm,
+            config,
+        })
+    }
+
+    fn host(&self) -> Result<DaemonAddress, Error> {
+        DaemonAddress::parse(&self.address).map_err(|source| invalid_address(&self.address, &self.origin, source))
+    }
+
+    /// Removes the client's certificate from the TLS settings. If the daemon is verified, returns where the certificate
+    /// is, or where it belongs if there is none yet.
+    fn take_identity(&mut self) -> Option<IdentityFiles> {
+        let tls = self.tls.as_mut()?;
+        let identity = tls.identity.take();
+        if !tls.verify {
+            return None;
+        }
+        if let Some((certificate, key)) = identity {
+            return Some(IdentityFiles { certificate, key });
+        }
+        let ca = tls.ca.as_ref()?;
+        Some(IdentityFiles {
+            certificate: ca.with_file_name("cert.pem"),
+            key: ca.with_file_name("key.pem"),
+        })
+    }
+}
+
 impl Selection {
     /// Returns the directory of Docker's client configuration.
     pub fn config_dir(&self) -> ConfigDir {
@@ -46,120 +120,101 @@ impl Selection {
 
     /// Selects the daemon and loads its TLS files. Does not connect.
     pub fn endpoint(&self) -> Result<Endpoint, Error> {
-        self.endpoint_with(|_| ())
-    }
-
-    /// Like [`Self::endpoint`], without the client's certificate, which may have expired. Also returns the paths of that and its key.
-    pub fn anonymous_endpoint(&self) -> Result<(Endpoint, [PathBuf; 2]), Error> {
-        let mut paths = None;
-        let endpoint = self.endpoint_with(|tls| {
-            let beside_ca = |ca: &PathBuf| ["cert.pem", "key.pem"].map(|name| ca.with_file_name(name));
-            let identity = tls.identity.take();
-            if tls.verify {
-                paths = identity.map(Into::into).or_else(|| tls.ca.as_ref().map(beside_ca));
-            }
-        })?;
-        Ok((
-            endpoint,
-            paths.ok_or_else(|| {
-                usage_error(
-                    "a token is sent only over verified TLS",
-                    "select the context that shoal user create wrote",
-                )
-            })?,
-        ))
-    }
-
-    fn endpoint_with(&self, adjust: impl FnOnce(&mut TlsSettings)) -> Result<Endpoint, Error> {
         let config = self.config_dir();
-        let mut managers = None;
-        let mut swarm = None;
-        let (origin, address, tls) = match self.selected_context(&config)? {
-            Some((name, selected_by)) if name != DEFAULT_CONTEXT => {
-                let context = config.context(&name)?;
-                let context = context.ok_or_else(|| Error::NoContext {
-                    name: name.clone(),
-                    selected_by,
-                })?;
-                if self.tls != TlsSelection::default() {
-                    return Err(usage_error(
-                        format!("conflicting options: TLS flags do not apply to context {name:?}"),
-                        "a context has its own TLS settings: remove the flags, or name the daemon with --host",
-                    ));
-                }
-                swarm = context.of_swarm(&name).map(Arc::new);
-                let ca = Some(context.tls_dir.join("ca.pem")).filter(|path| !is_missing(path));
-                let tls = TlsSettings {
-                    verify: !context.skip_tls_verify,
-                    ca,
-                    identity: identity_in(&context.tls_dir),
-                };
-                if tls.verify && tls.ca.is_some() && context.host.starts_with("tcp://") {
-                    managers = Some(Arc::new(Managers::new(context.managers, context.managers_file)));
-                }
-                let uses_tls = !tls.verify || tls.ca.is_some() || tls.identity.is_some();
-                (
-                    AddressOrigin::Context { name, selected_by },
-                    context.host,
-                    uses_tls.then_some(tls),
-                )
-            }
-            _ => {
-                let tls = self.tls.settings()?;
-                let (origin, address) = self.given_address().unwrap_or_else(|| {
-                    let tls_by_flag = tls.is_some() && self.tls != TlsSelection::default();
-                    (
-                        AddressOrigin::Default,
-                        if tls_by_flag {
-                            "tcp://localhost:2376"
-                        } else {
-                            local_socket()
-                        }
-                        .to_owned(),
-                    )
-                });
-                (origin, address, tls)
-            }
+        self.select_daemon(&config)?.into_endpoint(config)
+    }
+
+    /// Like [`Self::endpoint`], without the client's certificate, which may have expired. Also returns where a new one
+    /// belongs. Fails unless the daemon is reached over verified TLS.
+    pub fn anonymous_endpoint(&self) -> Result<(Endpoint, IdentityFiles), Error> {
+        let config = self.config_dir();
+        let mut daemon = self.select_daemon(&config)?;
+        let identity = daemon.take_identity();
+        let endpoint = daemon.into_endpoint(config)?;
+        match identity {
+            Some(files) if endpoint.dialer.tls.is_some() => Ok((endpoint, files)),
+            _ => Err(Error::usage(
+                "a token is sent only over verified TLS",
+                "select the context that shoal user create wrote",
+            )),
+        }
+    }
+
+    fn select_daemon(&self, config: &ConfigDir) -> Result<SelectedDaemon, Error> {
+        match self.selected_context(config)? {
+            Some(context) if context.name != DEFAULT_CONTEXT => self.daemon_of_context(config, context),
+            _ => self.daemon_without_context(),
+        }
+    }
+
+    fn daemon_of_context(&self, config: &ConfigDir, selected: SelectedContext) -> Result<SelectedDaemon, Error> {
+        let SelectedContext { name, selected_by } = selected;
+        let Some(context) = config.context(&name)? else {
+            return Err(Error::NoContext { name, selected_by });
         };
-        let host = DaemonAddress::parse(&address).map_err(|source| invalid_address(&address, &origin, source))?;
-        let tls = match tls {
-            Some(mut settings) if matches!(host, DaemonAddress::Tcp(..)) => {
-                adjust(&mut settings);
-                Some(settings.load()?)
-            }
-            _ => None,
+        if self.has_tls_flags() {
+            return Err(Error::usage(
+                format!("conflicting options: TLS flags do not apply to context {name:?}"),
+                "a context has its own TLS settings: remove the flags, or name the daemon with --host",
+            ));
+        }
+        let swarm = context.of_swarm(&name).map(Arc::new);
+        let tls = TlsSettings {
+            verify: !context.skip_tls_verify,
+            ca: Some(context.tls_dir.join("ca.pem")).filter(|path| !is_missing(path)),
+            identity: identity_in(&context.tls_dir),
         };
-        let has_other_managers = swarm.as_ref().is_some_and(|swarm| swarm.managers.len() > 1);
-        let ssh_timeout = if has_other_managers {
-            MANAGER_TIMEOUT
+        // Only the context's own CA can prove that another manager belongs to the same swarm.
+        let verifies_with_own_ca = tls.verify && tls.ca.is_some() && context.host.starts_with("tcp://");
+        let managers = if verifies_with_own_ca {
+            Some(Arc::new(Managers::new(context.managers, context.managers_file)))
         } else {
-            CONNECT_TIMEOUT
+            None
         };
-        let dialer = Dialer {
-            origin,
-            tls,
-            shell: None,
-            ssh_timeout,
-        };
-        Ok(Endpoint {
-            host,
-            dialer,
+        let uses_tls = context.skip_tls_verify || tls.ca.is_some() || tls.identity.is_some();
+        Ok(SelectedDaemon {
+            address: context.host,
+            origin: AddressOrigin::Context { name, selected_by },
+            tls: uses_tls.then_some(tls),
             managers,
             swarm,
-            config,
         })
     }
 
-    /// Returns the name of the selected context, and the setting that selected it.
-    fn selected_context(&self, config: &ConfigDir) -> Result<Option<(String, &'static str)>, Error> {
+    fn daemon_without_context(&self) -> Result<SelectedDaemon, Error> {
+        let tls = self.tls.settings()?;
+        let has_tls_by_flag = tls.is_some() && self.has_tls_flags();
+        let (origin, address) = match self.given_address() {
+            Some(given) => given,
+            None if has_tls_by_flag => (AddressOrigin::Default, "tcp://localhost:2376".to_owned()),
+            None => (AddressOrigin::Default, local_socket().to_owned()),
+        };
+        Ok(SelectedDaemon {
+            address,
+            origin,
+            tls,
+            managers: None,
+            swarm: None,
+        })
+    }
+
+    fn has_tls_flags(&self) -> bool {
+        self.tls != TlsSelection::default()
+    }
+
+    /// Returns `None` if no context is selected, or if an address overrides it.
+    fn selected_context(&self, config: &ConfigDir) -> Result<Option<SelectedContext>, Error> {
         if let Some(name) = self.context.clone().filter(|name| !name.is_empty()) {
             if self.host.is_some() {
-                return Err(usage_error(
+                return Err(Error::usage(
                     "conflicting options: cannot specify both --host and --context",
                     "remove one of them",
                 ));
             }
-            return Ok(Some((name, "--context")));
+            return Ok(Some(SelectedContext {
+                name,
+                selected_by: "--context",
+            }));
         }
         match (self.given_address(), variable("DOCKER_CONTEXT")) {
             (Some((AddressOrigin::DockerHost, _)), Some(name)) if name != DEFAULT_CONTEXT => {
@@ -169,11 +224,18 @@ impl Selection {
                 Ok(None)
             }
             (Some(_), _) => Ok(None),
-            (None, Some(name)) => Ok(Some((name, "DOCKER_CONTEXT"))),
-            (None, None) => Ok(config.current_context()?.map(|name| (name, "`docker context use`"))),
+            (None, Some(name)) => Ok(Some(SelectedContext {
+                name,
+                selected_by: "DOCKER_CONTEXT",
+            })),
+            (None, None) => Ok(config.current_context()?.map(|name| SelectedContext {
+                name,
+                selected_by: "`docker context use`",
+            })),
         }
     }
 
+    /// Returns the address from `--host`, `SHOAL_HOST` or `DOCKER_HOST`, in that order.
     fn given_address(&self) -> Option<(AddressOrigin, String)> {
         let sources = [
             (AddressOrigin::Flag, self.host.clone()),
@@ -219,7 +281,7 @@ impl TlsSelection {
         let has_identity = self.certificate.is_some() || self.key.is_some();
         if !enabled {
             if has_identity || self.ca.is_some() {
-                return Err(usage_error(
+                return Err(Error::usage(
                     "--tlscacert, --tlscert and --tlskey require TLS",
                     "add --tlsverify",
                 ));
@@ -271,13 +333,6 @@ fn invalid_address(address: &str, origin: &AddressOrigin, source: HostError) -> 
         value,
         origin: origin.clone(),
         source,
-    }
-}
-
-fn usage_error(message: impl Into<String>, hint: &str) -> Error {
-    Error::Usage {
-        message: message.into(),
-        hint: hint.to_owned(),
     }
 }
 

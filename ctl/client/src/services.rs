@@ -12,6 +12,7 @@ use crate::{Client, registry_auth};
 pub struct UpdateOptions {
     /// Ask the daemon to roll back to the previous spec.
     pub rollback: bool,
+    /// In a rollback, keep the current secrets.
     pub keep_secrets: bool,
     pub credentials: Credentials,
 }
@@ -39,10 +40,9 @@ pub async fn fetch(client: &Client, name: &str) -> Result<Service, Error> {
 
 /// Posts a changed spec at the version that was read, and prints the daemon's warnings.
 pub async fn send(client: &Client, service: &Service, spec: &ServiceSpec, options: UpdateOptions) -> Result<(), Error> {
-    submit(client, service, spec, options)
-        .await?
-        .iter()
-        .for_each(|warning| note(warning));
+    for warning in submit(client, service, spec, options).await? {
+        note(&warning);
+    }
     Ok(())
 }
 
@@ -58,14 +58,12 @@ pub async fn submit(
         .post(path, "update the service")
         .query("version", service.version.index.to_string());
     if options.rollback {
-        call = call.query(
-            "rollback",
-            if options.keep_secrets {
-                "keep-secrets"
-            } else {
-                "previous"
-            },
-        );
+        let kind = if options.keep_secrets {
+            "keep-secrets"
+        } else {
+            "previous"
+        };
+        call = call.query("rollback", kind);
     }
     match options.credentials {
         Credentials::Unspecified => {}

@@ -1,6 +1,5 @@
 //! Streaming response bodies: the JSON lines of pull, load and events, and the multiplexed frames of logs and exec.
 
-use crate::limits::STREAM_LINE_BYTES_MAX;
 use bytes::{Buf, Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -8,6 +7,8 @@ use serde::de::DeserializeOwned;
 use shoal_console::error::{Error, FrameError};
 use shoal_console::limits::FRAME_BYTES_MAX;
 use shoal_console::streams::{print_bytes, print_error_bytes};
+
+use crate::limits::STREAM_LINE_BYTES_MAX;
 
 /// Reads a body one JSON value at a time. Values may be separated by whitespace or record separators.
 #[derive(Debug)]
@@ -18,6 +19,7 @@ pub struct JsonStream {
 }
 
 impl JsonStream {
+    /// `action` completes "failed to ..." in error messages.
     pub fn new(body: Incoming, action: &'static str) -> Self {
         Self {
             body,
@@ -47,9 +49,9 @@ impl JsonStream {
 
     /// Takes one complete value off the front of the buffer.
     fn take<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Error> {
-        let blank = |byte: &&u8| byte.is_ascii_whitespace() || **byte == 0x1e;
-        let blanks = self.buffer.iter().take_while(blank).count();
-        self.buffer.advance(blanks);
+        let is_separator = |byte: &&u8| byte.is_ascii_whitespace() || **byte == RECORD_SEPARATOR;
+        let separators = self.buffer.iter().take_while(is_separator).count();
+        self.buffer.advance(separators);
         let mut values = serde_json::Deserializer::from_slice(&self.buffer).into_iter();
         match values.next() {
             None => Ok(None),
@@ -109,6 +111,7 @@ pub struct Frames {
 }
 
 impl Frames {
+    /// Appends received bytes, which may end in the middle of a frame.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
@@ -166,6 +169,8 @@ impl Frames {
 
 /// The size of a frame header in bytes.
 const HEADER: usize = 8;
+/// Precedes each value in a JSON text sequence (RFC 7464).
+const RECORD_SEPARATOR: u8 = 0x1e;
 
 #[cfg(test)]
 mod tests {

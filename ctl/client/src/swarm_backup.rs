@@ -32,8 +32,7 @@ pub async fn save_backup(client: &Client, path: PathBuf, passphrase: String) -> 
         output.write(&chunk)?;
         progress.add(chunk.len());
     }
-    let size = size(i64::try_from(progress.bytes).unwrap_or(i64::MAX), 3);
-    output.finish(&size)?;
+    output.finish(&progress.size())?;
     if request.unencrypted {
         note("WARNING: the backup contains the swarm's keys, tokens and secrets unencrypted: protect it accordingly");
     }
@@ -67,10 +66,7 @@ impl Output {
             })
         } else {
             // Preserve a symlink by replacing its target.
-            let dangling = |_| fs::read_link(&path).map(|target| path.with_file_name("").join(target));
-            let path = fs::canonicalize(&path)
-                .or_else(dangling)
-                .unwrap_or_else(|_| path.clone());
+            let path = symlink_target(&path).unwrap_or_else(|| path.clone());
             AtomicFile::create(&partial_path(&path), &path, 0o600).map(|file| Self::File { file, path })
         };
         opened.map_err(|source| Error::WriteFile { path, source })
@@ -101,6 +97,16 @@ impl Output {
     }
 }
 
+/// Resolves symlinks, including one whose target does not exist yet.
+fn symlink_target(path: &Path) -> Option<PathBuf> {
+    if let Ok(resolved) = fs::canonicalize(path) {
+        return Some(resolved);
+    }
+    let target = fs::read_link(path).ok()?;
+    let directory = path.with_file_name("");
+    Some(directory.join(target))
+}
+
 fn partial_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".part");
@@ -125,11 +131,12 @@ impl Progress {
         self.bytes += bytes as u64;
         if self.last_report.elapsed() >= Duration::from_secs(1) {
             self.last_report = Instant::now();
-            note(&format!(
-                "{} ...",
-                size(i64::try_from(self.bytes).unwrap_or(i64::MAX), 3)
-            ));
+            note(&format!("{} ...", self.size()));
         }
+    }
+
+    fn size(&self) -> String {
+        size(i64::try_from(self.bytes).unwrap_or(i64::MAX), 3)
     }
 }
 

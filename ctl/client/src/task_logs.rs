@@ -29,7 +29,9 @@ pub async fn print_task_tail(client: &Client, service: &str, task: &str) {
             short_id(task)
         ));
     }
-    lines.iter().for_each(|line| note(&format!("    {line}")));
+    for line in lines {
+        note(&format!("    {line}"));
+    }
 }
 
 async fn last_failed(client: &Client, service: &str) -> Result<Option<Task>, Error> {
@@ -49,11 +51,13 @@ async fn fetch_tail(client: &Client, task: &str) -> Result<Vec<String>, Error> {
         .query("tail", FAILURE_LOG_LINES.to_string());
     let response = call.query("archived", "1").response().await?;
     let mut body = response.into_body();
-    let mut is_framed = None;
-    let (mut frames, mut lines) = (Frames::default(), Vec::new());
+    let mut starts_with_frame = None;
+    let mut frames = Frames::default();
+    let mut lines = Vec::new();
     while let Some(chunk) = next_chunk(&mut body, ACTION).await? {
-        // The output of a TTY has no frames, whose headers begin with the stream's number.
-        if !*is_framed.get_or_insert(chunk.first().is_none_or(|byte| *byte <= 3)) {
+        // The output of a TTY has no frames. The first chunk decides for the whole stream.
+        let is_framed = *starts_with_frame.get_or_insert_with(|| could_be_frame(&chunk));
+        if !is_framed {
             lines.extend(String::from_utf8_lossy(&chunk).lines().map(str::to_owned));
             continue;
         }
@@ -66,6 +70,11 @@ async fn fetch_tail(client: &Client, task: &str) -> Result<Vec<String>, Error> {
         }
     }
     Ok(lines)
+}
+
+/// A frame begins with the number of its channel, from 0 to 3. Text does not begin with these bytes.
+fn could_be_frame(bytes: &[u8]) -> bool {
+    bytes.first().is_none_or(|byte| *byte <= 3)
 }
 
 const ACTION: &str = "read the task's logs";

@@ -107,6 +107,7 @@ pub enum Error {
         action: &'static str,
         source: hyper::http::Error,
     },
+    /// The daemon reported an error in the middle of a streaming response.
     #[error("failed to {action}: {message}")]
     Stream { action: &'static str, message: String },
     #[error("open {path}")]
@@ -115,6 +116,7 @@ pub enum Error {
     WriteFile { path: PathBuf, source: io::Error },
     #[error("failed to write the output")]
     Output { source: io::Error },
+    /// The reader of the output has exited, as in `shoal ps | head`. This is not reported, and counts as success.
     #[error("standard output was closed")]
     OutputClosed,
     #[error("failed to read standard input")]
@@ -157,11 +159,12 @@ pub enum Error {
     Local { action: String, source: io::Error },
     #[error(transparent)]
     Command(Diagnosis),
+    /// The failures of a command that acts on several objects. Each is reported by itself.
     #[error("{} of the objects failed", .0.len())]
     Several(Vec<Error>),
 }
 
-/// An error of a type that only its command knows.
+/// An error of a type that only its command knows, with the hint and the exit code that the command has chosen for it.
 #[derive(Debug)]
 pub struct Diagnosis {
     pub error: Box<dyn std::error::Error + Send + Sync>,
@@ -329,7 +332,7 @@ impl Error {
     }
 
     fn hint(&self) -> Option<String> {
-        Some(match self {
+        let hint = match self {
             Self::Connect { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
                 "the socket belongs to root: run the command with sudo, or as a user of the socket's group".into()
             }
@@ -339,7 +342,9 @@ impl Error {
             Self::SshProgram { .. } => "ssh:// addresses need the OpenSSH client on the PATH".into(),
             Self::NoContext { .. } => "`docker context ls` lists the contexts; `--context default` uses none".into(),
             Self::ConfigFile { .. } => "correct the file, or use another directory with --config".into(),
-            Self::VersionTooOld { .. } => "upgrade the daemon; `shoal version` shows the client and server versions".into(),
+            Self::VersionTooOld { .. } => {
+                "upgrade the daemon; `shoal version` shows the client and server versions".into()
+            }
             Self::Unsupported { .. } => "it is dockerd or an older shoald; `shoal version` shows which".into(),
             Self::Transport { .. } | Self::Body { .. } => {
                 "the daemon may be restarting: run the command again, and check its log if that also fails".into()
@@ -347,30 +352,50 @@ impl Error {
             Self::InvalidResponse { .. } | Self::Frames { .. } | Self::NotUpgraded { .. } => {
                 "check with `shoal version` that the address belongs to shoald or dockerd".into()
             }
-            Self::Api { code: Some(ErrorCode::OutOfSequence), .. } => {
-                "the object was changed concurrently: inspect it again and repeat the command".into()
-            }
-            Self::Api { code: Some(ErrorCode::NoLeader), .. } => {
-                "more than half of the managers must be running: start them, or if they are permanently lost, run `shoal swarm recover` to continue with this one".into()
-            }
-            Self::Api { action, status, code, message } => return api_hint(action, *status, *code, message),
-            Self::Stream { message, .. } => return image_hint(message),
+            Self::Api {
+                code: Some(ErrorCode::OutOfSequence),
+                ..
+            } => "the object was changed concurrently: inspect it again and repeat the command".into(),
+            Self::Api {
+                code: Some(ErrorCode::NoLeader),
+                ..
+            } => "more than half of the managers must be running: start them, or if they are permanently lost, \
+                 run `shoal swarm recover` to continue with this one"
+                .into(),
+            Self::Api {
+                action,
+                status,
+                code,
+                message,
+            } => api_hint(action, *status, *code, message)?,
+            Self::Stream { message, .. } => image_hint(message)?,
             Self::Usage { hint, .. } | Self::Task { hint, .. } => hint.clone(),
-            Self::NotDrained { node, is_kept_by_volume: true, .. } => format!(
-                "while the node is up, move its tasks with their data: `shoal node update --availability drain --move-volumes {node}`"
+            Self::NotDrained {
+                node,
+                is_kept_by_volume: true,
+                ..
+            } => format!(
+                "while the node is up, move its tasks with their data: \
+                 `shoal node update --availability drain --move-volumes {node}`"
             ),
-            Self::NotDrained { .. } => {
-                "free up capacity for its tasks on other nodes (see `shoal explain SERVICE`), or stop the node and accept that they are down until it returns".into()
-            }
+            Self::NotDrained { .. } => "free up capacity for its tasks on other nodes (see `shoal explain SERVICE`), \
+                 or stop the node and accept that they are down until it returns"
+                .into(),
             Self::MoveStuck { id, .. } => format!(
-                "the move continues: fix the cause, or return to the source's copy with `shoal move cancel --force {id}`"
+                "the move continues: fix the cause, or return to the source's copy with \
+                 `shoal move cancel --force {id}`"
             ),
-            Self::Interrupted(Operation::Move) => "`shoal move ls` shows its progress, and `shoal move cancel ID` cancels it".into(),
-            Self::Interrupted(Operation::Activity) => "`shoal backup status` shows it, and `shoal backup cancel SERVICE` cancels it".into(),
-            Self::NotFound { kind, .. } | Self::Reference { kind, .. } => return list_command_for(kind).map(|list| format!("`{list}` lists the existing ones")),
-            Self::Command(error) => return error.hint.clone(),
+            Self::Interrupted(Operation::Move) => {
+                "`shoal move ls` shows its progress, and `shoal move cancel ID` cancels it".into()
+            }
+            Self::Interrupted(Operation::Activity) => {
+                "`shoal backup status` shows it, and `shoal backup cancel SERVICE` cancels it".into()
+            }
+            Self::NotFound { kind, .. } | Self::Reference { kind, .. } => listing_hint(kind)?,
+            Self::Command(diagnosis) => diagnosis.hint.clone()?,
             _ => return None,
-        })
+        };
+        Some(hint)
     }
 }
 
@@ -418,15 +443,14 @@ fn api_hint(action: &str, status: u16, code: Option<ErrorCode>, message: &str) -
         let kind = ["service", "node", "task", "network", "image", "container"]
             .into_iter()
             .find(|kind| action.contains(kind));
-        return kind
-            .and_then(list_command_for)
-            .map(|list| format!("`{list}` lists the existing ones"));
+        return kind.and_then(listing_hint);
     }
     image_hint(message)
 }
 
-fn list_command_for(kind: &str) -> Option<&'static str> {
-    Some(match kind {
+/// Names the command that lists the objects of a kind.
+fn listing_hint(kind: &str) -> Option<String> {
+    let command = match kind {
         "service" | "task" | "task or service" => "shoal service ls",
         "node" => "shoal node ls",
         "network" => "shoal network ls",
@@ -435,5 +459,6 @@ fn list_command_for(kind: &str) -> Option<&'static str> {
         "secret" => "shoal secret ls",
         "config" => "shoal config ls",
         _ => return None,
-    })
+    };
+    Some(format!("`{command}` lists the existing ones"))
 }

@@ -43,12 +43,13 @@ impl Follow {
     {
         let started = Instant::now();
         loop {
+            // The response is passed through this variable, so that `attempt` does not depend on its type.
             let mut response = None;
-            self.attempt(
-                started,
-                pin!(async { request().await.map(|value| response = Some(value)) }),
-            )
-            .await?;
+            let step = async {
+                response = Some(request().await?);
+                Ok(())
+            };
+            self.attempt(started, pin!(step)).await?;
             if let Some(response) = response {
                 return Ok(response);
             }
@@ -60,11 +61,9 @@ impl Follow {
         self.pause_for(POLL_INTERVAL).await
     }
 
+    /// Waits for `duration`, unless Ctrl-C comes first.
     pub async fn pause_for(&mut self, duration: Duration) -> Result<(), Error> {
-        tokio::select! {
-            () = sleep(duration) => Ok(()),
-            _ = self.interrupt.recv() => Err(Error::Interrupted(self.operation.clone())),
-        }
+        self.unless_interrupted(sleep(duration)).await
     }
 
     /// Returns the result of `work`, which Ctrl-C abandons.

@@ -20,17 +20,12 @@ pub fn read_hidden(prompt: &str) -> Result<String, Error> {
     let failed = |source| Error::Input { source };
     let mut input = io::stdin().lock();
     if !input.is_terminal() {
-        let line = input
-            .take(KEY_BYTES_MAX + 1)
-            .lines()
-            .next()
-            .unwrap_or(Ok(String::new()))
-            .map_err(failed)?;
-        return if line.len() as u64 > KEY_BYTES_MAX {
-            Err(failed(too_large(KEY_BYTES_MAX)))
-        } else {
-            Ok(line)
-        };
+        let first_line = input.take(KEY_BYTES_MAX + 1).lines().next();
+        let line = first_line.transpose().map_err(failed)?.unwrap_or_default();
+        if line.len() as u64 > KEY_BYTES_MAX {
+            return Err(failed(too_large(KEY_BYTES_MAX)));
+        }
+        return Ok(line);
     }
     let hidden = TerminalMode::hidden()?;
     note(prompt);

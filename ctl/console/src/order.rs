@@ -3,13 +3,12 @@
 use std::cmp::Ordering;
 
 /// Compares two names in natural order.
-pub fn natural(left: &str, right: &str) -> Ordering {
-    let (mut left, mut right) = (left, right);
+pub fn natural(mut left: &str, mut right: &str) -> Ordering {
     loop {
         let (left_part, left_rest) = part(left);
         let (right_part, right_rest) = part(right);
-        let numbers = left_part.starts_with(digit) && right_part.starts_with(digit);
-        let order = if numbers {
+        let are_numbers = left_part.starts_with(is_digit) && right_part.starts_with(is_digit);
+        let order = if are_numbers {
             number_order(left_part, right_part)
         } else {
             left_part.cmp(right_part)
@@ -17,22 +16,28 @@ pub fn natural(left: &str, right: &str) -> Ordering {
         if order != Ordering::Equal || left_part.is_empty() {
             return order;
         }
-        (left, right) = (left_rest, right_rest);
+        left = left_rest;
+        right = right_rest;
     }
 }
 
 /// Splits off the leading run of digits, or of non-digits.
 fn part(text: &str) -> (&str, &str) {
-    let digits = text.starts_with(digit);
-    text.split_at(text.find(|letter: char| digit(letter) != digits).unwrap_or(text.len()))
+    let digits = text.starts_with(is_digit);
+    text.split_at(
+        text.find(|letter: char| is_digit(letter) != digits)
+            .unwrap_or(text.len()),
+    )
 }
 
-fn digit(letter: char) -> bool {
+fn is_digit(letter: char) -> bool {
     letter.is_ascii_digit()
 }
 
+/// Compares runs of digits by value, however long they are.
 fn number_order(left: &str, right: &str) -> Ordering {
-    let (left, right) = (left.trim_start_matches('0'), right.trim_start_matches('0'));
+    let left = left.trim_start_matches('0');
+    let right = right.trim_start_matches('0');
     left.len().cmp(&right.len()).then_with(|| left.cmp(right))
 }
 

@@ -38,21 +38,40 @@ impl Line {
 /// Where progress is shown.
 #[derive(Debug)]
 pub enum Screen {
+    /// Lines are updated in place.
     Terminal {
         lines: MultiProgress,
         bars: HashMap<String, ProgressBar>,
         print: PrintLine,
     },
+    /// A line is printed again whenever its text changes.
     Plain {
-        last: HashMap<String, (String, Option<Instant>)>,
+        /// What was last printed for each ID.
+        last: HashMap<String, PrintedLine>,
         print: PrintLine,
     },
     Quiet,
 }
 
+/// What a plain screen remembers of a line, to avoid repeating it.
+#[derive(Debug)]
+pub struct PrintedLine {
+    /// The line's text, or only its prefix for a countdown.
+    key: String,
+    /// Until then, a line that changes often is not printed again.
+    quiet_until: Option<Instant>,
+}
+
+impl PrintedLine {
+    fn suppresses(&self, line: &Line, key: &str) -> bool {
+        let is_too_soon = line.changes_often && self.quiet_until.is_some_and(|until| Instant::now() < until);
+        self.key == key || is_too_soon
+    }
+}
+
 type PrintLine = fn(&str) -> Result<(), Error>;
 
-/// Less progress than a terminal could show, which a flag asks of the whole process.
+/// A limit on the progress output of the whole process, which a flag such as `--progress` sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restriction {
     Plain = 1,
@@ -71,6 +90,7 @@ fn is_restricted_to(restriction: Restriction) -> bool {
 }
 
 impl Screen {
+    /// Creates the screen that suits standard output, or one that shows nothing if `quiet` is set.
     pub fn new(quiet: bool) -> Self {
         if quiet || is_restricted_to(Restriction::Quiet) {
             Self::Quiet
@@ -143,12 +163,16 @@ impl Screen {
                 } else {
                     &line.text
                 };
-                let is_known = last.get(&line.id).is_some_and(|(known, quiet_until)| {
-                    known == key || (line.changes_often && quiet_until.is_some_and(|until| Instant::now() < until))
-                });
-                if !key.is_empty() && !is_known {
+                let is_suppressed = last.get(&line.id).is_some_and(|printed| printed.suppresses(line, key));
+                if !key.is_empty() && !is_suppressed {
                     let quiet_until = line.changes_often.then(|| Instant::now() + EVIDENCE_INTERVAL);
-                    last.insert(line.id.clone(), (key.to_owned(), quiet_until));
+                    last.insert(
+                        line.id.clone(),
+                        PrintedLine {
+                            key: key.to_owned(),
+                            quiet_until,
+                        },
+                    );
                     print(&format!("{}: {}", line.id, line.text))?;
                 }
             }
@@ -172,7 +196,9 @@ impl Screen {
     /// Leaves the lines on screen, so that later output appears below them.
     pub fn close(&mut self) {
         if let Self::Terminal { bars, .. } = self {
-            bars.values().for_each(ProgressBar::abandon);
+            for bar in bars.values() {
+                bar.abandon();
+            }
         }
     }
 }

@@ -29,8 +29,7 @@ pub(crate) async fn version(args: FormatArgs, client: &Client) -> Result<u8, Err
             "Version": env!("CARGO_PKG_VERSION"),
             "GitCommit": COMMIT,
             "ApiVersion": client.version(),
-            "DefaultAPIVersion": dotted(API_VERSION_MAX),
-            "Os": std::env::consts::OS,
+            "DefaultAPIVersion": API_VERSION_MAX.to_string(), "Os": std::env::consts::OS,
             "Arch": arch(),
         });
         print_formatted(&inspection.render(&[json!({ "Client": client, "Server": server })])?)?;
@@ -40,11 +39,13 @@ pub(crate) async fn version(args: FormatArgs, client: &Client) -> Result<u8, Err
 
 /// Formats the client section. `negotiated` is the API version in use.
 pub(crate) fn client_text(negotiated: &str) -> String {
-    let (oldest, newest) = (dotted(API_VERSION_MIN), dotted(API_VERSION_MAX));
     let mut text = "Client: Shoal\n".to_owned();
     text += &field("Version", env!("CARGO_PKG_VERSION"));
     text += &field("Git commit", COMMIT);
-    text += &field("API version", &format!("{negotiated} (supports {oldest} to {newest})"));
+    text += &field(
+        "API version",
+        &format!("{negotiated} (supports {API_VERSION_MIN} to {API_VERSION_MAX})"),
+    );
     text += &field("OS/Arch", &format!("{}/{}", std::env::consts::OS, arch()));
     text
 }
@@ -82,10 +83,6 @@ fn field(name: &str, value: &str) -> String {
     } else {
         format!(" {:<18} {value}\n", format!("{name}:"))
     }
-}
-
-fn dotted(version: (u16, u16)) -> String {
-    format!("{}.{}", version.0, version.1)
 }
 
 /// Returns this machine's architecture under its Go name.
