@@ -6,7 +6,6 @@
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use shoal_api::types::{self, TaskState, User};
 use shoal_client::stream::JsonStream;
@@ -23,27 +22,28 @@ use crate::failure::describe;
 use crate::hub::Hub;
 use crate::limits::{
     COALESCE, EVENT_SEED, POLL_INTERVAL, READ_SLOW, READ_TIMEOUT, RELOAD_INTERVAL_MIN, RELOAD_REST_FACTOR, REST_MAX,
-    RETRY_MAX, RETRY_MIN,
+    RETRY_BACKOFF,
 };
 use crate::stale::{Selection, Stale};
 use crate::view::{Node, Service, Task, TaskRecord};
 
 /// Follows the daemon, and reconnects with backoff.
 pub(crate) async fn follow(client: Client, hub: Arc<Hub>) -> Infallible {
-    let mut backoff = RETRY_MIN;
+    let mut delays = RETRY_BACKOFF.start();
     loop {
         let started = Instant::now();
         let Err(error) = follow_once(&client, &hub).await;
         // The daemon ends the stream of a client that lags. That is not worth showing if the next attempt succeeds.
-        if started.elapsed() > RETRY_MAX {
-            backoff = RETRY_MIN;
+        if started.elapsed() > RETRY_BACKOFF.longest {
+            delays.reset();
         } else {
             hub.publish(Some(describe(&error)));
         }
-        back_off(&mut backoff).await;
+        sleep(delays.advance()).await;
     }
 }
 
+/// Subscribes to events, and keeps the model current until the connection fails.
 async fn follow_once(client: &Client, hub: &Arc<Hub>) -> Result<Infallible, Error> {
     let events = patiently(hub, subscribe(client, hub)).await?;
     let wake = Arc::new(Notify::new());
@@ -59,6 +59,7 @@ async fn follow_once(client: &Client, hub: &Arc<Hub>) -> Result<Infallible, Erro
     }
 }
 
+/// Requests the events after the last one that the model has seen.
 async fn subscribe(client: &Client, hub: &Hub) -> Result<JsonStream, Error> {
     let last = hub.model().last_event_time;
     let since = match last.map(|time| time.saturating_add(1)) {
@@ -89,7 +90,9 @@ async fn read_events(mut events: JsonStream, hub: Arc<Hub>, wake: Arc<Notify>) -
 
 /// Loads the swarm, and then refetches stale objects until the connection fails.
 async fn keep_current(client: &Client, hub: &Hub, wake: &Notify) -> Result<Infallible, Error> {
-    let (mut next_reload, mut next_poll, mut backoff) = (Instant::now(), Instant::now(), RETRY_MIN);
+    let mut next_reload = Instant::now();
+    let mut next_poll = Instant::now();
+    let mut delays = RETRY_BACKOFF.start();
     loop {
         let started = Instant::now();
         if started >= next_poll {
@@ -116,13 +119,14 @@ async fn keep_current(client: &Client, hub: &Hub, wake: &Notify) -> Result<Infal
                     hub.publish(Some(message));
                 }
                 next_reload = started;
-                back_off(&mut backoff).await;
+                sleep(delays.advance()).await;
                 continue;
             }
             Err(error) => return Err(error),
         }
-        backoff = RETRY_MIN;
-        let (finished, duration) = (Instant::now(), started.elapsed());
+        delays.reset();
+        let finished = Instant::now();
+        let duration = started.elapsed();
         if is_reload {
             next_reload = finished + RELOAD_INTERVAL_MIN.max(duration * RELOAD_REST_FACTOR);
         }
@@ -188,10 +192,9 @@ async fn list_services(client: &Client, selection: &Selection) -> Result<Vec<Ser
     let listed: Vec<types::Service> = call.fetch().await?;
     let mut services: Vec<Service> = listed.into_iter().map(Service::from).collect();
     let mut updating = Selection::default();
-    services
-        .iter()
-        .filter(|service| service.is_updating())
-        .for_each(|service| updating.insert(&service.id));
+    for service in services.iter().filter(|service| service.is_updating()) {
+        updating.insert(&service.id);
+    }
     if updating.is_empty() {
         return Ok(services);
     }
@@ -230,11 +233,6 @@ async fn patiently<T>(hub: &Hub, requests: impl Future<Output = Result<T, Error>
     timeout(READ_TIMEOUT, requests)
         .await
         .unwrap_or_else(|_| Err(stream_error(NOT_RESPONDING)))
-}
-
-async fn back_off(backoff: &mut Duration) {
-    sleep(*backoff).await;
-    *backoff = RETRY_MAX.min(*backoff * 2);
 }
 
 fn stream_error(message: &str) -> Error {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use shoal_backoff::Backoff;
+
 /// Open connections to the dashboard; further ones wait in the listen queue. A browser opens six.
 pub(crate) const CONNECTIONS_MAX: usize = 128;
 /// Open streams of changes or logs. A tab has two, and the remaining connections stay free for other requests.
@@ -30,9 +32,11 @@ pub(crate) const RELOAD_REST_FACTOR: u32 = 100;
 pub(crate) const READ_SLOW: Duration = Duration::from_secs(10);
 /// The further time after which it reconnects, because a connection can die without an error.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// The range of the backoff after a failure. A leader change takes about a second, and each attempt may be an ssh login.
-pub(crate) const RETRY_MIN: Duration = Duration::from_millis(250);
-pub(crate) const RETRY_MAX: Duration = Duration::from_secs(4);
+/// The delays after a failure. A leader change takes about a second, and each attempt may be an ssh login.
+pub(crate) const RETRY_BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(250),
+    longest: Duration::from_secs(4),
+};
 /// Deltas by which a browser may lag before it gets a new snapshot: about six seconds of a busy swarm.
 pub(crate) const DELTA_LAG_MAX: usize = 64;
 /// The longest silence on a stream, so that the page notices a dead tunnel.

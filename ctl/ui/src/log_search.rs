@@ -20,6 +20,7 @@ use crate::failure::{Failure, describe};
 use crate::limits::{SEARCH_LINES_MAX, SEARCH_SERVICES_AT_ONCE};
 use crate::logs::{Entry, Line, LogReader, logs_call};
 
+/// The query of a search. It names either a service or a stack.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Search {
@@ -28,13 +29,14 @@ pub(crate) struct Search {
     /// Unix seconds, like `until`.
     since: u64,
     until: Option<u64>,
+    /// The pattern that lines must match. An empty one matches all.
     #[serde(default)]
     grep: String,
 }
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Found {
+struct SearchResult {
     /// The last of the matches, oldest first.
     lines: VecDeque<Line>,
     is_truncated: bool,
@@ -72,7 +74,7 @@ pub(crate) async fn search(
 
     let searches = stream::iter(services).map(|service| search_service(&app.client, service, &search));
     let mut results = searches.buffer_unordered(SEARCH_SERVICES_AT_ONCE);
-    let mut all = Found::default();
+    let mut all = SearchResult::default();
     while let Some(found) = results.next().await {
         all.merge(found?);
     }
@@ -80,8 +82,8 @@ pub(crate) async fn search(
 }
 
 /// Fails only if the daemon refuses the search. Any other error is part of the result.
-async fn search_service(client: &Client, service: String, search: &Search) -> Result<Found, Failure> {
-    let mut found = Found::default();
+async fn search_service(client: &Client, service: String, search: &Search) -> Result<SearchResult, Failure> {
+    let mut found = SearchResult::default();
     match read(client, &service, search, &mut found).await {
         Ok(()) => {}
         Err(refusal @ Error::Api { status: 400 | 403, .. }) => return Err(refusal.into()),
@@ -96,25 +98,26 @@ async fn search_service(client: &Client, service: String, search: &Search) -> Re
     Ok(found)
 }
 
-async fn read(client: &Client, name: &str, search: &Search, found: &mut Found) -> Result<(), Error> {
+/// Adds a service's matching lines to `found`, which keeps them even if a later error ends the search.
+async fn read(client: &Client, name: &str, search: &Search, found: &mut SearchResult) -> Result<(), Error> {
     let service = match fetch(client, name).await {
         // The nodes may have kept the logs of a service that was removed.
         Err(Error::Api { status: 404, .. }) => None,
         result => Some(result?),
     };
-    let mut call = logs_call(client, name)
+    // Without a pattern, the daemon would apply `tail` before the time range.
+    let pattern = if search.grep.is_empty() { "^" } else { &search.grep };
+    // One line beyond the limit shows that there are too many.
+    let tail = SEARCH_LINES_MAX + 1;
+    let call = logs_call(client, name)
         .query("archived", "1")
         .query("ordered", "1")
-        .query("batched", "1");
-    call = call
+        .query("batched", "1")
         .query("since", search.since.to_string())
-        .query_if("until", search.until.map(|time| time.to_string()));
-    // Without a pattern, `tail` would be taken before the time range. One more line shows that there are too many.
-    call = call.query("grep", if search.grep.is_empty() { "^" } else { &search.grep });
-    let response = call
-        .query("tail", (SEARCH_LINES_MAX + 1).to_string())
-        .response()
-        .await?;
+        .query_if("until", search.until.map(|time| time.to_string()))
+        .query("grep", pattern)
+        .query("tail", tail.to_string());
+    let response = call.response().await?;
     if !task_logs::is_filtered(&response) {
         return Err(Error::Unsupported {
             action: "search the logs",
@@ -133,7 +136,7 @@ async fn read(client: &Client, name: &str, search: &Search, found: &mut Found) -
     Ok(())
 }
 
-impl Found {
+impl SearchResult {
     fn merge(&mut self, other: Self) {
         self.is_truncated |= other.is_truncated;
         self.lines.extend(other.lines);
@@ -144,6 +147,7 @@ impl Found {
         self.errors.dedup();
     }
 
+    /// Drops the oldest lines beyond the limit.
     fn trim(&mut self) {
         self.is_truncated |= self.lines.len() > SEARCH_LINES_MAX;
         self.lines.drain(..self.lines.len().saturating_sub(SEARCH_LINES_MAX));

@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use crate::access::{check_origin, is_prefetch};
 use crate::api::{self, App};
 use crate::failure::Failure;
-use crate::limits::{BODY_BYTES_MAX, CONNECTIONS_MAX, HEADER_TIMEOUT, RETRY_MIN};
+use crate::limits::{BODY_BYTES_MAX, CONNECTIONS_MAX, HEADER_TIMEOUT, RETRY_BACKOFF};
 use crate::terminal::{self, Terminals};
 use crate::{actions, assets, log_search, logs};
 
@@ -33,7 +33,7 @@ pub(crate) async fn serve(listener: TcpListener, app: App) -> Infallible {
             connections.join_next().await;
         }
         let Ok((stream, _)) = listener.accept().await else {
-            tokio::time::sleep(RETRY_MIN).await;
+            tokio::time::sleep(RETRY_BACKOFF.first).await;
             continue;
         };
         let _best_effort = stream.set_nodelay(true);
