@@ -121,42 +121,52 @@ impl AlertCommand {
                 Some(SilenceCommand::Ls(format)) => list_silences(format, client).await,
                 Some(SilenceCommand::Rm { ids }) => remove(client, SILENCES, ids, "end the silence").await,
             },
-            Self::Test { name } => {
-                let sent = client
-                    .post(path_of(CHANNELS, &name)? + "/test", "test the channel")
-                    .done()
-                    .await;
-                sent.and_then(|()| print_line(&format!("The receiver of {name} accepted the test message.")))
-            }
+            Self::Test { name } => send_test_message(&name, client).await,
         };
         outcome.map(|()| EXIT_SUCCESS).map_err(Error::or_unsupported)
     }
 }
 
-async fn add(args: AddArgs, client: &Client) -> Result<(), Error> {
-    let url = match args.url.as_str() {
-        "-" => read_hidden("URL:")?,
-        url if url.contains("://") => url.to_owned(),
-        path if Path::new(path).exists() => read_text(Path::new(path), KEY_BYTES_MAX)?,
-        _ => {
-            return Err(Error::usage(
+async fn send_test_message(name: &str, client: &Client) -> Result<(), Error> {
+    let path = path_of(CHANNELS, name)? + "/test";
+    client.post(path, "test the channel").done().await?;
+    print_line(&format!("The receiver of {name} accepted the test message."))
+}
+
+impl AddArgs {
+    fn read_url(&self) -> Result<String, Error> {
+        match self.url.as_str() {
+            "-" => read_hidden("URL:"),
+            url if url.contains("://") => Ok(url.to_owned()),
+            path if Path::new(path).exists() => read_text(Path::new(path), KEY_BYTES_MAX),
+            _ => Err(Error::usage(
                 "the URL has no scheme and is not a file",
                 "start it with https://, for example",
+            )),
+        }
+    }
+
+    /// Returns an empty string if no flag asks for a password.
+    fn read_password(&self) -> Result<String, Error> {
+        let text = match &self.password_file {
+            Some(path) => read_text(path, KEY_BYTES_MAX)?,
+            None if self.password_stdin => read_hidden("Password:")?,
+            None => return Ok(String::new()),
+        };
+        let password = text.trim_end_matches(['\r', '\n']);
+        if password.is_empty() {
+            return Err(Error::usage(
+                "the password is empty",
+                "give it as one line, or omit the flag",
             ));
         }
-    };
-    let password = match &args.password_file {
-        Some(path) => Some(read_text(path, KEY_BYTES_MAX)?),
-        None if args.password_stdin => Some(read_hidden("Password:")?),
-        None => None,
-    };
-    let password = password.as_deref().map(|text| text.trim_end_matches(['\r', '\n']));
-    if password == Some("") {
-        return Err(Error::usage(
-            "the password is empty",
-            "give it as one line, or omit the flag",
-        ));
+        Ok(password.to_owned())
     }
+}
+
+async fn add(args: AddArgs, client: &Client) -> Result<(), Error> {
+    let url = args.read_url()?;
+    let password = args.read_password()?;
     let request = ChannelRequest {
         name: args.name,
         url: url.trim().to_owned(),
@@ -165,7 +175,7 @@ async fn add(args: AddArgs, client: &Client) -> Result<(), Error> {
         } else {
             args.kind
         },
-        password: password.unwrap_or_default().to_owned(),
+        password,
         ca: args.ca.unwrap_or_default(),
         stacks: args.stack,
         severity: args.severity.unwrap_or_default(),
@@ -187,6 +197,7 @@ async fn add(args: AddArgs, client: &Client) -> Result<(), Error> {
 async fn list_channels(format: &ListFormat, client: &Client) -> Result<(), Error> {
     let channels: Vec<Channel> = client.get(CHANNELS, "list the channels").fetch().await?;
     let row = |channel: Channel| {
+        let failing_since = channel.failing_since.map(|since| human::timestamp(since.0));
         Row::default()
             .with("Name", channel.name)
             .with("Kind", channel.kind.to_string())
@@ -195,13 +206,7 @@ async fn list_channels(format: &ListFormat, client: &Client) -> Result<(), Error
             .with("Severity", channel.severity.to_string())
             .with_flag("Releases", channel.releases)
             .with("Error", channel.error)
-            .with(
-                "FailingSince",
-                channel
-                    .failing_since
-                    .map(|since| human::timestamp(since.0))
-                    .unwrap_or_default(),
-            )
+            .with("FailingSince", failing_since.unwrap_or_default())
     };
     format.print(&Listing {
         table: vec![
@@ -221,10 +226,8 @@ async fn list_channels(format: &ListFormat, client: &Client) -> Result<(), Error
 
 async fn silence(args: SilenceArgs, client: &Client) -> Result<(), Error> {
     // An unset variable in a script would otherwise silence more than was meant.
-    if [&args.problem, &args.stack, &args.service, &args.node]
-        .iter()
-        .any(|value| value.as_deref() == Some(""))
-    {
+    let matchers = [&args.problem, &args.stack, &args.service, &args.node];
+    if matchers.iter().any(|value| value.as_deref() == Some("")) {
         return Err(Error::usage(
             "--problem, --stack, --service or --node is empty",
             "give a name, or omit the flag",
@@ -275,7 +278,8 @@ async fn list_silences(format: &ListFormat, client: &Client) -> Result<(), Error
     })
 }
 
-/// A URL in place of the name would select another endpoint, which looks like an older daemon.
+/// Returns the API path of a channel or a silence. A name with a slash, such as a URL given by mistake, is refused: it
+/// would select an unknown endpoint, and the error would blame an older daemon.
 fn path_of(collection: &str, name: &str) -> Result<String, Error> {
     if name.is_empty() || name.contains('/') {
         return Err(Error::usage(
@@ -295,5 +299,6 @@ async fn remove(client: &Client, path: &str, names: &[String], action: &'static 
             .map_err(Error::or_unsupported)?;
         print_line(name)
     };
-    Error::all(try_each(names, remove_one).await.1)
+    let (_, failures) = try_each(names, remove_one).await;
+    Error::all(failures)
 }

@@ -11,6 +11,7 @@ mod lifecycle;
 mod list;
 mod logs;
 mod network_options;
+mod optional_list;
 mod options;
 mod ports;
 mod run;

@@ -4,6 +4,7 @@
 pub(crate) mod attachment;
 mod connection_flags;
 pub(crate) mod external_ca;
+mod health_flags;
 pub(crate) mod listing_flags;
 pub(crate) mod log_flags;
 pub(crate) mod mount;
@@ -17,6 +18,7 @@ pub(crate) mod timestamp;
 mod wait_flags;
 
 pub(crate) use connection_flags::ConnectionFlags;
+pub(crate) use health_flags::HealthFlags;
 pub(crate) use listing_flags::ListFlags;
 pub(crate) use log_flags::LogFlags;
 pub(crate) use shoal_values::{

@@ -1,7 +1,8 @@
 //! The `shoal` CLI. It is an ordinary API client and talks to the daemon only over HTTP.
 //!
 //! Each management command has a module (`swarm`, `node`, `service`, ...). `flags` parses flag values, `output` formats
-//! results, `transport` connects to the daemon, `follow` waits for operations, and `error` defines errors and exit codes.
+//! results, and `failure` defines the commands' own errors. The crate `shoal-client` connects to the daemon, and
+//! `shoal-console` prints, waits for operations, and defines the common errors and the exit codes.
 
 mod alert;
 mod archive;
@@ -26,11 +27,13 @@ mod output;
 mod plugin;
 mod prune;
 mod route;
+mod samples;
 mod secret_config;
 mod service;
 mod shoald;
 mod simulate;
 mod stack;
+mod staging;
 mod status;
 mod swarm;
 mod system;

@@ -4,9 +4,7 @@ mod change;
 mod command;
 mod list;
 mod remove;
-mod samples;
 mod show;
 mod stats;
 
 pub(crate) use command::NodeCommand;
-pub(crate) use samples::{SampleFlags, Samples};

@@ -30,7 +30,6 @@ pub(crate) use command::ServiceCommand;
 pub(crate) use copy::copy_with_tasks;
 pub(crate) use create::CreateArgs;
 pub(crate) use exec::exec_in_task;
-pub(crate) use flags::HealthFlags;
 pub(crate) use host_access::check_host_access;
 pub(crate) use list::list_services;
 pub(crate) use logs::print_logs;

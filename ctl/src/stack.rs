@@ -43,5 +43,4 @@ pub(crate) use compose_command::ComposeArgs;
 pub(crate) use down::{DownArgs, down};
 pub(crate) use load::{FileFlags, config, read_document};
 use shoal_plan::select;
-pub(crate) use tree::STAGING_PREFIX;
 pub(crate) use up::{UpArgs, up};

@@ -56,14 +56,18 @@ pub(crate) async fn status(args: StatusArgs, client: &Client) -> Result<u8, Erro
     if !matches!(printed, Err(Error::OutputClosed)) {
         printed?;
     }
-    let holds = |problem: &&Problem| matches!(problem.state, ProblemState::Pending | ProblemState::Firing);
-    Ok(
-        match list.problems.iter().filter(holds).map(|problem| problem.severity).max() {
-            Some(Severity::Critical) => EXIT_CRITICAL,
-            Some(Severity::Warning) => EXIT_WARNING,
-            Some(Severity::Info) | None => EXIT_SUCCESS,
-        },
-    )
+    Ok(exit_code(&list.problems))
+}
+
+/// Returns the exit code for the worst problem that is pending or firing.
+fn exit_code(problems: &[Problem]) -> u8 {
+    let is_active = |problem: &&Problem| matches!(problem.state, ProblemState::Pending | ProblemState::Firing);
+    let worst = problems.iter().filter(is_active).map(|problem| problem.severity).max();
+    match worst {
+        Some(Severity::Critical) => EXIT_CRITICAL,
+        Some(Severity::Warning) => EXIT_WARNING,
+        Some(Severity::Info) | None => EXIT_SUCCESS,
+    }
 }
 
 fn text(list: &ProblemList, args: &StatusArgs, now: OffsetDateTime) -> String {
@@ -79,21 +83,16 @@ fn text(list: &ProblemList, args: &StatusArgs, now: OffsetDateTime) -> String {
         text += "\nNo problems.\n";
     }
     let is_condensed = !args.no_trunc && current.len() > STATUS_PROBLEMS_IN_FULL;
-    let mut groups: Vec<Vec<&Problem>> = Vec::new();
-    for problem in current {
-        match groups
-            .iter_mut()
-            .find(|group| is_condensed && group[0].rule == problem.rule)
-        {
-            Some(group) => group.push(problem),
-            None => groups.push(vec![problem]),
-        }
-    }
+    let groups = if is_condensed {
+        grouped_by_rule(current)
+    } else {
+        current.into_iter().map(|problem| vec![problem]).collect()
+    };
     for group in groups {
         text += &problem_text(group[0], args.no_trunc, now);
         if group.len() > 1 {
             let others: Vec<&str> = group[1..].iter().map(|problem| problem.subject.name.as_str()).collect();
-            text += &format!("          The same problem: {}\n", names(&others, false));
+            text += &format!("          The same problem: {}\n", first_names(&others));
         }
     }
     if args.since.is_some() && ended.is_empty() {
@@ -102,6 +101,18 @@ fn text(list: &ProblemList, args: &StatusArgs, now: OffsetDateTime) -> String {
         text += &format!("\n{}", history_text(&ended));
     }
     text
+}
+
+/// Groups the problems in the order in which their rules first appear.
+fn grouped_by_rule(problems: Vec<&Problem>) -> Vec<Vec<&Problem>> {
+    let mut groups: Vec<Vec<&Problem>> = Vec::new();
+    for problem in problems {
+        match groups.iter_mut().find(|group| group[0].rule == problem.rule) {
+            Some(group) => group.push(problem),
+            None => groups.push(vec![problem]),
+        }
+    }
+    groups
 }
 
 fn summary_text(summary: &SwarmSummary) -> String {
@@ -135,11 +146,12 @@ fn problem_text(problem: &Problem, in_full: bool, now: OffsetDateTime) -> String
         problem.title
     );
     let affected: Vec<&str> = problem.affected.iter().map(|subject| subject.name.as_str()).collect();
-    for (label, value) in [
-        ("Cause", &problem.cause),
-        ("Affects", &names(&affected, in_full)),
-        ("Fix", &problem.fix),
-    ] {
+    let affected = if in_full {
+        affected.join(", ")
+    } else {
+        first_names(&affected)
+    };
+    for (label, value) in [("Cause", &problem.cause), ("Affects", &affected), ("Fix", &problem.fix)] {
         if !value.is_empty() {
             text += &format!("          {label}: {value}\n");
         }
@@ -169,8 +181,9 @@ fn history_text(ended: &[&Problem]) -> String {
     aligned(&rows)
 }
 
-fn names(all: &[&str], in_full: bool) -> String {
-    if in_full || all.len() <= STATUS_NAMES_MAX {
+/// Lists the first few names, and counts the rest.
+fn first_names(all: &[&str]) -> String {
+    if all.len() <= STATUS_NAMES_MAX {
         return all.join(", ");
     }
     format!(
@@ -180,6 +193,7 @@ fn names(all: &[&str], in_full: bool) -> String {
     )
 }
 
+/// Formats a time in UTC, to the minute.
 fn minute(time: Timestamp) -> String {
     let time = time.0.to_offset(UtcOffset::UTC);
     format!("{} {:02}:{:02}", time.date(), time.hour(), time.minute())

@@ -4,7 +4,7 @@ use clap::Args;
 use shoal_api::types::{ContainerCreateRequest, Empty, EndpointIpamConfig, EndpointSettings};
 use shoal_console::error::Error;
 
-use super::options::listed;
+use super::optional_list::none_if_empty;
 use super::ports::{Ports, exposed, published};
 use crate::flags::attachment::{AttachmentError, NetworkFlag};
 use crate::flags::host_entry::{HostEntry, ip_address, search_domain};
@@ -65,14 +65,14 @@ impl NetworkOptions {
             host.port_bindings.entry(port).or_default().push(binding);
         }
         host.publish_all_ports = self.publish_all;
-        host.extra_hosts = listed(
-            self.add_host
-                .iter()
-                .map(|it| format!("{}:{}", it.name, it.address))
-                .collect(),
-        );
-        (host.dns, host.dns_options, host.dns_search) =
-            (listed(self.dns), listed(self.dns_option), listed(self.dns_search));
+        let extra_hosts = self
+            .add_host
+            .iter()
+            .map(|entry| format!("{}:{}", entry.name, entry.address));
+        host.extra_hosts = none_if_empty(extra_hosts.collect());
+        host.dns = none_if_empty(self.dns);
+        host.dns_options = none_if_empty(self.dns_option);
+        host.dns_search = none_if_empty(self.dns_search);
 
         if self.network.is_empty() {
             self.network.push(NetworkFlag {
@@ -82,25 +82,24 @@ impl NetworkOptions {
         }
         host.network_mode.clone_from(&self.network[0].target);
         self.network[0].aliases.extend(self.network_alias);
-        host.links = listed(self.link);
+        host.links = none_if_empty(self.link);
         // A user-defined network takes its links from the endpoint.
         let is_predefined = matches!(host.network_mode.as_str(), "default" | "bridge" | "host" | "none");
-        let mut links = host
-            .links
-            .clone()
-            .filter(|_| !is_predefined && !host.network_mode.starts_with("container:"));
+        let is_user_defined = !is_predefined && !host.network_mode.starts_with("container:");
+        let mut links = if is_user_defined { host.links.clone() } else { None };
         let mut addresses = (self.ip.is_some() || self.ip6.is_some()).then(|| EndpointIpamConfig {
             ipv4_address: self.ip.unwrap_or_default(),
             ipv6_address: self.ip6.unwrap_or_default(),
             ..EndpointIpamConfig::default()
         });
         let endpoints = &mut request.networking_config.endpoints_config;
+        // The addresses and links belong to the first network, which takes them.
         for network in self.network {
             let settings = EndpointSettings {
                 ipam_config: addresses.take(),
                 links: links.take(),
                 mac_address: self.mac_address.take().unwrap_or_default(),
-                aliases: listed(network.aliases),
+                aliases: none_if_empty(network.aliases),
                 driver_opts: Some(network.driver_options).filter(|options| !options.is_empty()),
                 ..EndpointSettings::default()
             };

@@ -15,6 +15,8 @@ use shoal_console::terminal::size;
 use shoal_syntax::host_access::Device;
 
 use super::network_options::NetworkOptions;
+use super::optional_list::none_if_empty;
+use crate::flags::HealthFlags;
 use crate::flags::capability::normalize;
 use crate::flags::csv::{CsvError, fields, invalid_value, key_value};
 use crate::flags::mount::MountFlag;
@@ -22,7 +24,6 @@ use crate::flags::pair::{Pair, environment, label, labels, log_option, to_map, v
 use crate::flags::quantity::{Bytes, NanoCpus, SwapBytes};
 use crate::flags::ulimit::UlimitFlag;
 use crate::limits::SPEC_BYTES_MAX;
-use crate::service::HealthFlags;
 
 #[derive(Args, Debug)]
 pub(super) struct ContainerOptions {
@@ -246,7 +247,7 @@ impl ContainerOptions {
         let mut words = self.image_and_command.into_iter();
         let mut config = ContainerConfig {
             image: words.next().unwrap_or_default(),
-            cmd: listed(words.collect()),
+            cmd: none_if_empty(words.collect()),
             entrypoint: self.entrypoint.map(|program| vec![program]),
             env: endpoint.with_proxy_variables(environment(&self.env_file, &self.env)?)?,
             hostname: self.hostname.unwrap_or_default(),
@@ -311,7 +312,7 @@ impl StorageOptions {
             .collect();
         host.storage_opt = to_map(&self.storage_opt);
         host.volume_driver = self.volume_driver.unwrap_or_default();
-        host.volumes_from = listed(self.volumes_from);
+        host.volumes_from = none_if_empty(self.volumes_from);
         host.readonly_rootfs = self.read_only;
         Ok(())
     }
@@ -340,7 +341,7 @@ impl ResourceOptions {
             oom_score_adj: self.oom_score_adj.unwrap_or_default(),
             pids_limit: self.pids_limit,
             shm_size: bytes(self.shm_size),
-            ulimits: listed(
+            ulimits: none_if_empty(
                 ulimits
                     .into_iter()
                     .map(|(name, (soft, hard))| Ulimit { name, hard, soft })
@@ -377,8 +378,8 @@ impl SecurityOptions {
                 ..DeviceRequest::default()
             });
         }
-        host.device_requests = listed(requests);
-        host.device_cgroup_rules = listed(self.device_cgroup_rule);
+        host.device_requests = none_if_empty(requests);
+        host.device_cgroup_rules = none_if_empty(self.device_cgroup_rule);
         for option in self.security_opt {
             match option.split_once(['=', ':']) {
                 Some(("systempaths", "unconfined")) => {
@@ -394,8 +395,8 @@ impl SecurityOptions {
             }
         }
         [host.cap_add, host.cap_drop] =
-            [self.cap_add, self.cap_drop].map(|names| listed(Vec::from_iter(normalize(&names))));
-        host.group_add = listed(self.group_add);
+            [self.cap_add, self.cap_drop].map(|names| none_if_empty(Vec::from_iter(normalize(&names))));
+        host.group_add = none_if_empty(self.group_add);
         [host.ipc_mode, host.pid_mode, host.uts_mode] = [self.ipc, self.pid, self.uts].map(Option::unwrap_or_default);
         host.userns_mode = self.userns.unwrap_or_default();
         host.cgroup_ns_mode = self.cgroupns.unwrap_or_default();
@@ -403,11 +404,6 @@ impl SecurityOptions {
         host.sysctls = to_map(&self.sysctl);
         Ok(())
     }
-}
-
-/// An empty list is sent as `null`, so that the image's or the daemon's default applies.
-pub(super) fn listed<T>(items: Vec<T>) -> Option<Vec<T>> {
-    (!items.is_empty()).then_some(items)
 }
 
 /// Resolves a source that starts with a dot against the working directory. Any other is absolute or a volume's name.

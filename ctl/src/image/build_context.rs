@@ -14,7 +14,7 @@ use shoal_syntax::dockerignore::{self, Matcher};
 
 use crate::archive::Packer;
 use crate::limits::SPEC_BYTES_MAX;
-use crate::stack::STAGING_PREFIX;
+use crate::staging::STAGING_PREFIX;
 
 #[derive(Debug, Default)]
 pub(super) struct Context {

@@ -6,9 +6,9 @@ use shoal_client::Client;
 use shoal_client::nodes::resolve;
 use shoal_console::error::Error;
 
-use super::samples::{SampleFlags, Samples};
 use crate::output::usage_figures::{UNKNOWN, percent, used_of};
 use crate::output::{Listing, Row};
+use crate::samples::{SampleFlags, Samples};
 
 #[derive(Args, Debug)]
 pub(crate) struct NodeStatsArgs {

@@ -6,6 +6,7 @@
 //! Invariant: as in Go, objects are printed and iterated in key order, regardless of their order in the JSON.
 
 mod evaluate;
+mod field_name;
 mod functions;
 mod show;
 mod typed;

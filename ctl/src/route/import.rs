@@ -31,6 +31,7 @@ pub(crate) struct ImportArgs {
 }
 
 impl ImportArgs {
+    /// Converts the running services.
     pub(crate) async fn run(&self, client: &Client) -> Result<u8, Error> {
         let running: Vec<Service> = client.get("/services", "list the services").fetch().await?;
         let mut setup = Setup::default();
@@ -38,7 +39,7 @@ impl ImportArgs {
         self.import(setup)
     }
 
-    /// With a file, no daemon is needed.
+    /// Converts the file, which needs no daemon.
     pub(crate) fn run_offline(&self) -> Result<u8, Error> {
         self.import(Setup::default())
     }
@@ -75,16 +76,17 @@ fn add_file(setup: &mut Setup, path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the exit code.
-fn print_conversion(
-    Conversion {
+/// Prints the override file, and the notes on standard error. The exit code warns if a router was left out.
+fn print_conversion(conversion: &Conversion) -> Result<u8, Error> {
+    let Conversion {
         document,
         notes,
         routers,
-    }: &Conversion,
-) -> Result<u8, Error> {
+    } = conversion;
     if routers.is_empty() {
-        notes.iter().for_each(|text| note(text));
+        for text in notes {
+            note(text);
+        }
         return Err(Error::usage(
             "found no Traefik routers",
             "name a Compose file, or a running stack with --stack",
@@ -95,7 +97,9 @@ fn print_conversion(
     })?;
     // The output is a Compose file, whose variables will be replaced.
     print(&text.replace('$', "$$"))?;
-    notes.iter().for_each(|text| note(text));
+    for text in notes {
+        note(text);
+    }
     for RouterOutcome { name, obstacle } in routers {
         if let Some(obstacle) = obstacle {
             note(&format!("Not converted: router {name}: {obstacle}"));

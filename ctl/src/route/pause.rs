@@ -35,14 +35,10 @@ pub(super) async fn pause(args: PauseArgs, client: &Client) -> Result<(), Error>
 }
 
 pub(super) async fn resume(host: &str, client: &Client) -> Result<(), Error> {
-    report(
-        host,
-        &client
-            .post("/shoal/routes/resume", "resume the host")
-            .query("host", host)
-            .fetch()
-            .await?,
-    )
+    let call = client
+        .post("/shoal/routes/resume", "resume the host")
+        .query("host", host);
+    report(host, &call.fetch().await?)
 }
 
 fn report(host: &str, response: &ServiceUpdateResponse) -> Result<(), Error> {

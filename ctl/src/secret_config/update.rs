@@ -29,6 +29,42 @@ pub(crate) struct UpdateArgs {
 }
 
 pub(super) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Error> {
+    let new = replace_content(&args, client).await?;
+    let mut failures = Vec::new();
+    let mut to_watch = Vec::new();
+    let services: Vec<Service> = client.get("/services", "list the services").fetch().await?;
+    for mut service in services {
+        let has_earlier_version = point_to(&mut service, &new);
+        if !has_earlier_version {
+            continue;
+        }
+        let name = service.spec.name;
+        let is_job = service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some();
+        if is_job && !service.spec.labels.contains_key(SCHEDULE) {
+            note(&format!(
+                "Job {name} keeps the old content, because an update would run it again."
+            ));
+            continue;
+        }
+        note(&format!("Updating service {name}"));
+        match update_service(client, &service.id, &new).await {
+            Ok(()) if is_job || args.wait.detach => {}
+            Ok(()) => to_watch.push(name),
+            Err(error) => failures.push(error),
+        }
+    }
+    for name in to_watch {
+        match watch_without_progress(client, &name, args.wait.quiet).await {
+            Ok(_) => {}
+            Err(interrupted @ Error::Interrupted(_)) => return Err(interrupted),
+            Err(error) => failures.push(error),
+        }
+    }
+    Error::all(failures).map(|()| EXIT_SUCCESS)
+}
+
+/// Stores the new content, which gives the secret a new ID. Prints that ID, and returns the new version.
+async fn replace_content(args: &UpdateArgs, client: &Client) -> Result<Secret, Error> {
     let data = content(&args.file)?;
     let old = inspect(client, &args.secret).await?;
     let spec = SecretSpec {
@@ -47,35 +83,7 @@ pub(super) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
             "Change the secret in the files of stack {stack} too, or its next deploy restores the old content."
         ));
     }
-    let mut failures = Vec::new();
-    let mut updated = Vec::new();
-    let services: Vec<Service> = client.get("/services", "list the services").fetch().await?;
-    for mut service in services {
-        if !point_to(&mut service, &new) {
-            continue;
-        }
-        let name = service.spec.name;
-        let is_job = service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some();
-        if is_job && !service.spec.labels.contains_key(SCHEDULE) {
-            note(&format!(
-                "Job {name} keeps the old content, because an update would run it again."
-            ));
-            continue;
-        }
-        note(&format!("Updating service {name}"));
-        match update_service(client, &service.id, &new).await {
-            Ok(()) if is_job || args.wait.detach => {}
-            Ok(()) => updated.push(name),
-            Err(error) => failures.push(error),
-        }
-    }
-    for name in updated {
-        match watch_without_progress(client, &name, args.wait.quiet).await {
-            Err(interrupted @ Error::Interrupted(_)) => return Err(interrupted),
-            outcome => failures.extend(outcome.err()),
-        }
-    }
-    Error::all(failures).map(|()| EXIT_SUCCESS)
+    Ok(new)
 }
 
 async fn inspect(client: &Client, secret: &str) -> Result<Secret, Error> {
@@ -85,22 +93,20 @@ async fn inspect(client: &Client, secret: &str) -> Result<Secret, Error> {
         .await
 }
 
+/// Fetches the service again, because its version may have changed since it was listed, and updates it.
 async fn update_service(client: &Client, id: &str, secret: &Secret) -> Result<(), Error> {
     let mut service = fetch(client, id).await?;
     point_to(&mut service, secret);
     send(client, &service, &service.spec, UpdateOptions::default()).await
 }
 
-/// Returns whether the service had another version of the secret.
+/// Points the service's references to other versions of the secret at this one. Returns whether there were any.
 fn point_to(service: &mut Service, secret: &Secret) -> bool {
+    let Some(container) = &mut service.spec.task_template.container_spec else {
+        return false;
+    };
     let mut is_changed = false;
-    for reference in service
-        .spec
-        .task_template
-        .container_spec
-        .iter_mut()
-        .flat_map(|it| &mut it.secrets)
-    {
+    for reference in &mut container.secrets {
         if reference.secret_name == secret.spec.name && reference.secret_id != secret.id {
             reference.secret_id.clone_from(&secret.id);
             is_changed = true;

@@ -5,12 +5,12 @@ use clap::Args;
 use shoal_api::types::{EndpointMode, FailureAction, RestartCondition, UpdateOrder};
 use shoal_client::images::Lookup;
 
-use crate::flags::WaitFlags;
-use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
+use crate::flags::duration::Nanoseconds;
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Pair, log_option};
 use crate::flags::quantity::{Bytes, NanoCpus, SwapBytes};
 use crate::flags::shell_split::ShellWords;
+use crate::flags::{HealthFlags, WaitFlags};
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct SharedFlags {
@@ -87,31 +87,6 @@ pub(crate) struct ContainerFlags {
     /// Logging driver options
     #[arg(long, value_name = "list", value_parser = log_option, requires = "log_driver")]
     pub(crate) log_opt: Vec<Pair>,
-}
-
-#[derive(Args, Debug, Default)]
-pub(crate) struct HealthFlags {
-    /// Command to run to check health
-    #[arg(long, value_name = "string")]
-    pub(crate) health_cmd: Option<String>,
-    /// Time between running the check (ms|s|m|h)
-    #[arg(long, value_name = "duration")]
-    pub(crate) health_interval: Option<PositiveNanoseconds>,
-    /// Consecutive failures needed to report unhealthy
-    #[arg(long, value_name = "int")]
-    pub(crate) health_retries: Option<i64>,
-    /// Time between running the check during the start period (ms|s|m|h)
-    #[arg(long, value_name = "duration")]
-    pub(crate) health_start_interval: Option<PositiveNanoseconds>,
-    /// Start period for the container to initialize before counting retries towards unstable (ms|s|m|h)
-    #[arg(long, value_name = "duration")]
-    pub(crate) health_start_period: Option<PositiveNanoseconds>,
-    /// Maximum time to allow one check to run (ms|s|m|h)
-    #[arg(long, value_name = "duration")]
-    pub(crate) health_timeout: Option<PositiveNanoseconds>,
-    /// Disable any container-specified HEALTHCHECK
-    #[arg(long)]
-    pub(crate) no_healthcheck: bool,
 }
 
 #[derive(Args, Debug, Default)]

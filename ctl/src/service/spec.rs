@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use shoal_api::types::{
-    ContainerSpec, Driver, FailureAction, HealthConfig, Limit, Resources, RestartPolicy, ServiceSpec, TaskSpec,
-    UpdateConfig, UpdateOrder,
+    ContainerSpec, Driver, FailureAction, Limit, Resources, RestartPolicy, ServiceSpec, TaskSpec, UpdateConfig,
+    UpdateOrder,
 };
 use shoal_values::host_access::set_privileged_and_shm_size;
 
-use super::flags::{ContainerFlags, HealthFlags, ResourceFlags, RestartFlags, RollbackFlags, SharedFlags, UpdateFlags};
+use super::flags::{ContainerFlags, ResourceFlags, RestartFlags, RollbackFlags, SharedFlags, UpdateFlags};
 use crate::failure::FlagError;
 use crate::flags::duration::Nanoseconds;
 use crate::flags::pair::to_map;
@@ -63,55 +63,6 @@ impl ContainerFlags {
             &mut container.stop_grace_period,
             &self.stop_grace_period.map(|period| Some(period.0)),
         );
-    }
-}
-
-impl HealthFlags {
-    fn given(&self) -> bool {
-        let times = [
-            self.health_interval,
-            self.health_start_interval,
-            self.health_start_period,
-            self.health_timeout,
-        ];
-        self.health_cmd.is_some() || self.health_retries.is_some() || times.iter().any(Option::is_some)
-    }
-
-    pub(crate) fn apply(&self, check: &mut Option<HealthConfig>) -> Result<(), FlagError> {
-        if self.no_healthcheck {
-            if self.given() {
-                return Err(FlagError::Healthcheck);
-            }
-            *check = Some(HealthConfig {
-                test: vec![NO_CHECK.to_owned()],
-                ..HealthConfig::default()
-            });
-            return Ok(());
-        }
-        if !self.given() {
-            return Ok(());
-        }
-        let check = check.get_or_insert_default();
-        if check.test.first().is_some_and(|word| word == NO_CHECK) {
-            check.test.clear();
-        }
-        if let Some(command) = &self.health_cmd {
-            // An empty command restores the image's health check.
-            check.test = if command.is_empty() {
-                Vec::new()
-            } else {
-                vec!["CMD-SHELL".to_owned(), command.clone()]
-            };
-        }
-        set(&mut check.interval, &self.health_interval.map(|time| time.0));
-        set(
-            &mut check.start_interval,
-            &self.health_start_interval.map(|time| time.0),
-        );
-        set(&mut check.start_period, &self.health_start_period.map(|time| time.0));
-        set(&mut check.timeout, &self.health_timeout.map(|time| time.0));
-        set(&mut check.retries, &self.health_retries);
-        Ok(())
     }
 }
 
@@ -230,7 +181,5 @@ pub(crate) fn merge(map: &mut BTreeMap<String, String>, add: BTreeMap<String, St
     map.extend(add);
 }
 
-/// The test value that disables the image's health check.
-const NO_CHECK: &str = "NONE";
 /// The swarm's default monitor period, in nanoseconds.
 const DEFAULT_MONITOR_NANOS: i64 = 5_000_000_000;

@@ -8,10 +8,10 @@ use shoal_console::error::Error;
 use shoal_console::human::short_id;
 use shoal_console::order::natural;
 
-use crate::node::{SampleFlags, Samples};
 use crate::output::listing::Column;
 use crate::output::usage_figures::{UNKNOWN, in_and_out, percent, used_of};
 use crate::output::{Listing, Row};
+use crate::samples::{SampleFlags, Samples};
 
 #[derive(Args, Debug)]
 pub(crate) struct ServiceStatsArgs {

@@ -24,9 +24,7 @@ use tar::{Builder, EntryType, Header};
 
 use crate::archive::upload;
 use crate::limits::PROJECT_FILE_HEAD_BYTES;
-
-/// The start of the names of the directories into which `compose fetch` downloads, or sets local files aside.
-pub(crate) const STAGING_PREFIX: &str = ".shoal-fetch-";
+use crate::staging::STAGING_PREFIX;
 
 const BLOCK_BYTES: u64 = 512;
 

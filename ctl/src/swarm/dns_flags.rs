@@ -32,10 +32,10 @@ impl DnsFlags {
         let mut labels = Vec::from_iter(self.acme_eab.map(|secret| (ACME_EAB.to_owned(), secret)));
         labels.extend(edit(spec, DNS_PROVIDERS, &self.dns_provider_add, &self.dns_provider_rm));
         labels.extend(edit(spec, DNS_PUBLISH, &self.dns_publish_add, &self.dns_publish_rm));
-        if let Some(row) = labels.first().and_then(|(key, _)| label::find(key)) {
+        if let Some(definition) = labels.first().and_then(|(key, _)| label::find(key)) {
             // An older daemon would store the labels and ignore them.
             let info: SystemInfo = client.get("/info", "check the daemon's version").fetch().await?;
-            if info.format_version < row.manager_format {
+            if info.format_version < definition.manager_format {
                 let message = "this daemon is too old for DNS providers and external accounts";
                 return Err(Error::usage(message, "first run `shoal swarm upgrade`"));
             }
@@ -44,18 +44,20 @@ impl DnsFlags {
     }
 }
 
-/// A new entry replaces the one for the same name.
+/// Edits a label that lists `NAME` or `NAME=VALUE` entries. A new entry replaces the one for the same name. Returns the
+/// label and its new value, or `None` if nothing was asked for.
 fn edit(spec: &SwarmSpec, key: &str, added: &[String], removed: &[String]) -> Option<(String, String)> {
     if added.is_empty() && removed.is_empty() {
         return None;
     }
     let mut entries = label::entries(&spec.labels, key);
-    entries.retain(|entry| {
-        !added
-            .iter()
-            .chain(removed)
-            .any(|other| other.split('=').next() == entry.split('=').next())
-    });
+    for changed in added.iter().chain(removed) {
+        entries.retain(|entry| name_of(entry) != name_of(changed));
+    }
     entries.extend(added.iter().map(String::as_str));
     Some((key.to_owned(), entries.join(",")))
+}
+
+fn name_of(entry: &str) -> &str {
+    entry.split('=').next().unwrap_or(entry)
 }

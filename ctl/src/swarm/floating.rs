@@ -35,32 +35,40 @@ pub(crate) struct AddressesArgs {
 impl FloatingFlags {
     /// Returns the labels that the flags change. An empty value removes one.
     pub(super) async fn into_labels(self, spec: &SwarmSpec, client: &Client) -> Result<Vec<(String, String)>, Error> {
-        let mut labels = Vec::from_iter(
-            self.floating_command
-                .map(|command| (FLOATING_COMMAND.to_owned(), command)),
-        );
+        let mut labels = Vec::new();
+        if let Some(command) = &self.floating_command {
+            labels.push((FLOATING_COMMAND.to_owned(), command.clone()));
+        }
         if !self.floating_address_add.is_empty() || !self.floating_address_rm.is_empty() {
-            let mut list: Vec<String> = label::entries(&spec.labels, FLOATING_ADDRESSES)
-                .into_iter()
-                .map(String::from)
-                .collect();
-            list.retain(|entry| {
-                !entry
-                    .parse()
-                    .is_ok_and(|address| self.floating_address_rm.contains(&address))
-            });
-            for address in self.floating_address_add {
-                if !list.iter().any(|entry| entry.parse() == Ok(address)) {
-                    list.push(address.to_string());
-                }
-            }
-            labels.push((FLOATING_ADDRESSES.to_owned(), list.join(",")));
+            labels.push((FLOATING_ADDRESSES.to_owned(), self.edited_addresses(spec).join(",")));
         }
         if !labels.is_empty() {
-            // An older daemon would store the labels and ignore them.
+            // An older daemon would store the labels and ignore them. It lacks this endpoint, so the request fails.
             fetch(client).await?;
         }
         Ok(labels)
+    }
+
+    /// Returns the swarm's floating addresses after the removals and additions. They are compared as addresses, because
+    /// an IPv6 address has several spellings.
+    fn edited_addresses(&self, spec: &SwarmSpec) -> Vec<String> {
+        let is_removed = |entry: &str| {
+            entry
+                .parse()
+                .is_ok_and(|address| self.floating_address_rm.contains(&address))
+        };
+        let entries = label::entries(&spec.labels, FLOATING_ADDRESSES);
+        let mut list: Vec<String> = entries
+            .into_iter()
+            .filter(|entry| !is_removed(entry))
+            .map(String::from)
+            .collect();
+        for address in &self.floating_address_add {
+            if !list.iter().any(|entry| entry.parse() == Ok(*address)) {
+                list.push(address.to_string());
+            }
+        }
+        list
     }
 }
 
@@ -78,30 +86,39 @@ pub(super) async fn addresses(args: AddressesArgs, client: &Client) -> Result<()
     if args.format.is_some() {
         return print_formatted(&inspection.render_as::<FloatingStatus>(&[serde_json::json!(status)])?);
     }
+    print_formatted(&address_listing(&status).render(&Style::new(None, false))?)?;
+    print_line("")?;
+    print_summary(status)
+}
+
+fn address_listing(status: &FloatingStatus) -> Listing {
     let mut rows = Vec::new();
-    for entry in status.addresses {
-        let state = match entry.previous {
+    for entry in &status.addresses {
+        let state = match &entry.previous {
             _ if status.paused => "paused".to_owned(),
-            _ if !entry.fault.is_empty() => entry.fault,
+            _ if !entry.fault.is_empty() => entry.fault.clone(),
             Some(previous) => format!("taking over from {}", previous.name),
             None => "held".to_owned(),
         };
-        let holder = entry.holder.unwrap_or_default().name;
+        let holder = entry.holder.clone().unwrap_or_default().name;
         rows.push(
             Row::default()
-                .with("Address", entry.address)
+                .with("Address", entry.address.clone())
                 .with("Holder", holder)
                 .with("State", state),
         );
     }
     let table = vec![("Address", "ADDRESS"), ("Holder", "HOLDER"), ("State", "STATE")];
-    let listing = Listing {
+    Listing {
         table,
         extra_columns: Vec::new(),
         identifier: "Address",
         rows,
-    };
-    print_formatted(&listing.render(&Style::new(None, false))?)?;
+    }
+}
+
+/// Prints the serving nodes, and the state of the DNS update and of the command.
+fn print_summary(status: FloatingStatus) -> Result<(), Error> {
     let mut serving: Vec<String> = status
         .serving
         .iter()
@@ -120,7 +137,6 @@ pub(super) async fn addresses(args: AddressesArgs, client: &Client) -> Result<()
         Some(runs) if runs.current => "succeeded".to_owned(),
         Some(_) => "pending".to_owned(),
     };
-    print_line("")?;
     print_line(&format!("Serving: {serving}"))?;
     if status.records.is_some() {
         print_line(&format!("DNS update: {}", describe(status.records, "")))?;

@@ -3,12 +3,13 @@
 //! Programs depend on a template's exact output, so it is unchanged in a pipe or a file. On a terminal, control
 //! characters in the output of actions are escaped, except newline and tab. The template's own text is never changed.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 use shoal_console::escape;
 use shoal_console::streams::is_terminal;
 use shoal_template::tree::Literal;
 use shoal_template::{Environment, Template};
 
+use super::field_name::find_key;
 use super::typed::{EmptyField, printed};
 use super::{functions, show};
 use crate::failure::TemplateError;
@@ -84,9 +85,12 @@ impl Environment for Renderer<'_> {
     }
 
     fn fields(&self, base: Value, path: &[String], is_root: bool) -> Result<Value, TemplateError> {
-        let step =
-            |value, (depth, name): (usize, &String)| self.field(&value, name, is_root.then_some(&path[..=depth]));
-        path.iter().enumerate().try_fold(base, step)
+        let mut value = base;
+        for (depth, name) in path.iter().enumerate() {
+            let path_from_root = is_root.then_some(&path[..=depth]);
+            value = self.field(&value, name, path_from_root)?;
+        }
+        Ok(value)
     }
 
     fn call(&mut self, function: &'static str, arguments: &[Value]) -> Result<Value, TemplateError> {
@@ -114,12 +118,13 @@ impl Environment for Renderer<'_> {
             function.starts_with("print") && !wants_number
         });
         let is_swarm_object = self.root.get("Version").is_some_and(Value::is_object);
-        let field = path
-            .last()
-            .filter(|_| is_printed && is_swarm_object && !path.iter().any(|name| name == "Labels"));
-        field
-            .and_then(|field| printed(field, &value))
-            .map_or(value, Value::from)
+        // A label may have the name of a typed field.
+        let is_label = path.iter().any(|name| name == "Labels");
+        if !is_printed || !is_swarm_object || is_label {
+            return value;
+        }
+        let text = path.last().and_then(|field| printed(field, &value));
+        text.map_or(value, Value::from)
     }
 }
 
@@ -133,7 +138,7 @@ impl Renderer<'_> {
                 Ok(Value::Null)
             };
         };
-        if let Some(value) = key(map, name).and_then(|key| map.get(key)) {
+        if let Some(value) = find_key(map, name).and_then(|key| map.get(key)) {
             return Ok(value.clone());
         }
         let empty = match (self.missing, path) {
@@ -143,14 +148,6 @@ impl Renderer<'_> {
         };
         empty.ok_or_else(|| no_field(name, &map.keys().map(String::as_str).collect::<Vec<_>>().join(", ")))
     }
-}
-
-/// Returns the key for a field name, falling back to a case-insensitive match (`.ID` for `Id`).
-pub(super) fn key<'a>(map: &'a Map<String, Value>, name: &str) -> Option<&'a str> {
-    let exact = map.get_key_value(name).map(|(key, _)| key);
-    exact
-        .or_else(|| map.keys().find(|key| key.eq_ignore_ascii_case(name)))
-        .map(String::as_str)
 }
 
 fn no_field(name: &str, known: &str) -> TemplateError {

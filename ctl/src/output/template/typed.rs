@@ -7,9 +7,9 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use shoal_api::types::{Timestamp, decode_exact};
 use shoal_console::human::timestamp;
+use shoal_values::duration::Nanoseconds;
 
-use super::evaluate::key;
-use crate::flags::duration::Nanoseconds;
+use super::field_name::find_key;
 
 /// Returns the zero value of the field at `path` in the object's type. Returns `None` if the type has no such field and
 /// the parent is not a map, which may have any key.
@@ -22,11 +22,18 @@ pub(super) fn empty_field<T: DeserializeOwned>(object: &Value, path: &[String]) 
         decode_exact::<T>(with_value_at(object, path, value.clone()).to_string().as_bytes()).is_ok()
     };
     let exists = |path: &[String]| [json!(0.5), json!(true)].iter().any(|value| !accepts(path, value));
-    let is_in_map = exists(&[path.split_last()?.1, &["-".to_owned()]].concat());
-    let zero = [json!(false), json!(0), json!("")]
-        .into_iter()
-        .find(|zero| !is_in_map && accepts(path, zero));
-    exists(path).then(|| zero.unwrap_or_default())
+    let (_, parent) = path.split_last()?;
+    if !exists(path) {
+        return None;
+    }
+    // No struct has a field named `-`, so a parent that has one is a map.
+    let is_in_map = exists(&[parent, &["-".to_owned()]].concat());
+    if is_in_map {
+        return Some(Value::Null);
+    }
+    let zeros = [json!(false), json!(0), json!("")];
+    let zero = zeros.into_iter().find(|zero| accepts(path, zero));
+    Some(zero.unwrap_or_default())
 }
 
 /// Formats a swarm object's field as Go prints it, if that differs from its JSON form.
@@ -50,7 +57,7 @@ fn with_value_at(object: &Value, path: &[String], value: Value) -> Value {
     let mut slot = &mut changed;
     for name in path {
         let Value::Object(members) = slot else { return changed };
-        let key = key(members, name).unwrap_or(name).to_owned();
+        let key = find_key(members, name).unwrap_or(name).to_owned();
         slot = members.entry(key).or_insert(Value::Null);
     }
     *slot = value;

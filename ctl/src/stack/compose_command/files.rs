@@ -21,8 +21,9 @@ use crate::stack::copy::RemoteCopy;
 use crate::stack::disk::{LocalDisk, describe_tree};
 use crate::stack::members::stack_services;
 use crate::stack::project::ProjectFlags;
-use crate::stack::tree::{STAGING_PREFIX, Tree};
+use crate::stack::tree::Tree;
 use crate::stack::{edits, facts};
+use crate::staging::STAGING_PREFIX;
 
 /// The name of a download in its staging directory.
 const DOWNLOAD: &str = "download";

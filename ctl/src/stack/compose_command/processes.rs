@@ -8,7 +8,7 @@ use shoal_console::streams::print_formatted;
 use shoal_console::table::aligned;
 
 use super::deployed::Deployed;
-use crate::node::SampleFlags;
+use crate::samples::SampleFlags;
 use crate::service::print_stats;
 use crate::stack::containers::{Snapshot, State, container_id, has_started, service_key};
 use crate::stack::project::ProjectFlags;

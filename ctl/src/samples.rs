@@ -61,10 +61,8 @@ impl SampleFlags {
                 Err(error) if error.is_transient() && sampled_at.elapsed() < TRANSIENT_ERROR_TIMEOUT => continue,
                 result => result?,
             };
-            print_formatted(&format!(
-                "{clear}{}",
-                listing(&paired(&previous, &current)).render(&style)?
-            ))?;
+            let table = listing(&paired(&previous, &current)).render(&style)?;
+            print_formatted(&format!("{clear}{table}"))?;
             // A template may leave out the error column.
             if matches!(style, Style::Template(_) | Style::TableTemplate(_)) {
                 for node in current.nodes.iter().filter(|node| !node.error.is_empty()) {
@@ -77,7 +75,8 @@ impl SampleFlags {
             if self.no_stream {
                 return Ok(EXIT_SUCCESS);
             }
-            (previous, sampled_at) = (current, Instant::now());
+            previous = current;
+            sampled_at = Instant::now();
         }
     }
 }

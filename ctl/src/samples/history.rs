@@ -14,7 +14,7 @@ use crate::output::usage_figures::{UNKNOWN, in_and_out, used_of};
 use crate::output::{Listing, Row, Style};
 
 impl SampleFlags {
-    /// `kind` is `node` or `service`.
+    /// Prints the history of the one node or service in `names`. `kind` is `node` or `service`.
     pub(crate) async fn print_history(&self, client: &Client, kind: &str, names: &[String]) -> Result<u8, Error> {
         let [name] = names else {
             return Err(Error::usage(
@@ -25,44 +25,48 @@ impl SampleFlags {
         let mut call = client.get("/shoal/history", "read the history").query(kind, name);
         let now = OffsetDateTime::now_utc();
         for (flag, time) in [("since", &self.since), ("until", &self.until)] {
-            call = call.query_if(
-                flag,
-                time.as_ref().map(|time| unix_timestamp(flag, time, now)).transpose()?,
-            );
+            if let Some(time) = time {
+                call = call.query(flag, unix_timestamp(flag, time, now)?);
+            }
         }
         let history: UsageHistory = call
             .query("points", HISTORY_ROWS.to_string())
             .fetch()
             .await
             .map_err(Error::or_unsupported)?;
-        let mut table = vec![
-            ("Time", "TIME (UTC)"),
-            ("CPUPerc", "CPU %"),
-            ("MemUsage", "MEM"),
-            ("MemPeak", "PEAK / LIMIT"),
-        ];
-        let mut extra_columns = vec![("BlockIO", "BLOCK I/O"), ("LatencyMean", "MEAN")];
-        if kind == "node" {
-            table.push(("DiskUsage", "DISK USAGE / TOTAL"));
-        }
-        table.extend([("Restarts", "RESTARTS"), ("OOMKills", "OOM")]);
-        let traffic = [("Requests", "REQUESTS"), ("Errors", "5XX"), ("LatencyP95", "P95")];
-        if history.points.iter().any(|point| point.requests > 0) {
-            table.extend(traffic);
-        } else {
-            extra_columns.extend(traffic);
-        }
-        let listing = Listing {
-            table,
-            extra_columns,
-            identifier: "Time",
-            rows: history.points.iter().map(row).collect(),
-        };
+        let listing = listing(&history, kind);
         print_formatted(&listing.render(&Style::new(self.format.as_deref(), false))?)?;
         for warning in &history.warnings {
             note(&escape::line(&format!("WARNING: samples are missing: {warning}")));
         }
         Ok(EXIT_SUCCESS)
+    }
+}
+
+/// The default table shows the disk only for a node, and the traffic only if there were requests.
+fn listing(history: &UsageHistory, kind: &str) -> Listing {
+    let mut table = vec![
+        ("Time", "TIME (UTC)"),
+        ("CPUPerc", "CPU %"),
+        ("MemUsage", "MEM"),
+        ("MemPeak", "PEAK / LIMIT"),
+    ];
+    let mut extra_columns = vec![("BlockIO", "BLOCK I/O"), ("LatencyMean", "MEAN")];
+    if kind == "node" {
+        table.push(("DiskUsage", "DISK USAGE / TOTAL"));
+    }
+    table.extend([("Restarts", "RESTARTS"), ("OOMKills", "OOM")]);
+    let traffic = [("Requests", "REQUESTS"), ("Errors", "5XX"), ("LatencyP95", "P95")];
+    if history.points.iter().any(|point| point.requests > 0) {
+        table.extend(traffic);
+    } else {
+        extra_columns.extend(traffic);
+    }
+    Listing {
+        table,
+        extra_columns,
+        identifier: "Time",
+        rows: history.points.iter().map(row).collect(),
     }
 }
 
