@@ -22,6 +22,7 @@ use crate::limits::LINKS_MAX;
 pub(crate) struct Credentials {
     cookie: String,
     key: String,
+    /// For [`Self::fingerprint`].
     salt: String,
     /// The tokens of the unused links, oldest first.
     links: Mutex<VecDeque<String>>,
@@ -133,14 +134,12 @@ fn loopback_host(headers: &HeaderMap) -> Option<(&str, u16)> {
     let rest = ["127.0.0.1", "localhost", "[::1]"]
         .into_iter()
         .find_map(|name| host.strip_prefix(name))?;
-    Some((
-        host,
-        if rest.is_empty() {
-            80
-        } else {
-            rest.strip_prefix(':')?.parse().ok()?
-        },
-    ))
+    let port = if rest.is_empty() {
+        80
+    } else {
+        rest.strip_prefix(':')?.parse().ok()?
+    };
+    Some((host, port))
 }
 
 /// The name has the port that the browser sees, so that several dashboards do not overwrite each other's cookie.

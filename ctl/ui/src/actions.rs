@@ -30,6 +30,7 @@ use shoal_syntax::reference::is_reference;
 use crate::api::{App, checked_id};
 use crate::failure::Failure;
 
+/// A change that the user has asked for on the page.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub(crate) enum Action {
@@ -63,6 +64,7 @@ pub(crate) enum Action {
     },
 }
 
+/// An action with the token from its preview.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Confirmation {
     token: String,
@@ -100,24 +102,14 @@ pub(crate) async fn plan(
         return Ok(Json(json!({ "token": change.token(&app), "revision": preview })));
     }
     // The daemon has no plan for the verdict on a canary.
-    if let Change::Promotion { current }
-    | Change::Service {
-        current,
-        rollback: true,
-        ..
-    } = &change
-        && current.canary.is_some()
-    {
+    if change.decides_on_canary() {
         return Ok(Json(json!({ "token": change.token(&app) })));
     }
     let plan = request_plan(&app.client, &change.plan_request()).await?;
     let mut warnings = Vec::new();
     if let (Action::Image { .. }, Change::Service { spec, .. }) = (&action, &change)
-        && let Some(container) = spec
-            .task_template
-            .container_spec
-            .as_ref()
-            .filter(|it| !it.image.contains('@'))
+        && let Some(container) = &spec.task_template.container_spec
+        && !container.image.contains('@')
     {
         warnings.push(format!(
             "image {} could not be accessed on a registry to record its digest: check its name. Each node will pull it \
@@ -151,6 +143,7 @@ pub(crate) async fn apply(
 }
 
 impl Change {
+    /// Reads the object, and applies the action to its spec. Changes nothing in the swarm.
     async fn new(client: &Client, action: &Action) -> Result<Self, Failure> {
         let service = match action {
             Action::StackRollback { stack, revision } => {
@@ -187,7 +180,8 @@ impl Change {
                 set_replicas(&mut spec.mode, &current.spec.name, *replicas).map_err(Error::from)?;
             }
             Action::Image { image, .. } => {
-                checked_image(image)?.clone_into(&mut spec.task_template.container_spec.get_or_insert_default().image);
+                let container = spec.task_template.container_spec.get_or_insert_default();
+                container.image = checked_image(image)?.to_owned();
                 pin_image(client, Lookup::default(), &mut spec).await?;
             }
             Action::Restart { .. } => spec.task_template.force_update += 1,
@@ -234,6 +228,15 @@ impl Change {
             Self::Node { current, spec } => json!([current.id, current.spec, spec]),
         };
         app.credentials.fingerprint(&change.to_string())
+    }
+
+    /// Returns whether this promotes a canary or rolls one back.
+    fn decides_on_canary(&self) -> bool {
+        match self {
+            Self::Promotion { current } => current.canary.is_some(),
+            Self::Service { current, rollback, .. } => *rollback && current.canary.is_some(),
+            Self::Node { .. } | Self::Stack { .. } => false,
+        }
     }
 
     fn plan_request(&self) -> PlanRequest {

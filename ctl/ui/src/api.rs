@@ -167,27 +167,16 @@ pub(crate) async fn volumes(
 }
 
 pub(crate) async fn routes(State(app): State<Arc<App>>) -> Result<Response, Failure> {
-    match app
-        .client
-        .get("/shoal/routes", "list the routes")
-        .query("nodes", "1")
-        .bytes()
-        .await
-        .map_err(Error::or_unsupported)
-    {
+    let call = app.client.get("/shoal/routes", "list the routes").query("nodes", "1");
+    match call.bytes().await.map_err(Error::or_unsupported) {
         Err(Error::Unsupported { .. }) => Ok(Json(RouteList::default()).into_response()),
         list => Ok(json(list?)),
     }
 }
 
 pub(crate) async fn backup_statuses(State(app): State<Arc<App>>) -> Result<Response, Failure> {
-    match app
-        .client
-        .get("/shoal/protection", "read the state of backups")
-        .bytes()
-        .await
-        .map_err(Error::or_unsupported)
-    {
+    let call = app.client.get("/shoal/protection", "read the state of backups");
+    match call.bytes().await.map_err(Error::or_unsupported) {
         Err(Error::Unsupported { .. }) => Ok(json("[]".into())),
         list => Ok(json(list?)),
     }
@@ -249,13 +238,8 @@ pub(crate) async fn stats(
 }
 
 pub(crate) async fn users(State(app): State<Arc<App>>) -> Result<Response, Failure> {
-    Ok(json(
-        app.client
-            .get("/shoal/users", "list the users")
-            .bytes()
-            .await
-            .map_err(Error::or_unsupported)?,
-    ))
+    let call = app.client.get("/shoal/users", "list the users");
+    Ok(json(call.bytes().await.map_err(Error::or_unsupported)?))
 }
 
 pub(crate) async fn audit(
@@ -273,11 +257,14 @@ pub(crate) async fn audit(
 /// Returns the failure analysis. It is expensive for the leader, so a recent result is reused.
 pub(crate) async fn survive(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     let mut cached = app.survival.lock().await;
-    let (revision, started) = (app.hub.model().revision(), Instant::now());
-    if let Some(last) = &*cached
-        && (started < last.rest_until || (last.revision == revision && last.finished.elapsed() < SURVIVE_AGE_MAX))
-    {
-        return Ok(json(last.json.clone()));
+    let revision = app.hub.model().revision();
+    let started = Instant::now();
+    if let Some(last) = &*cached {
+        let is_resting = started < last.rest_until;
+        let is_current = last.revision == revision && last.finished.elapsed() < SURVIVE_AGE_MAX;
+        if is_resting || is_current {
+            return Ok(json(last.json.clone()));
+        }
     }
     let result = app
         .client

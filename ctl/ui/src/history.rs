@@ -22,6 +22,7 @@ pub(crate) struct Event {
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
+    /// The events of tasks and containers.
     frequent: VecDeque<Event>,
     rare: VecDeque<Event>,
     last_sequence: u64,
@@ -75,7 +76,8 @@ impl History {
 }
 
 fn is_routine(event: &EventMessage) -> bool {
-    let (action, attributes) = (event.action.as_str(), &event.actor.attributes);
+    let action = event.action.as_str();
+    let attributes = &event.actor.attributes;
     match event.kind.as_str() {
         // A task passes through nine states before it runs.
         "task" => !matches!(

@@ -54,12 +54,11 @@ impl Hub {
         let is_new_status = is_first_load || model.error != error;
         model.is_loaded |= is_first_load;
         model.error = error;
-        for line in model
-            .take_delta()
-            .into_iter()
-            .chain(is_new_status.then(|| model.status()))
-        {
-            let _no_subscribers = self.lines.send(line);
+        if let Some(delta) = model.take_delta() {
+            let _no_subscribers = self.lines.send(delta);
+        }
+        if is_new_status {
+            let _no_subscribers = self.lines.send(model.status());
         }
     }
 
@@ -92,11 +91,17 @@ impl Subscriber {
             if let Some(snapshot) = self.take_snapshot() {
                 return snapshot;
             }
-            match timeout(HEARTBEAT_INTERVAL, self.lines.recv()).await {
-                Ok(Ok(line)) if !self.needs_snapshot => return line,
-                Ok(Ok(_)) if self.hub.model().is_loaded => {}
-                Ok(Err(_lagged)) => self.needs_snapshot = true,
-                Ok(Ok(_)) | Err(_) => return self.hub.model().status(),
+            let Ok(received) = timeout(HEARTBEAT_INTERVAL, self.lines.recv()).await else {
+                // The status serves as a heartbeat.
+                return self.hub.model().status();
+            };
+            match received {
+                Ok(line) if !self.needs_snapshot => return line,
+                // The snapshot of the next round includes this line's changes.
+                Ok(_) if self.hub.model().is_loaded => {}
+                // Until the swarm is loaded, there is only the status.
+                Ok(_) => return self.hub.model().status(),
+                Err(_lagged) => self.needs_snapshot = true,
             }
         }
     }

@@ -20,6 +20,7 @@ use crate::failure::{Failure, describe};
 use crate::limits::{LOG_LINES, LOG_LINES_PER_TASK_MAX};
 use crate::view::{json_line, milliseconds};
 
+/// A line of a task's output, or a message of the daemon about the stream.
 #[derive(Serialize)]
 #[serde(untagged)]
 pub(crate) enum Entry {
@@ -46,18 +47,21 @@ pub(crate) async fn logs(State(app): State<Arc<App>>, Path(id): Path<String>) ->
         .query("tail", tail.to_string())
         .query("follow", "1");
     let reader = LogReader::new(call.response().await?.into_body(), Some(service));
-    app.stream(unfold(Some(reader), |state| async move {
+    // The state is `None` after an error, which is the stream's last entry.
+    let lines = unfold(Some(reader), |state| async move {
         let mut reader = state?;
         match reader.next().await {
-            Ok(entry) => Some((json_line(&entry?), Some(reader))),
-            Err(error) => Some((
-                json_line(&Entry::Notice {
+            Ok(None) => None,
+            Ok(Some(entry)) => Some((json_line(&entry), Some(reader))),
+            Err(error) => {
+                let notice = Entry::Notice {
                     error: describe(&error),
-                }),
-                None,
-            )),
+                };
+                Some((json_line(&notice), None))
+            }
         }
-    }))
+    });
+    app.stream(lines)
 }
 
 /// Requests a service's logs in the form that [`LogReader`] expects.
@@ -69,6 +73,7 @@ pub(crate) fn logs_call<'a>(client: &'a Client, service: &str) -> Call<'a> {
         .query("details", "1")
 }
 
+/// Reads the daemon's log stream one entry at a time.
 pub(crate) struct LogReader {
     body: Incoming,
     decoder: Decoder,
@@ -79,7 +84,7 @@ impl LogReader {
     pub(crate) fn new(body: Incoming, service: Option<Service>) -> Self {
         let has_tty = service
             .and_then(|service| service.spec.task_template.container_spec)
-            .is_some_and(|it| it.tty);
+            .is_some_and(|container| container.tty);
         let decoder = if has_tty {
             Decoder::Terminal(BytesMut::new())
         } else {
@@ -121,9 +126,12 @@ impl Decoder {
                 .next_frame()
                 .map_err(|source| Error::Frames { action: ACTION, source }),
             Self::Terminal(buffer) => {
-                let end = buffer.iter().position(|byte| *byte == b'\n').map(|index| index + 1);
-                let end = end.or((buffer.len() > STREAM_LINE_BYTES_MAX).then_some(buffer.len()));
-                Ok(end.map(|end| (Channel::Stdout, buffer.split_to(end).freeze())))
+                let end = match buffer.iter().position(|byte| *byte == b'\n') {
+                    Some(newline) => newline + 1,
+                    None if buffer.len() > STREAM_LINE_BYTES_MAX => buffer.len(),
+                    None => return Ok(None),
+                };
+                Ok(Some((Channel::Stdout, buffer.split_to(end).freeze())))
             }
         }
     }
@@ -133,14 +141,12 @@ impl Decoder {
 fn convert(channel: Channel, line: &str) -> Entry {
     let line = line.trim_end_matches(['\n', '\r']);
     let mut parts = line.splitn(3, ' ');
-    let time = parts
-        .next()
-        .and_then(|time| time.parse().ok())
-        .filter(|_| channel != Channel::System);
-    let Some(time) = time else {
-        return Entry::Notice { error: line.to_owned() };
+    let time = match parts.next().and_then(|time| time.parse().ok()) {
+        Some(time) if channel != Channel::System => time,
+        _ => return Entry::Notice { error: line.to_owned() },
     };
-    let (details, text) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let details = parts.next().unwrap_or_default();
+    let text = parts.next().unwrap_or_default();
     let detail = |key: &str| {
         details
             .split(',')

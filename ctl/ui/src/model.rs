@@ -41,6 +41,13 @@ struct Table<T> {
     changed: BTreeSet<String>,
 }
 
+struct TableDelta<'a, T> {
+    changed: Vec<&'a T>,
+    /// The IDs of the removed objects.
+    removed: Vec<String>,
+}
+
+/// One line of the stream to a browser.
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 enum Message<'a> {
@@ -78,7 +85,8 @@ struct Removed {
 impl Model {
     /// Records an event, and marks the objects that it may have changed.
     pub(crate) fn observe(&mut self, event: EventMessage) {
-        let (id, attributes) = (&event.actor.id, &event.actor.attributes);
+        let id = &event.actor.id;
+        let attributes = &event.actor.attributes;
         match (event.kind.as_str(), attributes.get("service.id")) {
             ("node", _) => {
                 self.stale.nodes.insert(id);
@@ -122,7 +130,9 @@ impl Model {
             .filter(|node| node.role == NodeRole::Manager)
             .collect();
         if managers.len() > 1 {
-            managers.into_iter().for_each(|node| self.stale.nodes.insert(&node.id));
+            for node in managers {
+                self.stale.nodes.insert(&node.id);
+            }
         }
         for service in self
             .services
@@ -139,10 +149,9 @@ impl Model {
             .filter(|task| task.state < TaskState::Running)
             .collect();
         waiting.sort_by_key(|task| Reverse(task.since));
-        waiting
-            .into_iter()
-            .take(POLLED_TASKS_MAX)
-            .for_each(|task| self.stale.tasks.insert(&task.id, &task.service));
+        for task in waiting.into_iter().take(POLLED_TASKS_MAX) {
+            self.stale.tasks.insert(&task.id, &task.service);
+        }
     }
 
     /// Replaces the selected nodes with the listed ones.
@@ -169,7 +178,9 @@ impl Model {
         self.tasks
             .replace(is_selected, kept.map(|task| (task.id.clone(), task)));
         let changed = self.tasks.changed.iter().filter_map(|id| self.tasks.objects.get(id));
-        changed.for_each(|task| services.insert(&task.service));
+        for task in changed {
+            services.insert(&task.service);
+        }
     }
 
     /// Returns a number that increases whenever a node, service or task has changed.
@@ -198,7 +209,7 @@ impl Model {
             .objects
             .values()
             .filter(|service| service.stack == stack)
-            .map(|it| it.name.clone())
+            .map(|service| service.name.clone())
             .collect()
     }
 
@@ -219,25 +230,30 @@ impl Model {
 
     /// Encodes the changes since the last delta, if there are any.
     pub(crate) fn take_delta(&mut self) -> Option<Bytes> {
-        let is_same =
-            self.nodes.changed.is_empty() && self.services.changed.is_empty() && self.tasks.changed.is_empty();
-        let after = std::mem::replace(&mut self.sent_sequence, self.history.last_sequence());
-        if is_same && after == self.sent_sequence {
+        let has_changed_objects =
+            !self.nodes.changed.is_empty() || !self.services.changed.is_empty() || !self.tasks.changed.is_empty();
+        let after = self.sent_sequence;
+        self.sent_sequence = self.history.last_sequence();
+        if !has_changed_objects && after == self.sent_sequence {
             return None;
         }
-        self.revision += u64::from(!is_same);
-        let (nodes, services, tasks) = (self.nodes.take(), self.services.take(), self.tasks.take());
+        if has_changed_objects {
+            self.revision += 1;
+        }
+        let nodes = self.nodes.take();
+        let services = self.services.take();
+        let tasks = self.tasks.take();
         let events = self.history.between(after, self.sent_sequence);
         Some(json_line(&Message::Delta {
             removed: Removed {
-                nodes: nodes.1,
-                services: services.1,
-                tasks: tasks.1,
+                nodes: nodes.removed,
+                services: services.removed,
+                tasks: tasks.removed,
             },
             objects: Objects {
-                nodes: nodes.0,
-                services: services.0,
-                tasks: tasks.0,
+                nodes: nodes.changed,
+                services: services.changed,
+                tasks: tasks.changed,
                 events,
             },
         }))
@@ -279,15 +295,16 @@ impl<T: PartialEq> Table<T> {
     }
 
     /// Returns the changed objects and the IDs of the removed ones, and forgets that they changed.
-    fn take(&mut self) -> (Vec<&T>, Vec<String>) {
-        let (mut changed, mut removed) = (Vec::new(), Vec::new());
+    fn take(&mut self) -> TableDelta<'_, T> {
+        let mut changed = Vec::new();
+        let mut removed = Vec::new();
         for id in std::mem::take(&mut self.changed) {
             match self.objects.get(&id) {
                 Some(object) => changed.push(object),
                 None => removed.push(id),
             }
         }
-        (changed, removed)
+        TableDelta { changed, removed }
     }
 }
 

@@ -21,10 +21,9 @@ impl Default for Selection {
 
 impl Selection {
     pub(crate) fn insert(&mut self, id: &str) {
-        if let Self::Ids(ids) = self
-            && ids.insert(id.to_owned())
-            && ids.len() > REFETCH_IDS_MAX
-        {
+        let Self::Ids(ids) = self else { return };
+        ids.insert(id.to_owned());
+        if ids.len() > REFETCH_IDS_MAX {
             *self = Self::All;
         }
     }

@@ -36,6 +36,7 @@ use crate::view::json_line;
 type Connection = TokioIo<Upgraded>;
 type Stdin = Mutex<WriteHalf<Connection>>;
 
+/// The open terminals of all browsers.
 pub(crate) struct Terminals {
     slots: Arc<Semaphore>,
     /// By exec ID.
@@ -51,7 +52,7 @@ impl Terminals {
     }
 }
 
-/// Dropping it ends the shell.
+/// A running shell. Dropping it closes the input of the watchdog, which ends the shell.
 struct Shell {
     id: String,
     stdin: Arc<Stdin>,
@@ -73,6 +74,7 @@ pub(crate) enum Input {
     Size(Size),
 }
 
+/// Starts a shell. The response's first line has the terminal's ID, and the others have its output.
 pub(crate) async fn open(
     State(app): State<Arc<App>>,
     Extension(terminals): Extension<Arc<Terminals>>,
@@ -224,4 +226,5 @@ fn disconnected(error: io::Error) -> Failure {
 }
 
 const ACTION: &str = "open a terminal";
+/// Prints the shell's PID for the watchdog, and starts bash if the image has it.
 const SHELL_SCRIPT: &str = "echo $$; command -v bash >/dev/null && exec bash; exec sh";

@@ -59,15 +59,14 @@ impl From<types::Node> for Node {
             status,
             ..
         } = node;
-        let manager_status = match node
-            .manager_status
-            .map(|manager| (manager.leader, manager.reachability))
-        {
+        let manager_status = match node.manager_status {
             None => "",
-            Some((true, _)) => "leader",
-            Some((false, Reachability::Reachable)) => "reachable",
-            Some((false, Reachability::Unreachable)) => "unreachable",
-            Some((false, Reachability::Unknown)) => "unknown",
+            Some(manager) if manager.leader => "leader",
+            Some(manager) => match manager.reachability {
+                Reachability::Reachable => "reachable",
+                Reachability::Unreachable => "unreachable",
+                Reachability::Unknown => "unknown",
+            },
         };
         let Resources { cpus, memory } =
             Resources::new(description.resources.nano_cpus, description.resources.memory_bytes);
@@ -189,10 +188,14 @@ impl From<types::Service> for Service {
         } = service.spec;
         let container = task.container_spec.unwrap_or_default();
         let resources = task.resources.unwrap_or_default();
-        let (reservations, limits) = (
-            resources.reservations.unwrap_or_default(),
-            resources.limits.unwrap_or_default(),
-        );
+        let reservations = resources.reservations.unwrap_or_default();
+        let limits = resources.limits.unwrap_or_default();
+        // Older specs have their networks outside the task template.
+        let networks = if task.networks.is_empty() {
+            networks
+        } else {
+            task.networks
+        };
         let status = service.service_status.unwrap_or_default();
         // Jobs have no rolling updates. The daemon uses their update status to describe a cron job's runs.
         let (update_status, schedule_status) = match service.update_status {
@@ -227,18 +230,8 @@ impl From<types::Service> for Service {
             image: container.image,
             previous_image: service
                 .previous_spec
-                .map(|it| it.task_template.container_spec.unwrap_or_default().image),
-            mode: match mode {
-                types::ServiceMode { global: Some(_), .. } => Mode::Global,
-                types::ServiceMode {
-                    replicated_job: Some(_),
-                    ..
-                } => Mode::ReplicatedJob,
-                types::ServiceMode {
-                    global_job: Some(_), ..
-                } => Mode::GlobalJob,
-                _ => Mode::Replicated,
-            },
+                .map(|spec| spec.task_template.container_spec.unwrap_or_default().image),
+            mode: Mode::of(&mode),
             running: status.running_tasks,
             desired: status.desired_tasks,
             completed: status.completed_tasks,
@@ -252,18 +245,25 @@ impl From<types::Service> for Service {
             labels,
             reservations: Resources::new(reservations.nano_cpus, reservations.memory_bytes),
             limits: Resources::new(limits.nano_cpus, limits.memory_bytes),
-            networks: if task.networks.is_empty() {
-                networks
-            } else {
-                task.networks
-            }
-            .into_iter()
-            .map(|network| network.target)
-            .collect(),
+            networks: networks.into_iter().map(|network| network.target).collect(),
             secrets: container.secrets.into_iter().map(|secret| secret.secret_id).collect(),
             configs: container.configs.into_iter().map(|config| config.config_id).collect(),
             mounts: container.mounts.into_iter().map(mount).collect(),
             updated_at: milliseconds(service.updated_at),
+        }
+    }
+}
+
+impl Mode {
+    fn of(mode: &types::ServiceMode) -> Self {
+        if mode.global.is_some() {
+            Self::Global
+        } else if mode.replicated_job.is_some() {
+            Self::ReplicatedJob
+        } else if mode.global_job.is_some() {
+            Self::GlobalJob
+        } else {
+            Self::Replicated
         }
     }
 }
