@@ -1,7 +1,7 @@
-//! `shoal audit`.
+//! `shoal audit`: lists who has changed what, from the audit logs of all nodes.
 
 use clap::Args;
-use shoal_api::types::{AuditEntry, AuditLog};
+use shoal_api::types::{AuditEntry, AuditLog, Timestamp};
 use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::escape;
@@ -51,11 +51,9 @@ pub(crate) async fn audit(args: AuditArgs, client: &Client) -> Result<u8, Error>
         call = call.query_if(name, value);
     }
     for (name, time) in [("since", args.since), ("until", args.until)] {
-        call = call.query_if(
-            name,
-            time.map(|time| unix_timestamp(name, &time, OffsetDateTime::now_utc()))
-                .transpose()?,
-        );
+        if let Some(time) = time {
+            call = call.query(name, unix_timestamp(name, &time, OffsetDateTime::now_utc())?);
+        }
     }
     let log: AuditLog = call.fetch().await.map_err(Error::or_unsupported)?;
     args.format.print(&Listing {
@@ -76,22 +74,18 @@ pub(crate) async fn audit(args: AuditArgs, client: &Client) -> Result<u8, Error>
     if log.truncated {
         note("There are earlier entries: use --tail or --until.");
     }
-    log.errors
-        .iter()
-        .for_each(|error| note(&escape::line(&format!("WARNING: entries are missing: {error}"))));
+    for error in &log.errors {
+        note(&escape::line(&format!("WARNING: entries are missing: {error}")));
+    }
     Ok(EXIT_SUCCESS)
 }
 
 fn row(entry: &AuditEntry) -> Row {
     let fields = entry.fields.join(", ");
     let summary = format!("{}; {fields}", entry.detail);
-    let time = shoal_api::types::Timestamp(
-        entry
-            .time
-            .0
-            .replace_millisecond(entry.time.0.millisecond())
-            .unwrap_or(entry.time.0),
-    );
+    // The time is shown to the millisecond.
+    let Timestamp(exact) = entry.time;
+    let time = Timestamp(exact.replace_millisecond(exact.millisecond()).unwrap_or(exact));
     let texts = [
         ("User", entry.user.as_str()),
         ("Address", &entry.address),
@@ -103,11 +97,12 @@ fn row(entry: &AuditEntry) -> Row {
         ("Detail", &entry.detail),
         ("Summary", summary.trim_start_matches("; ").trim_end_matches("; ")),
     ];
-    let row = Row::default()
+    let mut row = Row::default()
         .with("Time", time.to_string())
         .with("Status", entry.status.to_string());
     // A template would otherwise print another user's line breaks, which could pass for further entries.
-    texts
-        .into_iter()
-        .fold(row, |row, (name, text)| row.with(name, &*escape::line(text)))
+    for (name, text) in texts {
+        row = row.with(name, escape::line(text));
+    }
+    row
 }

@@ -1,10 +1,13 @@
 //! `shoal backup` and `shoal service failover`.
+//!
+//! The *subject* of a backup is a slot of a service, or the swarm's own state. The managers do the work; these commands
+//! start it, `watch` follows it, and `list` shows the results.
 
 mod list;
 mod watch;
 
 use clap::{Args, Subcommand};
-use shoal_api::types::BackupStatus;
+use shoal_api::types::{BackupStatus, RecoveryPoint};
 use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{agrees, print_line};
@@ -124,7 +127,7 @@ fn service_path(service: &str) -> String {
     format!("/shoal/services/{service}")
 }
 
-/// Without a path, it returns all slots.
+/// Returns the state of the slots of the subject at `path`, or of all subjects.
 async fn fetch_status(client: &Client, path: Option<&str>) -> Result<Vec<BackupStatus>, Error> {
     client
         .get(
@@ -186,7 +189,8 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
         .map(|at| unix_timestamp("at", &at, OffsetDateTime::now_utc()))
         .transpose()?;
     let path = service_path(&args.subject);
-    if let [slot] = &fetch_status(client, Some(&path)).await.map_err(Error::or_unsupported)?[..]
+    let slots = fetch_status(client, Some(&path)).await.map_err(Error::or_unsupported)?;
+    if let [slot] = slots.as_slice()
         && !slot.fence_reason.is_empty()
     {
         print_line(&format!(
@@ -203,42 +207,16 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
 
 pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, Error> {
     let path = service_path(&args.service);
+    let slots = fetch_status(client, Some(&path)).await.map_err(Error::or_unsupported)?;
     let mut is_forced = args.force;
-    // In the other cases, the managers say why they refuse.
-    if let [
-        slot @ BackupStatus {
-            standby: Some(copy), ..
-        },
-    ] = &fetch_status(client, Some(&path)).await.map_err(Error::or_unsupported)?[..]
+    // Without exactly one slot that has a standby copy, the managers refuse the request and say why.
+    if let [slot] = slots.as_slice()
+        && let Some(copy) = &slot.standby
     {
-        let BackupStatus {
-            subject,
-            node,
-            standby_node,
-            ..
-        } = slot;
-        let loses_writes = !slot.node_up || slot.data_missing;
-        let consequence = if !loses_writes {
-            format!("{node} is up, and sends its later writes first")
-        } else {
-            "Later writes will be lost".to_owned()
-        };
-        print_line(&format!(
-            "The standby copy of {subject} on {standby_node} is {} old, from {}. {consequence}.",
-            age(copy),
-            utc(copy.time)
-        ))?;
-        if loses_writes && !is_forced {
-            let question = match slot.fence_reason.as_str() {
-                "" => "Fail over?".to_owned(),
-                reason => format!("WARNING: {reason}.\nIs {node} powered off, and do you want to fail over?"),
-            };
-            if !args.yes && !agrees(&question)? {
-                return Err(Error::Activity {
-                    message:
-                        "the failover was not confirmed: answer y or pass --yes, or use --force to also skip its checks"
-                            .to_owned(),
-                });
+        print_line(&describe_failover(slot, copy))?;
+        if loses_writes(slot) && !args.force {
+            if !args.yes {
+                confirm_failover(slot)?;
             }
             is_forced = slot.node_up || !slot.fence_reason.is_empty();
         }
@@ -249,4 +227,42 @@ pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, 
     follow(client, call, &path, "failover", &args.wait)
         .await
         .map(|()| EXIT_SUCCESS)
+}
+
+/// Returns whether the slot's node cannot send the writes that the standby copy lacks.
+fn loses_writes(slot: &BackupStatus) -> bool {
+    !slot.node_up || slot.data_missing
+}
+
+fn describe_failover(slot: &BackupStatus, copy: &RecoveryPoint) -> String {
+    let consequence = if loses_writes(slot) {
+        "Later writes will be lost".to_owned()
+    } else {
+        format!("{} is up, and sends its later writes first", slot.node)
+    };
+    format!(
+        "The standby copy of {} on {} is {} old, from {}. {consequence}.",
+        slot.subject,
+        slot.standby_node,
+        age(copy),
+        utc(copy.time)
+    )
+}
+
+/// Asks the user to accept the loss of writes, and fails unless they do.
+fn confirm_failover(slot: &BackupStatus) -> Result<(), Error> {
+    let question = match slot.fence_reason.as_str() {
+        "" => "Fail over?".to_owned(),
+        reason => format!(
+            "WARNING: {reason}.\nIs {} powered off, and do you want to fail over?",
+            slot.node
+        ),
+    };
+    if agrees(&question)? {
+        return Ok(());
+    }
+    let message = "the failover was not confirmed: answer y or pass --yes, or use --force to also skip its checks";
+    Err(Error::Activity {
+        message: message.to_owned(),
+    })
 }

@@ -222,19 +222,23 @@ impl Arguments {
     pub(crate) fn read() -> Result<Self, Error> {
         let mut definition = definition();
         let matches = definition.try_get_matches_from_mut(std::env::args_os());
-        matches
-            .and_then(|matches| Self::from_arg_matches(&matches))
-            .map_err(|error| {
-                if !error.use_stderr() {
-                    error.exit();
-                }
-                definition.build();
-                let words: Vec<String> = std::env::args_os()
-                    .skip(1)
-                    .map(|word| word.to_string_lossy().into())
-                    .collect();
-                docker_error(&error, &definition, &words).unwrap_or_else(|| exit_with(&error))
-            })
+        let error = match matches.and_then(|matches| Self::from_arg_matches(&matches)) {
+            Ok(arguments) => return Ok(arguments),
+            Err(error) => error,
+        };
+        let is_help_or_version = !error.use_stderr();
+        if is_help_or_version {
+            error.exit();
+        }
+        definition.build();
+        let words: Vec<String> = std::env::args_os()
+            .skip(1)
+            .map(|word| word.to_string_lossy().into())
+            .collect();
+        match docker_error(&error, &definition, &words) {
+            Some(error) => Err(error),
+            None => exit_with(&error),
+        }
     }
 }
 
@@ -259,12 +263,7 @@ impl Command {
             // The client version can be shown even without a connection.
             print(&client_text("not negotiated"))?;
         }
-        let is_run = matches!(
-            self,
-            Self::ContainerShortcut(ContainerShortcut::Run(_))
-                | Self::Service(ServiceCommand::Run(_))
-                | Self::Container(ContainerCommand::Shortcut(ContainerShortcut::Run(_)))
-        ) || matches!(&self, Self::Compose(args) if args.is_run());
+        let is_run = self.is_run();
         let outcome = match client {
             Ok(client) => match self.run_with(&client).await {
                 Err(error) => Err(client.explain_lost_connection(error).await),
@@ -279,6 +278,19 @@ impl Command {
             }
             outcome => outcome,
         }
+    }
+
+    /// Returns whether the command exits with a container's exit code, so that its own failures need other codes.
+    fn is_run(&self) -> bool {
+        if let Self::Compose(args) = self {
+            return args.is_run();
+        }
+        matches!(
+            self,
+            Self::ContainerShortcut(ContainerShortcut::Run(_))
+                | Self::Service(ServiceCommand::Run(_))
+                | Self::Container(ContainerCommand::Shortcut(ContainerShortcut::Run(_)))
+        )
     }
 
     async fn run_with(self, client: &Client) -> Result<u8, Error> {
@@ -352,8 +364,10 @@ pub(crate) fn help(words: &[String]) -> Result<u8, Error> {
             .find_subcommand(word)
             .ok_or_else(|| unknown_command(command, word, ""))?;
     }
-    let has_long_help =
-        command.get_long_about().is_some() || command.get_arguments().any(|it| it.get_long_help().is_some());
+    let has_long_help = command.get_long_about().is_some()
+        || command
+            .get_arguments()
+            .any(|argument| argument.get_long_help().is_some());
     let text = if has_long_help {
         command.clone().render_long_help()
     } else {
@@ -392,13 +406,14 @@ fn docker_argument(argument: clap::Arg) -> clap::Arg {
         }
         _ => argument,
     };
-    match (is_switch, is_bool) {
-        (true, _) => as_switch(argument).default_value("false").hide_default_value(true),
-        (false, true) => as_switch(argument),
-        _ if matches!(argument.get_action(), ArgAction::Set | ArgAction::Append) => {
-            argument.allow_hyphen_values(true).hide_possible_values(true)
-        }
-        _ => argument,
+    if is_switch {
+        as_switch(argument).default_value("false").hide_default_value(true)
+    } else if is_bool {
+        as_switch(argument)
+    } else if matches!(argument.get_action(), ArgAction::Set | ArgAction::Append) {
+        argument.allow_hyphen_values(true).hide_possible_values(true)
+    } else {
+        argument
     }
 }
 

@@ -40,10 +40,14 @@ async fn connect(endpoint: Endpoint) -> Result<Option<Client>, Error> {
     if !endpoint.is_unix_socket() || !cfg!(target_os = "linux") {
         return Client::connect(endpoint).await.map(Some);
     }
-    match tokio::time::timeout(DOCTOR_PING_TIMEOUT, Client::connect(endpoint)).await {
-        Ok(Err(Error::Connect { source, .. })) if source.kind() != ErrorKind::PermissionDenied => Ok(None),
-        Ok(Err(Error::Handshake { .. })) | Err(_) => Ok(None),
-        Ok(result) => result.map(Some),
+    let Ok(outcome) = tokio::time::timeout(DOCTOR_PING_TIMEOUT, Client::connect(endpoint)).await else {
+        return Ok(None);
+    };
+    match outcome {
+        Ok(client) => Ok(Some(client)),
+        Err(Error::Connect { source, .. }) if source.kind() != ErrorKind::PermissionDenied => Ok(None),
+        Err(Error::Handshake { .. }) => Ok(None),
+        Err(error) => Err(error),
     }
 }
 

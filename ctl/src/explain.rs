@@ -34,30 +34,17 @@ enum Explanation {
 }
 
 pub(crate) async fn explain(args: ExplainArgs, client: &Client) -> Result<u8, Error> {
-    let inspection = args
-        .format
-        .as_deref()
-        .map(|format| Inspection::new(Some(format)))
-        .transpose()?;
+    let inspection = Inspection::if_given(args.format.as_deref())?;
     let (explanations, failures) = try_each(&args.objects, async |name| fetch_explanation(client, name).await).await;
-    match inspection {
-        Some(inspection) => {
-            print_formatted(
-                &inspection.render(
-                    &explanations
-                        .into_iter()
-                        .map(Explanation::into_value)
-                        .collect::<Vec<_>>(),
-                )?,
-            )?;
+    if let Some(inspection) = inspection {
+        let values: Vec<Value> = explanations.into_iter().map(Explanation::into_value).collect();
+        print_formatted(&inspection.render(&values)?)?;
+    } else {
+        let mut texts = Vec::new();
+        for explanation in explanations {
+            texts.push(explanation.into_text()?);
         }
-        None => print(
-            &explanations
-                .into_iter()
-                .map(Explanation::into_text)
-                .collect::<Result<Vec<_>, _>>()?
-                .join("\n"),
-        )?,
+        print(&texts.join("\n"))?;
     }
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }
@@ -65,9 +52,8 @@ pub(crate) async fn explain(args: ExplainArgs, client: &Client) -> Result<u8, Er
 /// Fetches the explanation for the service with that name, or else for the task.
 async fn fetch_explanation(client: &Client, name: &str) -> Result<Explanation, Error> {
     if name.contains("://") {
-        return Ok(Explanation::Url(serde_json::json!(
-            UrlExplanation::fetch(client, name).await?
-        )));
+        let explanation = UrlExplanation::fetch(client, name).await?;
+        return Ok(Explanation::Url(serde_json::json!(explanation)));
     }
     let service = client.get(format!("/shoal/services/{name}/explain"), "explain the service");
     match service.fetch().await {

@@ -64,7 +64,8 @@ pub(crate) async fn login(args: LoginArgs, client: &Client) -> Result<u8, Error>
     };
     let status = authenticate(client, &credentials).await?;
     if !status.identity_token.is_empty() {
-        (credentials.identity_token, credentials.password) = (status.identity_token, String::new());
+        credentials.identity_token = status.identity_token;
+        credentials.password.clear();
     }
     if let Some(path) = credential_store::save(&client.endpoint().config, &credentials)? {
         let path = path.display();
@@ -75,7 +76,7 @@ pub(crate) async fn login(args: LoginArgs, client: &Client) -> Result<u8, Error>
     print_line(&status.status).map(|()| EXIT_SUCCESS)
 }
 
-/// Stores the certificate where both clients look for that of the selected daemon.
+/// Exchanges an OIDC token for a certificate, and stores that where `shoal` and `docker` look for it.
 pub(crate) async fn with_oidc(args: LoginArgs, selection: &Selection) -> Result<u8, Error> {
     let (endpoint, IdentityFiles { certificate, key }) = selection.anonymous_endpoint()?;
     let token = match std::env::var("SHOAL_OIDC_TOKEN") {
@@ -152,7 +153,8 @@ fn username_and_password(args: &LoginArgs) -> Result<(String, String), Error> {
         }
         (None, false) => None,
     };
-    if (args.username.is_none() || password.is_none()) && !stdin_is_terminal() {
+    let must_prompt = args.username.is_none() || password.is_none();
+    if must_prompt && !stdin_is_terminal() {
         return invalid("Cannot perform an interactive login from a non TTY device");
     }
     let mut username = args.username.clone().unwrap_or_default();

@@ -71,11 +71,7 @@ pub(crate) struct SimulateArgs {
 
 /// Returns exit code 1 if a task would not run, an update would not finish, or something would be permanently lost.
 pub(crate) fn simulate(args: SimulateArgs) -> Result<u8, Error> {
-    let inspection = args
-        .format
-        .as_deref()
-        .map(|format| Inspection::new(Some(format)))
-        .transpose()?;
+    let inspection = Inspection::if_given(args.format.as_deref())?;
     let request = args.request()?;
     let response = simulator::run(&request)?;
     let simulation: Simulation = decode_for_display(response.clone(), simulator::ACTION)?;
@@ -139,43 +135,45 @@ impl SimulateArgs {
             ..SimulatedNode::default()
         };
         let mut nodes: Vec<SimulatedNode> = (1..=self.nodes).map(node).collect();
-        nodes
-            .iter_mut()
-            .zip(&self.hostname)
-            .for_each(|(node, name)| node.hostname.clone_from(name));
-        self.label.iter().try_for_each(|label| label.assign(&mut nodes))?;
+        for (node, name) in nodes.iter_mut().zip(&self.hostname) {
+            node.hostname.clone_from(name);
+        }
+        for label in &self.label {
+            label.assign(&mut nodes)?;
+        }
         Ok(nodes)
     }
 }
 
 /// Returns a service with the names from its file, and without secrets and configs, which do not affect placement.
 fn as_simulated(service: StackService) -> ServiceSpec {
-    let in_file = |name: &mut String| {
+    let remove_prefix = |name: &mut String| {
         if let Some(short) = name.strip_prefix(PREFIX) {
             *name = short.to_owned();
         }
     };
     let mut spec = service.spec;
-    in_file(&mut spec.name);
+    remove_prefix(&mut spec.name);
     let container = spec.task_template.container_spec.get_or_insert_default();
-    container.mounts.iter_mut().for_each(|mount| in_file(&mut mount.source));
-    (container.secrets, container.configs) = Default::default();
+    for mount in &mut container.mounts {
+        remove_prefix(&mut mount.source);
+    }
+    container.secrets.clear();
+    container.configs.clear();
     spec
 }
 
 fn is_successful(simulation: &Simulation) -> bool {
     let runs =
         |phase: &SimulatedPhase| phase.whole && phase.services.iter().all(|service| service.running >= service.wanted);
-    let ended = simulation
+    let updates_finish = simulation
         .update
         .services
         .iter()
         .all(|service| service.update.is_empty() || service.update_lasts > 0);
     let loss = simulation.loss.as_ref();
-    runs(&simulation.deployment)
-        && runs(&simulation.update)
-        && ended
-        && loss.is_none_or(|loss| !loss.loses_quorum && loss.volumes.is_empty() && runs(&loss.act))
+    let survives = loss.is_none_or(|loss| !loss.loses_quorum && loss.volumes.is_empty() && runs(&loss.act));
+    runs(&simulation.deployment) && runs(&simulation.update) && updates_finish && survives
 }
 
 /// The stack name used in simulations, which prefixes its network names.

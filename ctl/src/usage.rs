@@ -16,16 +16,14 @@ use crate::failure::CommandError;
 /// be used.
 pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[String]) -> Option<Error> {
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-    let [invalid_arg, value, unknown] = [
-        ContextKind::InvalidArg,
-        ContextKind::InvalidValue,
-        ContextKind::InvalidSubcommand,
-    ]
-    .map(context);
-    let known = words.iter().take_while(|word| **word != unknown);
-    let command = known.fold(definition, |command, word| {
-        command.find_subcommand(word).unwrap_or(command)
-    });
+    let invalid_arg = context(ContextKind::InvalidArg);
+    let value = context(ContextKind::InvalidValue);
+    let unknown = context(ContextKind::InvalidSubcommand);
+    // The innermost command that the words name before the unknown one.
+    let mut command = definition;
+    for word in words.iter().take_while(|word| **word != unknown) {
+        command = command.find_subcommand(word).unwrap_or(command);
+    }
     let path = command.get_bin_name()?;
     let similar = context(ContextKind::SuggestedArg) + &similar_commands(error);
     let hint = usage_hint(path, &similar);
@@ -48,7 +46,8 @@ pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[S
             let choices = || format!("use one of {}", context(ContextKind::ValidValue));
             let reason = error.source().map_or_else(choices, ToString::to_string);
             let last = words.last()?;
-            if value.is_empty() && error.source().is_none() && last.starts_with('-') {
+            let lacks_value = value.is_empty() && error.source().is_none() && last.starts_with('-');
+            if lacks_value {
                 invalid_flag(format!("flag needs an argument: {}", describe_flag(last)))
             } else if is_text(argument) {
                 usage_error(format!("{}: {reason}", invalid_choice_message(path, argument, &value)))
@@ -86,8 +85,12 @@ pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[S
 /// Returns the error for a word that is not a subcommand of `parent`. `similar` is a suggestion, or empty.
 pub(crate) fn unknown_command(parent: &Command, word: &str, similar: &str) -> Error {
     let path = parent.get_bin_name().unwrap_or(parent.get_name());
-    let is_dockers = |(name, words): &(&str, &str)| *name == parent.get_name() && words.split(' ').any(|it| it == word);
-    let hint = if DOCKER_ONLY.iter().any(is_dockers) {
+    let is_docker_only = DOCKER_ONLY
+        .iter()
+        .filter(|(name, _)| *name == parent.get_name())
+        .flat_map(|(_, subcommands)| subcommands.split(' '))
+        .any(|subcommand| subcommand == word);
+    let hint = if is_docker_only {
         format!("for `{} {word}`, {DOCKER_CLI}", path.replacen("shoal", "docker", 1))
     } else {
         usage_hint(path, similar)
@@ -159,14 +162,13 @@ fn describe_flag(flag: &str) -> String {
 
 /// Describes how many arguments a command accepts.
 fn argument_count_message(command: &Command) -> String {
-    let (mut least, mut most) = (0, 0_usize);
+    let mut least = 0;
+    let mut most = 0_usize;
     for argument in command.get_positionals() {
         let range = argument.get_num_args().unwrap_or_default();
-        least += if argument.is_required_set() {
-            range.min_values()
-        } else {
-            0
-        };
+        if argument.is_required_set() {
+            least += range.min_values();
+        }
         most = most.saturating_add(range.max_values());
     }
     let arguments = |count| counted(count, "argument");

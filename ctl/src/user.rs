@@ -16,6 +16,7 @@ use shoal_console::streams::{note, print_line};
 use shoal_syntax::access::{OidcTrust, Rights, UserRole, WHOLE_SWARM};
 
 use self::context::ContextFlags;
+use crate::output::listing::Column;
 use crate::output::{ListFormat, Listing, Row};
 
 #[derive(Subcommand, Debug)]
@@ -119,21 +120,22 @@ impl OidcFlags {
         let Some(issuer) = self.issuer else { return Ok(None) };
         let mut claims = BTreeMap::new();
         for text in &self.claims {
-            if text
-                .split_once('=')
-                .is_none_or(|(name, value)| claims.insert(name.to_owned(), value.to_owned()).is_some())
-            {
-                return Err(Error::usage(
+            let invalid = || {
+                Error::usage(
                     format!("invalid claim {text:?}"),
                     "write NAME=VALUE, and give each name once",
-                ));
+                )
+            };
+            let (name, value) = text.split_once('=').ok_or_else(invalid)?;
+            if claims.contains_key(name) {
+                return Err(invalid());
             }
+            claims.insert(name.to_owned(), value.to_owned());
         }
-        let roots = self
-            .ca
-            .map(|path| read_text(&path, CLIENT_FILE_BYTES_MAX))
-            .transpose()?
-            .unwrap_or_default();
+        let roots = match &self.ca {
+            Some(path) => read_text(path, CLIENT_FILE_BYTES_MAX)?,
+            None => String::new(),
+        };
         Ok(Some(OidcTrust {
             issuer,
             audience: self.audience.unwrap_or_else(|| "shoal".to_owned()),
@@ -170,12 +172,8 @@ impl UserCommand {
                     .await
             }
             Self::Renew { name, context } => {
-                context
-                    .save(
-                        &name,
-                        client.post(format!("/shoal/users/{name}/renew"), "renew the certificate"),
-                    )
-                    .await
+                let call = client.post(format!("/shoal/users/{name}/renew"), "renew the certificate");
+                context.save(&name, call).await
             }
             Self::Grant { name, rights } => {
                 client
@@ -191,20 +189,19 @@ impl UserCommand {
                 swarm,
                 build,
             } => {
-                let call = client
+                let mut call = client
                     .post(format!("/shoal/users/{name}/revoke"), "revoke the role")
                     .query_if("build", build.then_some("1"))
                     .query_if("scope", swarm.then_some(WHOLE_SWARM));
-                stack
-                    .iter()
-                    .fold(call, |call, stack| call.query("scope", stack))
-                    .done()
-                    .await?;
+                for name in &stack {
+                    call = call.query("scope", name);
+                }
+                call.done().await?;
                 print_line(&name)
             }
             Self::Ls(format) => {
                 let users: Vec<User> = client.get("/shoal/users", "list the users").fetch().await?;
-                format.print(&listing(&users, 3))?;
+                format.print(&listing(&users, &LIST_COLUMNS))?;
                 for [problem, fix] in users.iter().filter_map(|user| user.oidc.as_ref()?.warning(&user.name)) {
                     note(&escape::line(&format!("WARNING: {problem}: {fix}")));
                 }
@@ -213,14 +210,9 @@ impl UserCommand {
             Self::Rm { names } => {
                 let mut errors = Vec::new();
                 for name in names {
-                    errors.extend(
-                        client
-                            .delete(format!("/shoal/users/{name}"), "remove the user")
-                            .done()
-                            .await
-                            .and_then(|()| print_line(&name))
-                            .err(),
-                    );
+                    let call = client.delete(format!("/shoal/users/{name}"), "remove the user");
+                    let removed = call.done().await;
+                    errors.extend(removed.and_then(|()| print_line(&name)).err());
                 }
                 Error::all(errors)
             }
@@ -234,40 +226,55 @@ pub(crate) async fn whoami(format: ListFormat, client: &Client) -> Result<u8, Er
         .fetch()
         .await
         .map_err(Error::or_unsupported)?;
-    format.print(&listing(&[user], 2)).map(|()| EXIT_SUCCESS)
+    format.print(&listing(&[user], &WHOAMI_COLUMNS)).map(|()| EXIT_SUCCESS)
 }
 
-fn listing(users: &[User], columns: usize) -> Listing {
+const LIST_COLUMNS: [Column; 3] = [("Name", "NAME"), ("Roles", "ROLES"), ("SignIn", "SIGN-IN")];
+const WHOAMI_COLUMNS: [Column; 2] = [("Name", "NAME"), ("Roles", "ROLES")];
+
+fn listing(users: &[User], columns: &[Column]) -> Listing {
     let row = |user: &User| {
-        let roles = user.rights.roles.iter().map(|(scope, role)| {
-            if scope == WHOLE_SWARM {
-                role.to_string()
-            } else {
-                format!("{role} of {scope}")
-            }
-        });
-        let sign_in = match (&user.oidc, user.expires) {
-            (Some(trust), _) => trust.claims.iter().fold(trust.issuer.clone(), |text, (name, value)| {
-                format!("{text} {name}={value}")
-            }),
-            (None, Some(expires)) => format!("certificate until {}", expires.0.date()),
-            (None, None) => String::new(),
-        };
         Row::default()
             .with("Name", &user.name)
-            .with(
-                "Roles",
-                roles
-                    .chain(user.rights.build.then(|| "build".to_owned()))
-                    .collect::<Vec<_>>()
-                    .join(", "),
-            )
-            .with("SignIn", sign_in)
+            .with("Roles", roles_text(&user.rights))
+            .with("SignIn", sign_in_text(user))
     };
     Listing {
-        table: [("Name", "NAME"), ("Roles", "ROLES"), ("SignIn", "SIGN-IN")][..columns].to_vec(),
+        table: columns.to_vec(),
         extra_columns: Vec::new(),
         identifier: "Name",
         rows: users.iter().map(row).collect(),
+    }
+}
+
+/// Formats rights as `viewer, deployer of shop, build`.
+fn roles_text(rights: &Rights) -> String {
+    let mut roles = Vec::new();
+    for (scope, role) in &rights.roles {
+        if scope == WHOLE_SWARM {
+            roles.push(role.to_string());
+        } else {
+            roles.push(format!("{role} of {scope}"));
+        }
+    }
+    if rights.build {
+        roles.push("build".to_owned());
+    }
+    roles.join(", ")
+}
+
+/// Describes the OIDC tokens that the user signs in with, or else the user's certificate.
+fn sign_in_text(user: &User) -> String {
+    if let Some(trust) = &user.oidc {
+        let claims: String = trust
+            .claims
+            .iter()
+            .map(|(name, value)| format!(" {name}={value}"))
+            .collect();
+        return format!("{}{claims}", trust.issuer);
+    }
+    match user.expires {
+        Some(expires) => format!("certificate until {}", expires.0.date()),
+        None => String::new(),
     }
 }

@@ -41,7 +41,11 @@ pub(crate) async fn upload(
         .stream(body)
         .response()
         .await;
-    failure.try_recv().map_or(response, Err)
+    // An error of `write` says more than the broken request that it causes.
+    match failure.try_recv() {
+        Ok(error) => Err(error),
+        Err(_) => response,
+    }
 }
 
 /// Returns what `write` produces on another thread, followed by its error.
@@ -88,7 +92,8 @@ impl<'a> Packer<'a> {
         let name = name.strip_prefix(".").unwrap_or(name);
         let mut pending: Vec<(PathBuf, PathBuf)> = vec![(root.to_owned(), name.to_owned())];
         while let Some((path, name)) = pending.pop() {
-            let (text, failed) = (name.to_string_lossy(), Error::file("read", &path));
+            let text = name.to_string_lossy();
+            let failed = Error::file("read", &path);
             let is_excluded = !text.is_empty() && ignored.excludes(&text);
             if is_excluded && !ignored.has_exceptions_below(&text) {
                 continue;

@@ -43,7 +43,13 @@ struct Extractor<'a> {
     name: &'a str,
     keep_owners: bool,
     /// The ancestors of the last entry. A directory gets its mode and time after its contents are written.
-    unfinished: Vec<(PathBuf, File, Header)>,
+    unfinished: Vec<OpenDirectory>,
+}
+
+struct OpenDirectory {
+    path: PathBuf,
+    file: File,
+    header: Header,
 }
 
 impl Extractor<'_> {
@@ -69,14 +75,18 @@ impl Extractor<'_> {
         self.finish_directories(path)?;
         // The directory that receives the contents stays as it is.
         let Some(name) = path.file_name() else { return Ok(()) };
-        let (parent, header) = (self.open_parent(path)?, entry.header().clone());
+        let parent = self.open_parent(path)?;
+        let header = entry.header().clone();
         let link = entry.link_name_bytes().unwrap_or_default().into_owned();
         let clear = || ignoring(Errno::NOENT, unlinkat(&parent, name, AtFlags::empty()));
         match header.entry_type() {
             EntryType::Directory => {
                 ignoring(Errno::EXIST, mkdirat(&parent, name, Mode::RWXU))?;
-                self.unfinished
-                    .push((path.to_owned(), open_directory(&parent, name)?, header));
+                self.unfinished.push(OpenDirectory {
+                    path: path.to_owned(),
+                    file: open_directory(&parent, name)?,
+                    header,
+                });
             }
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 clear()?;
@@ -119,16 +129,17 @@ impl Extractor<'_> {
     }
 
     fn open_parent(&self, path: &Path) -> io::Result<File> {
-        let mut ancestors = path.parent().into_iter().flatten();
-        ancestors.try_fold(self.root.try_clone()?, |directory, name| {
-            open_directory(&directory, name)
-        })
+        let mut directory = self.root.try_clone()?;
+        for name in path.parent().into_iter().flatten() {
+            directory = open_directory(&directory, name)?;
+        }
+        Ok(directory)
     }
 
     /// Finishes the directories that do not contain `next`.
     fn finish_directories(&mut self, next: &Path) -> io::Result<()> {
-        while let Some((_, directory, header)) = self.unfinished.pop_if(|(path, ..)| !next.starts_with(path)) {
-            self.set_metadata(&directory, &header)?;
+        while let Some(directory) = self.unfinished.pop_if(|directory| !next.starts_with(&directory.path)) {
+            self.set_metadata(&directory.file, &directory.header)?;
         }
         Ok(())
     }
@@ -137,12 +148,13 @@ impl Extractor<'_> {
         if let Some((uid, gid)) = self.owner(header)? {
             fchown(file, Some(uid), Some(gid))?;
         }
-        file.set_permissions(Permissions::from_mode(
-            header.mode()? & if self.keep_owners { 0o7777 } else { 0o1777 },
-        ))?;
-        UNIX_EPOCH
-            .checked_add(Duration::from_secs(header.mtime()?))
-            .map_or(Ok(()), |time| file.set_modified(time))
+        // The setuid and setgid bits are kept only together with the owner.
+        let kept_bits = if self.keep_owners { 0o7777 } else { 0o1777 };
+        file.set_permissions(Permissions::from_mode(header.mode()? & kept_bits))?;
+        if let Some(time) = UNIX_EPOCH.checked_add(Duration::from_secs(header.mtime()?)) {
+            file.set_modified(time)?;
+        }
+        Ok(())
     }
 
     fn set_owner_at(&self, parent: &File, name: &OsStr, header: &Header) -> io::Result<()> {

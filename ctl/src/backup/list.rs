@@ -23,7 +23,7 @@ pub(super) fn utc(time: Timestamp) -> String {
         .unwrap_or_default()
 }
 
-/// Unlike the ages in other lists, this one is never rounded down.
+/// Formats the age of a backup or a standby copy. Unlike the ages in other lists, it is never rounded down.
 pub(super) fn age(point: &RecoveryPoint) -> String {
     match point.age_seconds {
         seconds @ ..60 => format!("{seconds}s"),
@@ -32,6 +32,7 @@ pub(super) fn age(point: &RecoveryPoint) -> String {
     }
 }
 
+/// Lists the backups of the subject at `path`, or of all subjects that have a repository.
 pub(super) async fn backups(client: &Client, path: Option<String>, format: &ListFormat) -> Result<(), Error> {
     let mut paths = BTreeSet::from_iter(path);
     if paths.is_empty() {
@@ -111,9 +112,9 @@ pub(super) async fn status(client: &Client, path: Option<&str>, format: &ListFor
         rows: slots.iter().map(status_row).collect(),
     })?;
     for slot in &slots {
-        slot.problems
-            .iter()
-            .for_each(|problem| note(&escape::line(&format!("WARNING: {}: {problem}", slot.subject))));
+        for problem in &slot.problems {
+            note(&escape::line(&format!("WARNING: {}: {problem}", slot.subject)));
+        }
     }
     Ok(())
 }

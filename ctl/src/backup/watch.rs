@@ -49,6 +49,7 @@ pub(super) async fn follow(
     Error::all(errors)
 }
 
+/// Waits until `activity` has ended for each of the slots, and returns the outcomes by subject.
 async fn watch(
     client: &Client,
     path: &str,
@@ -69,6 +70,7 @@ async fn watch(
                 waiting.push(before);
                 continue;
             }
+            // The outcome of an earlier run does not count. Without a new one, the work was withdrawn.
             let last = now
                 .and_then(|slot| slot.last.get(activity))
                 .filter(|last| Some(*last) != before.last.get(activity));

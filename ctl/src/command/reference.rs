@@ -30,7 +30,7 @@ fn cli_reference_is_current() {
     for command in visible_subcommands(&definition()) {
         let purpose = command.get_about().unwrap();
         let names: Vec<String> = visible_subcommands(command)
-            .map(|it| format!("`{}`", it.get_name()))
+            .map(|subcommand| format!("`{}`", subcommand.get_name()))
             .collect();
         page += &format!("| `{}` | {purpose} | {} |\n", command.get_name(), names.join(", "));
     }

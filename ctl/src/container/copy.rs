@@ -73,20 +73,25 @@ impl<'a> Transfer<'a> {
                 format!("write one side as {placeholder}:PATH and the other as a local path"),
             ))
         };
-        let ((container, container_path), local_path, is_upload) =
-            match (in_container(source), in_container(destination)) {
-                _ if source.is_empty() || destination.is_empty() => return invalid("a path cannot be empty"),
-                (Some(remote), None) => (remote, destination, false),
-                (None, Some(remote)) => (remote, source, true),
-                (Some(_), Some(_)) => return invalid("copying between containers is not supported"),
-                (None, None) => return invalid("must specify at least one container source"),
-            };
-        Ok(Self {
-            container,
-            container_path,
-            local_path,
-            is_upload,
-        })
+        if source.is_empty() || destination.is_empty() {
+            return invalid("a path cannot be empty");
+        }
+        match (in_container(source), in_container(destination)) {
+            (Some((container, container_path)), None) => Ok(Self {
+                container,
+                container_path,
+                local_path: destination,
+                is_upload: false,
+            }),
+            (None, Some((container, container_path))) => Ok(Self {
+                container,
+                container_path,
+                local_path: source,
+                is_upload: true,
+            }),
+            (Some(_), Some(_)) => invalid("copying between containers is not supported"),
+            (None, None) => invalid("must specify at least one container source"),
+        }
     }
 
     pub(crate) async fn run(self, flags: &CopyFlags, client: &Client) -> Result<u8, Error> {
@@ -105,7 +110,10 @@ impl<'a> Transfer<'a> {
 
 /// Splits `CONTAINER:PATH`. A local path with a colon must start with a slash or a dot.
 fn in_container(argument: &str) -> Option<(&str, &str)> {
-    argument.split_once(':').filter(|_| !argument.starts_with(['/', '.']))
+    if argument.starts_with(['/', '.']) {
+        return None;
+    }
+    argument.split_once(':')
 }
 
 async fn copy_out(flags: &CopyFlags, remote: Remote<'_>, source: &str, local: &str) -> Result<(), Error> {
@@ -116,7 +124,7 @@ async fn copy_out(flags: &CopyFlags, remote: Remote<'_>, source: &str, local: &s
         path = link.link_target;
     }
     let response = remote.call(Method::GET, &path).response().await?;
-    let is_dir = stat_of(&response)?.is_dir();
+    let kind = PathKind::new(stat_of(&response)?.is_dir());
     let mut body = response.into_body();
     if local == "-" {
         while let Some(chunk) = next_chunk(&mut body, COPY).await? {
@@ -126,13 +134,17 @@ async fn copy_out(flags: &CopyFlags, remote: Remote<'_>, source: &str, local: &s
     }
     let failed = Error::file("copy to", Path::new(local));
     let (destination, existing) = match fs::canonicalize(local) {
-        Ok(path) if path.is_dir() || path.is_file() => (path.to_string_lossy().into_owned(), Some(path.is_dir())),
+        Ok(path) if path.is_dir() || path.is_file() => {
+            (path.to_string_lossy().into_owned(), Some(PathKind::new(path.is_dir())))
+        }
         Ok(_) => return Err(failed(io::Error::other("it must be a directory or a regular file"))),
         Err(error) if error.kind() == ErrorKind::NotFound => (local.to_owned(), None),
         Err(error) => return Err(failed(error)),
     };
-    let (directory, name) = placement(source, is_dir, &destination, existing)?;
-    let (directory, name, keep_owners) = (PathBuf::from(directory), name.to_owned(), flags.archive);
+    let (directory, name) = placement(source, kind, &destination, existing)?;
+    let directory = PathBuf::from(directory);
+    let name = name.to_owned();
+    let keep_owners = flags.archive;
     let archive = SyncIoBridge::new(StreamReader::new(body.into_data_stream().map_err(io::Error::other)));
     let extracted = spawn_blocking(move || extract(archive, &directory, &name, keep_owners));
     extracted.await.map_err(|error| failed(error.into()))?
@@ -158,8 +170,9 @@ async fn copy_in(flags: &CopyFlags, remote: Remote<'_>, local: &str, destination
     if flags.follow_link || source.ends_with("..") {
         source = fs::canonicalize(&source).map_err(failed)?;
     }
-    let is_dir = source.symlink_metadata().map_err(failed)?.is_dir();
-    let (mut destination, mut existing) = (destination.to_owned(), remote.stat(destination).await?);
+    let kind = PathKind::new(source.symlink_metadata().map_err(failed)?.is_dir());
+    let mut existing = remote.stat(destination).await?;
+    let mut destination = destination.to_owned();
     if let Some(link) = existing.take_if(|stat| stat.is_symlink()) {
         existing = remote.stat(&link.link_target).await?;
         destination = link.link_target;
@@ -169,8 +182,10 @@ async fn copy_in(flags: &CopyFlags, remote: Remote<'_>, local: &str, destination
     } else {
         local.into()
     };
-    let (directory, name) = placement(&named, is_dir, &destination, existing.map(|stat| stat.is_dir()))?;
-    let (call, name) = (put(directory), PathBuf::from(name));
+    let existing = existing.map(|stat| PathKind::new(stat.is_dir()));
+    let (directory, name) = placement(&named, kind, &destination, existing)?;
+    let call = put(directory);
+    let name = PathBuf::from(name);
     let send = move |out: &mut dyn io::Write| {
         let mut packer = Packer::new(out);
         packer.add_tree(&source, &name, &Matcher::default())?;
@@ -179,21 +194,38 @@ async fn copy_in(flags: &CopyFlags, remote: Remote<'_>, local: &str, destination
     upload(call, send).await.map(drop)
 }
 
+/// What a path names, as far as the rules of `cp` distinguish it.
+#[derive(Clone, Copy, Debug)]
+enum PathKind {
+    Directory,
+    File,
+}
+
+impl PathKind {
+    fn new(is_dir: bool) -> Self {
+        if is_dir { Self::Directory } else { Self::File }
+    }
+}
+
 /// Returns the directory that receives the copy, and the copy's name in it. The name `.` merges the source's contents
-/// into the directory. `existing` says whether the destination is a directory, or is `None` if it does not exist.
+/// into the directory. `existing` is `None` if the destination does not exist.
 fn placement<'a>(
     source: &'a str,
-    is_dir: bool,
+    kind: PathKind,
     destination: &'a str,
-    existing: Option<bool>,
+    existing: Option<PathKind>,
 ) -> Result<(&'a str, &'a str), Error> {
-    match existing {
-        Some(true) => Ok((destination, split(source).1)),
-        Some(false) if is_dir => Err(Error::usage(
+    let names_directory = destination.ends_with('/') || destination.ends_with("/.");
+    match (kind, existing) {
+        (_, Some(PathKind::Directory)) => {
+            let (_, name) = split(source);
+            Ok((destination, name))
+        }
+        (PathKind::Directory, Some(PathKind::File)) => Err(Error::usage(
             format!("cannot copy directory {source} to the file {destination}"),
             "name a directory",
         )),
-        None if !is_dir && (destination.ends_with('/') || destination.ends_with("/.")) => Err(Error::usage(
+        (PathKind::File, None) if names_directory => Err(Error::usage(
             format!("no such directory: {destination}"),
             "create it first, or name a file",
         )),
@@ -203,11 +235,8 @@ fn placement<'a>(
 
 /// Splits a path into its directory and its last component, which is `.` if the path does not end in a name.
 fn split(path: &str) -> (&str, &str) {
-    match path
-        .trim_end_matches('/')
-        .rsplit_once('/')
-        .unwrap_or((".", path.trim_end_matches('/')))
-    {
+    let trimmed = path.trim_end_matches('/');
+    match trimmed.rsplit_once('/').unwrap_or((".", trimmed)) {
         (_, "" | "..") => (path, "."),
         ("", name) => ("/", name),
         parts => parts,
@@ -250,25 +279,32 @@ const COPY: &str = "copy the container's files";
 
 #[cfg(test)]
 mod tests {
+    use super::PathKind::{Directory, File};
     use super::*;
 
     #[test]
     fn the_destination_follows_the_rules_of_cp() {
         assert_eq!(
-            placement("/a/file", false, "/dir", Some(true)).unwrap(),
+            placement("/a/file", File, "/dir", Some(Directory)).unwrap(),
             ("/dir", "file")
         );
         assert_eq!(
-            placement("/a/file", false, "/other", Some(false)).unwrap(),
+            placement("/a/file", File, "/other", Some(File)).unwrap(),
             ("/", "other")
         );
-        assert_eq!(placement("file", false, "new", None).unwrap(), (".", "new"));
-        assert_eq!(placement("a/", true, "dir", Some(true)).unwrap(), ("dir", "a"));
-        assert_eq!(placement("a/.", true, "dir/new/", None).unwrap(), ("dir", "new"));
+        assert_eq!(placement("file", File, "new", None).unwrap(), (".", "new"));
+        assert_eq!(
+            placement("a/", Directory, "dir", Some(Directory)).unwrap(),
+            ("dir", "a")
+        );
+        assert_eq!(placement("a/.", Directory, "dir/new/", None).unwrap(), ("dir", "new"));
         for contents in ["a/.", ".", "/", "a/.."] {
-            assert_eq!(placement(contents, true, "dir", Some(true)).unwrap(), ("dir", "."));
+            assert_eq!(
+                placement(contents, Directory, "dir", Some(Directory)).unwrap(),
+                ("dir", ".")
+            );
         }
-        assert!(placement("a", true, "file", Some(false)).is_err());
-        assert!(placement("file", false, "new/", None).is_err());
+        assert!(placement("a", Directory, "file", Some(File)).is_err());
+        assert!(placement("file", File, "new/", None).is_err());
     }
 }

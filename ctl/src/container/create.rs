@@ -102,10 +102,9 @@ impl CreateFlags {
             }
             result => result?,
         };
-        created
-            .warnings
-            .iter()
-            .for_each(|warning| note(&format!("WARNING: {warning}")));
+        for warning in &created.warnings {
+            note(&format!("WARNING: {warning}"));
+        }
         Ok(created.id)
     }
 }

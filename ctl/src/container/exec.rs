@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use shoal_api::types::{ExecCreateRequest, ExecInspect, ExecStartRequest, IdResponse};
 use shoal_client::Client;
-use shoal_console::error::{EXEC, EXIT_SUCCESS, Error};
+use shoal_console::error::{EXEC, EXIT_FAILED, EXIT_SUCCESS, Error};
 use shoal_console::terminal::{size, stdin_is_terminal};
 
 use super::streams::Streams;
@@ -80,17 +80,16 @@ impl ExecFlags {
         }
         let (_, connection) = call.hijack().await?;
         let resize_path = format!("/exec/{}/resize", created.id);
-        Streams {
+        let streams = Streams {
             tty: self.tty,
             interactive: self.interactive,
             resize_path,
             action: EXEC,
-        }
-        .relay(client, connection)
-        .await?;
+        };
+        streams.relay(client, connection).await?;
         let state: ExecInspect = client.get(format!("/exec/{}/json", created.id), EXEC).fetch().await?;
         match state.exit_code {
-            Some(code) if !state.running => Ok(u8::try_from(code & 0xff).unwrap_or(shoal_console::error::EXIT_FAILED)),
+            Some(code) if !state.running => Ok(u8::try_from(code & 0xff).unwrap_or(EXIT_FAILED)),
             // The user detached, and the command keeps running.
             _ if self.tty && self.interactive => Ok(EXIT_SUCCESS),
             _ => Err(Error::Body {

@@ -71,9 +71,8 @@ pub(super) async fn kill(args: KillArgs, client: &Client) -> Result<u8, Error> {
 pub(super) async fn wait(containers: Containers, client: &Client) -> Result<u8, Error> {
     let wait = async |name: &str| {
         let call = client.post(format!("/containers/{name}/wait"), "wait for the container");
-        Ok(Some(
-            call.fetch::<ContainerWaitResponse>().await?.status_code.to_string(),
-        ))
+        let exit: ContainerWaitResponse = call.fetch().await?;
+        Ok(Some(exit.status_code.to_string()))
     };
     containers.each(wait).await
 }
@@ -124,27 +123,28 @@ impl Containers {
         query: &[(&str, Option<String>)],
     ) -> Result<u8, Error> {
         let post = async |name: &str| {
-            let call = client.post(format!("/containers/{name}/{operation}"), action);
-            let call = query
-                .iter()
-                .fold(call, |call, (key, value)| call.query_if(key, value.as_ref()));
+            let mut call = client.post(format!("/containers/{name}/{operation}"), action);
+            for (key, value) in query {
+                call = call.query_if(key, value.as_ref());
+            }
             unless_unchanged(call.done().await).map(|()| Some(name.to_owned()))
         };
         self.each(post).await
     }
 
-    /// Runs an operation that returns the line to print.
+    /// Runs an operation for each container. The operation returns the line to print, if any.
     async fn each(&self, operation: impl AsyncFn(&str) -> Result<Option<String>, Error>) -> Result<u8, Error> {
         let mut results = stream::iter(&self.names)
             .map(|name| operation(name))
             .buffered(CONCURRENT_CONTAINERS_MAX);
         let mut failures = Vec::new();
         while let Some(result) = results.next().await {
-            failures.extend(
-                result
-                    .and_then(|line| line.map_or(Ok(()), |line| print_line(&line)))
-                    .err(),
-            );
+            let printed = match result {
+                Ok(Some(line)) => print_line(&line),
+                Ok(None) => Ok(()),
+                Err(error) => Err(error),
+            };
+            failures.extend(printed.err());
         }
         Error::all(failures).map(|()| EXIT_SUCCESS)
     }

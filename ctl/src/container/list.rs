@@ -9,7 +9,7 @@ use shoal_console::streams::print_formatted;
 use time::OffsetDateTime;
 
 use crate::flags::ListFlags;
-use crate::output::port::{Range, collapse_if_long};
+use crate::output::port::{Mapping, Range, collapse_if_long};
 use crate::output::{Listing, Row};
 
 #[derive(Args, Debug)]
@@ -69,7 +69,8 @@ fn listing(containers: &[ContainerSummary], args: &ListArgs, now: OffsetDateTime
         ("Mounts", "MOUNTS"),
         ("Networks", "NETWORKS"),
     ];
-    if args.size { &mut table } else { &mut extra_columns }.push(("Size", "SIZE"));
+    let columns = if args.size { &mut table } else { &mut extra_columns };
+    columns.push(("Size", "SIZE"));
     let rows = containers
         .iter()
         .map(|container| row(container, args.no_trunc, now))
@@ -164,12 +165,10 @@ fn ports(ports: &[PortSummary]) -> String {
             (_, false) => format!("{ip}:{published}->{target}/{kind}"),
         }
     };
-    let ports = ports.iter().map(|it| {
-        (
-            (it.kind.as_str(), it.ip.as_str()),
-            it.private_port.into(),
-            it.public_port.into(),
-        )
+    let ports = ports.iter().map(|port| Mapping {
+        key: (port.kind.as_str(), port.ip.as_str()),
+        target: port.private_port.into(),
+        published: port.public_port.into(),
     });
     let mut ranges = collapse_if_long(ports);
     ranges.sort_by_key(|range| (range.target.first, range.published.first, range.key));

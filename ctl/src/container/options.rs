@@ -242,8 +242,9 @@ impl ContainerOptions {
                 "omit one of them",
             ));
         }
-        let attach_stdin = !detached && (self.interactive || self.attach.contains(&StandardStream::Stdin));
-        let attaches_output = |stream| !detached && (self.attach.is_empty() || self.attach.contains(&stream));
+        let wants_stdin = self.interactive || self.attach.contains(&StandardStream::Stdin);
+        let attach_stdin = !detached && wants_stdin;
+        let wants_output = |stream| self.attach.is_empty() || self.attach.contains(&stream);
         let mut words = self.image_and_command.into_iter();
         let mut config = ContainerConfig {
             image: words.next().unwrap_or_default(),
@@ -258,8 +259,8 @@ impl ContainerOptions {
             open_stdin: self.interactive,
             stdin_once: self.interactive && attach_stdin,
             attach_stdin,
-            attach_stdout: attaches_output(StandardStream::Stdout),
-            attach_stderr: attaches_output(StandardStream::Stderr),
+            attach_stdout: !detached && wants_output(StandardStream::Stdout),
+            attach_stderr: !detached && wants_output(StandardStream::Stderr),
             stop_signal: self.stop_signal.unwrap_or_default(),
             stop_timeout: self.stop_timeout,
             ..ContainerConfig::default()
@@ -292,12 +293,11 @@ impl StorageOptions {
     fn apply(self, request: &mut ContainerCreateRequest) -> Result<(), Error> {
         let host = &mut request.host_config;
         for volume in self.volume {
-            match volume.split_once(':') {
-                Some((source, rest)) => host
-                    .binds
-                    .get_or_insert_default()
-                    .push(format!("{}:{rest}", host_path(source)?)),
-                None => drop(request.config.volumes.get_or_insert_default().insert(volume, Empty {})),
+            if let Some((source, rest)) = volume.split_once(':') {
+                let bind = format!("{}:{rest}", host_path(source)?);
+                host.binds.get_or_insert_default().push(bind);
+            } else {
+                request.config.volumes.get_or_insert_default().insert(volume, Empty {});
             }
         }
         for MountFlag(mut mount) in self.mount {
@@ -321,11 +321,11 @@ impl StorageOptions {
 impl ResourceOptions {
     fn into_host_config(self) -> HostConfig {
         let bytes = |amount: Option<Bytes>| amount.map_or(0, |amount| amount.0);
-        let ulimits: BTreeMap<_, _> = self
-            .ulimit
-            .into_iter()
-            .map(|it| (it.name, (it.soft, it.hard)))
-            .collect();
+        // The last flag for a name wins.
+        let mut ulimits = BTreeMap::new();
+        for UlimitFlag { name, soft, hard } in self.ulimit {
+            ulimits.insert(name.clone(), Ulimit { name, hard, soft });
+        }
         HostConfig {
             cgroup_parent: self.cgroup_parent.unwrap_or_default(),
             cpu_period: self.cpu_period.unwrap_or_default(),
@@ -341,12 +341,7 @@ impl ResourceOptions {
             oom_score_adj: self.oom_score_adj.unwrap_or_default(),
             pids_limit: self.pids_limit,
             shm_size: bytes(self.shm_size),
-            ulimits: none_if_empty(
-                ulimits
-                    .into_iter()
-                    .map(|(name, (soft, hard))| Ulimit { name, hard, soft })
-                    .collect(),
-            ),
+            ulimits: none_if_empty(ulimits.into_values().collect()),
             ..HostConfig::default()
         }
     }
@@ -354,7 +349,8 @@ impl ResourceOptions {
 
 impl SecurityOptions {
     fn apply(self, host: &mut HostConfig) -> Result<(), Error> {
-        let (mut requests, mut cdi_names) = (self.gpus, Vec::new());
+        let mut requests = self.gpus;
+        let mut cdi_names = Vec::new();
         for device in self.device {
             match device {
                 Device::Cdi(name) => cdi_names.push(name),
@@ -383,7 +379,8 @@ impl SecurityOptions {
         for option in self.security_opt {
             match option.split_once(['=', ':']) {
                 Some(("systempaths", "unconfined")) => {
-                    (host.masked_paths, host.readonly_paths) = (Some(Vec::new()), Some(Vec::new()));
+                    host.masked_paths = Some(Vec::new());
+                    host.readonly_paths = Some(Vec::new());
                 }
                 Some(("seccomp", path)) if !matches!(path, "unconfined" | "builtin") => {
                     let profile = input::read_text(Path::new(path), SPEC_BYTES_MAX)?;
@@ -394,10 +391,12 @@ impl SecurityOptions {
                 _ => host.security_opt.get_or_insert_default().push(option),
             }
         }
-        [host.cap_add, host.cap_drop] =
-            [self.cap_add, self.cap_drop].map(|names| none_if_empty(Vec::from_iter(normalize(&names))));
+        host.cap_add = none_if_empty(Vec::from_iter(normalize(&self.cap_add)));
+        host.cap_drop = none_if_empty(Vec::from_iter(normalize(&self.cap_drop)));
         host.group_add = none_if_empty(self.group_add);
-        [host.ipc_mode, host.pid_mode, host.uts_mode] = [self.ipc, self.pid, self.uts].map(Option::unwrap_or_default);
+        host.ipc_mode = self.ipc.unwrap_or_default();
+        host.pid_mode = self.pid.unwrap_or_default();
+        host.uts_mode = self.uts.unwrap_or_default();
         host.userns_mode = self.userns.unwrap_or_default();
         host.cgroup_ns_mode = self.cgroupns.unwrap_or_default();
         host.privileged = self.privileged;
@@ -414,7 +413,9 @@ fn host_path(source: &str) -> Result<String, Error> {
     let mut path = std::env::current_dir().map_err(Error::file("resolve", Path::new(source)))?;
     for component in Path::new(source).components() {
         match component {
-            Component::ParentDir => drop(path.pop()),
+            Component::ParentDir => {
+                path.pop();
+            }
             Component::Normal(name) => path.push(name),
             _ => {}
         }
@@ -435,8 +436,11 @@ fn restart_policy(text: &str) -> Result<RestartPolicyConfig, &'static str> {
     }
 }
 
+/// Parses `--gpus`. A field without a key is the count, and the count -1 means all.
 fn gpus(text: &str) -> Result<DeviceRequest, CsvError> {
-    let (mut request, mut count, mut capabilities) = (DeviceRequest::default(), None, Vec::new());
+    let mut request = DeviceRequest::default();
+    let mut count = None;
+    let mut capabilities = Vec::new();
     let list = |value: &str| value.split(',').map(str::to_owned).collect::<Vec<_>>();
     for field in fields(text)? {
         let (key, value) = key_value(&field);
@@ -461,7 +465,8 @@ fn gpus(text: &str) -> Result<DeviceRequest, CsvError> {
         }
     }
     capabilities.push("gpu".to_owned());
-    let count = count.unwrap_or(request.device_ids.is_none().into());
+    let default_count = if request.device_ids.is_some() { 0 } else { 1 };
+    let count = count.unwrap_or(default_count);
     Ok(DeviceRequest {
         count,
         capabilities: Some(vec![capabilities]),

@@ -27,8 +27,9 @@ pub(super) fn published(text: &str) -> Result<Ports, PortsError> {
         return Err(PublishError::Protocol(protocol).into());
     }
     let mut parts = ports.rsplitn(3, ':');
-    let [target, host, address] = [(); 3].map(|()| parts.next().unwrap_or_default());
-    let address = address.trim_matches(['[', ']']);
+    let target = parts.next().unwrap_or_default();
+    let host = parts.next().unwrap_or_default();
+    let address = parts.next().unwrap_or_default().trim_matches(['[', ']']);
     if !address.is_empty() && address.parse::<IpAddr>().is_err() {
         return Err(PortsError::Address(address.to_owned()));
     }
@@ -48,16 +49,15 @@ pub(super) fn published(text: &str) -> Result<Ports, PortsError> {
             }
         },
     };
-    let binding = |(port, host_port)| {
-        (
-            format!("{port}/{protocol}"),
-            PortBinding {
-                host_ip: address.to_owned(),
-                host_port,
-            },
-        )
-    };
-    Ok(Ports(targets.zip(host_ports).map(binding).collect()))
+    let mut bindings = Vec::new();
+    for (port, host_port) in targets.zip(host_ports) {
+        let binding = PortBinding {
+            host_ip: address.to_owned(),
+            host_port,
+        };
+        bindings.push((format!("{port}/{protocol}"), binding));
+    }
+    Ok(Ports(bindings))
 }
 
 pub(super) fn exposed(text: &str) -> Result<Ports, PortsError> {

@@ -66,8 +66,7 @@ pub(super) async fn run(args: RunArgs, client: &Client) -> Result<u8, Error> {
         let started = start_container(client, &id).await;
         print_line(&id).and(started).map(|()| EXIT_SUCCESS)
     } else {
-        let (detach_keys, forward_signals) = (args.detach_keys, args.sig_proxy.unwrap_or(true));
-        Foreground {
+        let foreground = Foreground {
             id: &id,
             job: None,
             tty,
@@ -75,21 +74,15 @@ pub(super) async fn run(args: RunArgs, client: &Client) -> Result<u8, Error> {
             stdout,
             stderr,
             auto_remove,
-            detach_keys,
-            forward_signals,
-        }
-        .start(client)
-        .await
+            detach_keys: args.detach_keys,
+            forward_signals: args.sig_proxy.unwrap_or(true),
+        };
+        foreground.start(client).await
     };
     if auto_remove && matches!(outcome, Err(Error::Api { .. })) {
         // The container never ran. The daemon may have removed it already.
-        drop(
-            client
-                .delete(format!("/containers/{id}"), "remove the container")
-                .query("v", "1")
-                .done()
-                .await,
-        );
+        let call = client.delete(format!("/containers/{id}"), "remove the container");
+        let _ignored = call.query("v", "1").done().await;
     }
     outcome
 }
@@ -99,12 +92,8 @@ pub(super) async fn start(args: StartArgs, client: &Client) -> Result<u8, Error>
         // One at a time, because a container can depend on an earlier one.
         let mut failures = Vec::new();
         for name in &args.containers.names {
-            failures.extend(
-                start_container(client, name)
-                    .await
-                    .and_then(|()| print_line(name))
-                    .err(),
-            );
+            let started = start_container(client, name).await;
+            failures.extend(started.and_then(|()| print_line(name)).err());
         }
         return Error::all(failures).map(|()| EXIT_SUCCESS);
     }
@@ -120,26 +109,20 @@ pub(super) async fn start(args: StartArgs, client: &Client) -> Result<u8, Error>
         host_config,
         ..
     } = inspect(client, name).await?;
-    let (tty, interactive, auto_remove) = (
-        config.tty,
-        args.interactive && config.open_stdin,
-        host_config.auto_remove,
-    );
-    check_terminal(tty, interactive)?;
-    let (stdout, stderr, detach_keys, forward_signals) = (true, true, args.detach_keys, true);
-    Foreground {
+    let interactive = args.interactive && config.open_stdin;
+    check_terminal(config.tty, interactive)?;
+    let foreground = Foreground {
         id: &id,
         job: None,
-        tty,
+        tty: config.tty,
         interactive,
-        stdout,
-        stderr,
-        auto_remove,
-        detach_keys,
-        forward_signals,
-    }
-    .start(client)
-    .await
+        stdout: true,
+        stderr: true,
+        auto_remove: host_config.auto_remove,
+        detach_keys: args.detach_keys,
+        forward_signals: true,
+    };
+    foreground.start(client).await
 }
 
 /// Attaches to the container of a one-off job, starts the job and returns the exit code.
@@ -164,7 +147,8 @@ pub(crate) async fn run_one_off(
     foreground.start(client).await
 }
 
-/// The usual advice after a lost connection would run a migration twice.
+/// Replaces the hint after a lost connection. The usual one, to run the command again, could run a database migration
+/// twice.
 fn advise_against_repeating(error: Error) -> Error {
     if !matches!(error, Error::Transport { .. } | Error::Body { .. }) {
         return error;
@@ -175,6 +159,7 @@ fn advise_against_repeating(error: Error) -> Error {
     }
 }
 
+/// Fails if the container is to get a TTY with input, and standard input is not a terminal.
 pub(crate) fn check_terminal(tty: bool, interactive: bool) -> Result<(), FlagError> {
     if tty && interactive && !stdin_is_terminal() {
         Err(FlagError::InputNoTerminal)
@@ -213,20 +198,14 @@ impl Foreground<'_> {
     async fn start(&self, client: &Client) -> Result<u8, Error> {
         let prefix = if self.job.is_some() { "/shoal" } else { "" };
         let path = |operation: &str| format!("{prefix}/containers/{}/{operation}", self.id);
-        let attach = client.post(path("attach"), ATTACH).query("stream", "1");
-        let attach = [
-            ("stdin", self.interactive),
-            ("stdout", self.stdout),
-            ("stderr", self.stderr),
-        ]
-        .into_iter()
-        .fold(attach, |attach, (stream, is_attached)| {
-            attach.query_if(stream, is_attached.then_some("1"))
-        });
-        let (_, connection) = attach
-            .query_if("detachKeys", self.detach_keys.as_ref())
-            .hijack()
-            .await?;
+        let attach = client
+            .post(path("attach"), ATTACH)
+            .query("stream", "1")
+            .query_if("stdin", self.interactive.then_some("1"))
+            .query_if("stdout", self.stdout.then_some("1"))
+            .query_if("stderr", self.stderr.then_some("1"))
+            .query_if("detachKeys", self.detach_keys.as_ref());
+        let (_, connection) = attach.hijack().await?;
         let condition = if self.auto_remove { "removed" } else { "next-exit" };
         let waiting = client
             .post(path("wait"), WAIT)
@@ -235,11 +214,13 @@ impl Foreground<'_> {
             .await?;
 
         // A signal that arrives during the start is queued until the container can receive it.
-        let kinds = FORWARDED.into_iter().filter(|_| self.forward_signals);
-        let signals: Result<Vec<_>, _> = kinds
-            .map(|(kind, name)| signal(kind).map(|signal| (signal, name)))
-            .collect();
-        let signals = signals.map_err(|source| Error::Signals { source })?;
+        let mut signals = Vec::new();
+        if self.forward_signals {
+            for (kind, name) in FORWARDED {
+                let signal = signal(kind).map_err(|source| Error::Signals { source })?;
+                signals.push((signal, name));
+            }
+        }
         match self.job {
             Some(job) => {
                 client
@@ -308,13 +289,8 @@ async fn forward(mut signal: Signal, name: &'static str, endpoint: Endpoint, pat
         signal.recv().await;
         // Ignore failures, because the container may have just exited.
         if let Ok(client) = Client::connect(endpoint.clone()).await {
-            drop(
-                client
-                    .post(&path, "signal the container")
-                    .query("signal", name)
-                    .done()
-                    .await,
-            );
+            let call = client.post(&path, "signal the container");
+            let _ignored = call.query("signal", name).done().await;
         }
     }
 }

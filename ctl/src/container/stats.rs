@@ -38,10 +38,12 @@ pub(super) async fn stats(args: StatsArgs, client: &Client) -> Result<u8, Error>
     } else {
         ""
     };
-    let mut previous = sample(&args, client, args.containers.is_empty()).await?;
+    // A container that was named must exist at first, but may be removed later.
+    let has_names = !args.containers.is_empty();
+    let mut previous = sample(&args, client, if has_names { IfMissing::Fail } else { IfMissing::Skip }).await?;
     loop {
         tokio::time::sleep(STATS_INTERVAL).await;
-        let current = sample(&args, client, true).await?;
+        let current = sample(&args, client, IfMissing::Skip).await?;
         let rows = current.iter().map(|(name, now)| {
             let before = previous
                 .iter()
@@ -57,25 +59,36 @@ pub(super) async fn stats(args: StatsArgs, client: &Client) -> Result<u8, Error>
             rows: rows.collect(),
         };
         print_formatted(&format!("{clear}{}", listing.render(&style)?))?;
-        if args.no_stream || (current.is_empty() && !args.containers.is_empty()) {
+        let are_all_removed = has_names && current.is_empty();
+        if args.no_stream || are_all_removed {
             return Ok(EXIT_SUCCESS);
         }
         previous = current;
     }
 }
 
+/// How a sample treats a container that does not exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfMissing {
+    Fail,
+    Skip,
+}
+
 /// Returns a sample for each container, with the name by which it was requested.
-async fn sample(args: &StatsArgs, client: &Client, skip_removed: bool) -> Result<Vec<(String, ContainerStats)>, Error> {
+async fn sample(
+    args: &StatsArgs,
+    client: &Client,
+    if_missing: IfMissing,
+) -> Result<Vec<(String, ContainerStats)>, Error> {
     let mut names = args.containers.clone();
     if names.is_empty() {
         let call = client
             .get("/containers/json", "list the containers")
             .query_if("all", args.all.then_some("1"));
-        names = call
-            .fetch::<Vec<ContainerSummary>>()
-            .await?
+        let listed: Vec<ContainerSummary> = call.fetch().await?;
+        names = listed
             .iter()
-            .map(|it| human::short_id(&it.id).into())
+            .map(|container| human::short_id(&container.id).into())
             .collect();
     }
     let fetch = async |name: String| {
@@ -91,14 +104,20 @@ async fn sample(args: &StatsArgs, client: &Client, skip_removed: bool) -> Result
         .buffered(CONCURRENT_CONTAINERS_MAX)
         .collect()
         .await;
-    results
-        .into_iter()
-        .filter(|result| !(skip_removed && matches!(result, Err(Error::Api { status: 404, .. }))))
-        .collect()
+    let mut samples = Vec::new();
+    for result in results {
+        match result {
+            Ok(sample) => samples.push(sample),
+            Err(Error::Api { status: 404, .. }) if if_missing == IfMissing::Skip => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(samples)
 }
 
 fn row(stats: &ContainerStats, before: &CpuStats, no_trunc: bool) -> Row {
-    let (cpu, memory) = (&stats.cpu_stats, &stats.memory_stats);
+    let cpu = &stats.cpu_stats;
+    let memory = &stats.memory_stats;
     let used = cpu.cpu_usage.total_usage.saturating_sub(before.cpu_usage.total_usage);
     // A container that was not running has no earlier reading.
     let elapsed = if before.system_cpu_usage == 0 {
@@ -113,9 +132,8 @@ fn row(stats: &ContainerStats, before: &CpuStats, no_trunc: bool) -> Row {
     let resident = cache
         .and_then(|cache| memory.usage.checked_sub(*cache))
         .unwrap_or(memory.usage);
-    let network = stats.networks.values().fold([0, 0], |[received, sent], it| {
-        [received + it.rx_bytes, sent + it.tx_bytes]
-    });
+    let received = stats.networks.values().map(|network| network.rx_bytes).sum();
+    let sent = stats.networks.values().map(|network| network.tx_bytes).sum();
     let block = ["read", "write"].map(|operation| {
         let entries = stats.blkio_stats.io_service_bytes_recursive.iter();
         entries
@@ -136,7 +154,7 @@ fn row(stats: &ContainerStats, before: &CpuStats, no_trunc: bool) -> Row {
         .with("CPUPerc", percent(used.saturating_mul(cpu.online_cpus.into()), elapsed))
         .with("MemUsage", used_of(resident, memory.limit))
         .with("MemPerc", percent(resident, memory.limit))
-        .with("NetIO", in_and_out(network))
+        .with("NetIO", in_and_out([received, sent]))
         .with("BlockIO", in_and_out(block))
         .with("PIDs", stats.pids_stats.current.to_string())
 }

@@ -48,11 +48,7 @@ pub(crate) struct PlanArgs {
 
 /// Returns exit code 1 if any task would end up not running, or local data would be lost or left on a drained node.
 pub(crate) async fn plan(args: PlanArgs, client: &Client) -> Result<u8, Error> {
-    let inspection = args
-        .format
-        .as_deref()
-        .map(|format| Inspection::new(Some(format)))
-        .transpose()?;
+    let inspection = Inspection::if_given(args.format.as_deref())?;
     let spec = args.spec(client).await?;
     let request = PlanRequest {
         spec,
@@ -174,7 +170,9 @@ fn service_text(result: &ServiceForecast) -> String {
     if result.left_out > 0 {
         indented(&format!("and {} more", result.left_out));
     }
-    result.waiting.iter().for_each(|task| indented(&task_text(task)));
+    for task in &result.waiting {
+        indented(&task_text(task));
+    }
     text
 }
 

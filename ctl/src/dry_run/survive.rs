@@ -27,11 +27,7 @@ pub(crate) struct SurviveArgs {
 
 /// Returns exit code 1 if the swarm would not survive the loss of some failure domain.
 pub(crate) async fn survive(args: SurviveArgs, client: &Client) -> Result<u8, Error> {
-    let inspection = args
-        .format
-        .as_deref()
-        .map(|format| Inspection::new(Some(format)))
-        .transpose()?;
+    let inspection = Inspection::if_given(args.format.as_deref())?;
     let mut call = client.get("/shoal/survive", ACTION);
     if let Some(by) = &args.by {
         call = call.query("by", by);
@@ -83,57 +79,54 @@ fn row(domain: &DomainSurvival) -> Vec<String> {
 
 /// Lists what the loss of a domain would cost. The reasons and remedies are too long for the cells of a table.
 fn consequences(domain: &DomainSurvival) -> String {
-    let mut text = String::new();
-    let mut add = |consequence: &str, reason: &str, remedy: &str| {
-        let _infallible = writeln!(text, "  {consequence}");
-        for (label, value) in [("reason", reason), ("remedy", remedy)] {
-            if !value.is_empty() {
-                let _infallible = writeln!(text, "    {label}: {value}");
-            }
-        }
-    };
+    let mut lines = Vec::new();
     if domain.loses_quorum {
-        let remedy = "add managers, keep their number odd, and spread them across failure domains";
-        add("the managers lose their quorum", "", remedy);
+        lines.push("the managers lose their quorum".to_owned());
+        lines.extend(detail(
+            "remedy",
+            "add managers, keep their number odd, and spread them across failure domains",
+        ));
     }
     for loss in &domain.losses {
-        let consequence = format!(
+        lines.push(format!(
             "{} would keep {} of {}",
             loss.name,
             loss.after,
             counted(loss.before, "task")
-        );
-        add(&consequence, &loss.reason, &loss.remedy);
+        ));
+        lines.extend(detail("reason", &loss.reason));
+        lines.extend(detail("remedy", &loss.remedy));
     }
     if domain.left_out > 0 {
-        add(
-            &format!("{} would lose tasks", counted(domain.left_out, "more service")),
-            "",
-            "",
-        );
+        lines.push(format!("{} would lose tasks", counted(domain.left_out, "more service")));
     }
     if !domain.volumes.is_empty() {
-        add(
-            &format!("local data is on no other node: {}", domain.volumes.join(", ")),
-            "",
-            VOLUME_REMEDY,
-        );
+        lines.push(format!("local data is on no other node: {}", domain.volumes.join(", ")));
+        lines.extend(detail("remedy", VOLUME_REMEDY));
     }
     for volume in &domain.recoverable {
-        add(&format!("volume {volume}"), "", "");
+        lines.push(format!("volume {volume}"));
     }
     for image in &domain.images {
-        let remedy = "push it to a registry, or add a node that can keep a copy";
-        add(
-            &format!("image {image} is in no registry and on no other node"),
-            "",
-            remedy,
-        );
+        lines.push(format!("image {image} is in no registry and on no other node"));
+        lines.extend(detail(
+            "remedy",
+            "push it to a registry, or add a node that can keep a copy",
+        ));
     }
     if !domain.whole {
-        add("the analysis reached its work limit before the swarm settled", "", "");
+        lines.push("the analysis reached its work limit before the swarm settled".to_owned());
     }
-    text
+    lines.iter().map(|line| format!("  {line}\n")).collect()
+}
+
+/// Returns an indented line below a consequence, unless the text is empty.
+fn detail(label: &str, text: &str) -> Option<String> {
+    if text.is_empty() {
+        None
+    } else {
+        Some(format!("  {label}: {text}"))
+    }
 }
 
 /// What protects the data in a local volume from the loss of its node.

@@ -47,127 +47,122 @@ impl UrlExplanation {
                 format!("give a service the label shoal.route={host}:PORT; `shoal route ls` lists the routes"),
             ));
         }
-        let mut explanation = Self {
+        let addresses = resolve(host).await;
+        let mut problems = Vec::from_iter(problems(&list));
+        problems.extend(dns_problems(host, &addresses, &list));
+        problems.extend(route_problems(&uri, &list));
+        Ok(Self {
             url: url.to_owned(),
-            addresses: resolve(host).await,
-            problems: Vec::from_iter(problems(&list)),
-            list,
-        };
-        explanation.diagnose(&uri);
-        Ok(explanation)
-    }
-
-    fn diagnose(&mut self, uri: &Uri) {
-        let Self {
             addresses,
             problems,
             list,
-            ..
-        } = self;
-        let host = uri.host().unwrap_or_default();
-        let nodes: Vec<&str> = list.nodes.iter().map(|node| node.address.as_str()).collect();
-        let examples = nodes[..nodes.len().min(5)].join(", ");
-        if addresses.is_empty() {
-            problems.push(format!(
-                "DNS has no address for {host}: add records that lead to the nodes ({examples})"
-            ));
-        }
-        for address in addresses
-            .iter()
-            .filter(|address| !address.is_loopback() && !nodes.contains(&address.to_string().as_str()))
-        {
-            problems.push(format!("DNS gives {address}, which no serving node has in the swarm ({examples}): change the record, unless that is a node's public address or a load balancer"));
-        }
-        let is_tls = uri.scheme_str() == Some("https");
-        let (port, default) = if is_tls {
-            (list.https_port, 443)
-        } else {
-            (list.http_port, 80)
-        };
-        if uri.port_u16().unwrap_or(default) != port {
-            problems.push(format!(
-                "the nodes listen on port {port}: put it in the URL, unless a load balancer translates it"
-            ));
-        }
-        for route in &list.routes {
-            if is_tls && route.certificate.is_none() {
-                problems.push("the route has no TLS: use http://, or remove that from its label".to_owned());
-            }
-            if route
-                .certificate
-                .as_ref()
-                .is_some_and(|certificate| certificate.state == "pending")
-            {
-                problems.push("the certificate is still being obtained".to_owned());
-            }
-            let target = |option: &str| route.options.get(option).filter(|target| *target != "off");
-            let redirects = target("redirect-to").is_some() || target("redirect").is_some_and(|target| target != host);
-            if route.ready_tasks == 0 && !route.asleep && !redirects {
-                problems.push(format!("no task is ready: run `shoal explain {}`", route.service));
-            }
-        }
-        for task in list.tasks.iter().filter(|task| !task.problem.is_empty()) {
-            problems.push(format!(
-                "task {}: {}: check that it listens on the route's port, on all addresses, and read `shoal service logs {}`",
-                task.name, task.problem, task.id
-            ));
-        }
+        })
     }
 
     pub(super) fn text(&self) -> String {
-        let mut lines = Vec::new();
+        let mut text = format!("{}\n", self.url);
+        let mut line = |label: &str, value: &str| text += &format!("  {label:13}{value}\n");
         for route in &self.list.routes {
-            lines.push((
-                "Route",
-                format!("{} to port {} of {}", route.url, route.port, route.service),
-            ));
-            lines.extend(
-                route
-                    .options
-                    .iter()
-                    .map(|(key, value)| ("Option", escape::line(&format!("{key}={value}")))),
+            line(
+                "Route:",
+                &format!("{} to port {} of {}", route.url, route.port, route.service),
             );
+            for (key, value) in &route.options {
+                line("Option:", &escape::line(&format!("{key}={value}")));
+            }
             if let Some(certificate) = &route.certificate {
-                let expiry = certificate
-                    .not_after
-                    .map(|at| format!(", until {}", timestamp_unix(at.0.unix_timestamp())));
-                lines.push((
-                    "Certificate",
-                    format!(
-                        "{} ({}){}",
-                        certificate.state,
-                        certificate.source,
-                        expiry.unwrap_or_default()
-                    ),
-                ));
+                let expiry = match certificate.not_after {
+                    Some(at) => format!(", until {}", timestamp_unix(at.0.unix_timestamp())),
+                    None => String::new(),
+                };
+                line(
+                    "Certificate:",
+                    &format!("{} ({}){expiry}", certificate.state, certificate.source),
+                );
             }
         }
-        lines.extend(self.addresses.iter().map(|address| ("Address", address.to_string())));
+        for address in &self.addresses {
+            line("Address:", &address.to_string());
+        }
         let serving = self.list.nodes.iter().filter(|node| node.error.is_empty()).count();
-        lines.push(("Nodes", format!("{serving} of {} serving", self.list.nodes.len())));
-        lines.extend(
-            self.list
-                .tasks
-                .iter()
-                .map(|task| ("Task", format!("{} on {}", task.name, task.hostname))),
-        );
-        lines.extend(self.problems.iter().map(|problem| ("Problem", problem.clone())));
-        lines.iter().fold(format!("{}\n", self.url), |text, (label, value)| {
-            text + &format!("  {:13}{value}\n", format!("{label}:"))
-        })
+        line("Nodes:", &format!("{serving} of {} serving", self.list.nodes.len()));
+        for task in &self.list.tasks {
+            line("Task:", &format!("{} on {}", task.name, task.hostname));
+        }
+        for problem in &self.problems {
+            line("Problem:", problem);
+        }
+        text
     }
 }
 
-/// Browsers and curl resolve `.localhost` themselves.
+/// Compares the host's addresses in DNS with those of the nodes that serve routes.
+fn dns_problems(host: &str, addresses: &BTreeSet<IpAddr>, list: &RouteList) -> Vec<String> {
+    const EXAMPLES_MAX: usize = 5;
+    let nodes: Vec<&str> = list.nodes.iter().map(|node| node.address.as_str()).collect();
+    let examples = nodes[..nodes.len().min(EXAMPLES_MAX)].join(", ");
+    let mut problems = Vec::new();
+    if addresses.is_empty() {
+        problems.push(format!(
+            "DNS has no address for {host}: add records that lead to the nodes ({examples})"
+        ));
+    }
+    for address in addresses {
+        let leads_to_node = address.is_loopback() || nodes.contains(&address.to_string().as_str());
+        if !leads_to_node {
+            problems.push(format!(
+                "DNS gives {address}, which no serving node has in the swarm ({examples}): change the record, \
+                 unless that is a node's public address or a load balancer"
+            ));
+        }
+    }
+    problems
+}
+
+/// Checks the URL's port and scheme against the matching routes, and whether a task can answer.
+fn route_problems(uri: &Uri, list: &RouteList) -> Vec<String> {
+    let host = uri.host().unwrap_or_default();
+    let is_tls = uri.scheme_str() == Some("https");
+    let port = if is_tls { list.https_port } else { list.http_port };
+    let default_port = if is_tls { 443 } else { 80 };
+    let mut problems = Vec::new();
+    if uri.port_u16().unwrap_or(default_port) != port {
+        problems.push(format!(
+            "the nodes listen on port {port}: put it in the URL, unless a load balancer translates it"
+        ));
+    }
+    for route in &list.routes {
+        if is_tls && route.certificate.is_none() {
+            problems.push("the route has no TLS: use http://, or remove that from its label".to_owned());
+        }
+        if let Some(certificate) = &route.certificate
+            && certificate.state == "pending"
+        {
+            problems.push("the certificate is still being obtained".to_owned());
+        }
+        let target = |option: &str| route.options.get(option).filter(|target| *target != "off");
+        let redirects = target("redirect-to").is_some() || target("redirect").is_some_and(|target| target != host);
+        if route.ready_tasks == 0 && !route.asleep && !redirects {
+            problems.push(format!("no task is ready: run `shoal explain {}`", route.service));
+        }
+    }
+    for task in list.tasks.iter().filter(|task| !task.problem.is_empty()) {
+        problems.push(format!(
+            "task {}: {}: check that it listens on the route's port, on all addresses, and read \
+             `shoal service logs {}`",
+            task.name, task.problem, task.id
+        ));
+    }
+    problems
+}
+
+/// Returns the host's addresses, or none if the lookup fails. Browsers and curl resolve `.localhost` themselves.
 async fn resolve(host: &str) -> BTreeSet<IpAddr> {
     if host.ends_with(".localhost") {
         return [Ipv4Addr::LOCALHOST.into()].into();
     }
-    let found = timeout(DNS_TIMEOUT, lookup_host((host, 0))).await;
-    found
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|address| address.ip())
-        .collect()
+    let Ok(Ok(found)) = timeout(DNS_TIMEOUT, lookup_host((host, 0))).await else {
+        return BTreeSet::new();
+    };
+    found.map(|address| address.ip()).collect()
 }

@@ -42,16 +42,18 @@ impl FromStr for ExternalCaFlag {
                     Err(PemError::Form) => return Err(ExternalCaError::Form),
                     Err(error) => return Err(ExternalCaError::File(error)),
                 },
-                _ => drop(external.options.insert(key, value)),
+                _ => {
+                    external.options.insert(key, value);
+                }
             }
         }
-        let missing = [("protocol", &external.protocol), ("url", &external.url)]
-            .into_iter()
-            .find(|(_, it)| it.is_empty());
-        match missing {
-            Some((name, _)) => Err(ExternalCaError::Missing(name)),
-            None => Ok(Self(external)),
+        if external.protocol.is_empty() {
+            return Err(ExternalCaError::Missing("protocol"));
         }
+        if external.url.is_empty() {
+            return Err(ExternalCaError::Missing("url"));
+        }
+        Ok(Self(external))
     }
 }
 

@@ -1,7 +1,8 @@
 //! Parses a node's listen address and the address pools that subnets are allocated from.
 
-use std::net::IpAddr;
 use std::str::FromStr;
+
+use ipnet::IpNet;
 
 /// A range of addresses in CIDR form.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,31 +22,48 @@ impl FromStr for Pool {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
-        let (address, length) = cidr(text).ok_or_else(|| AddressError::Pool(text.to_owned()))?;
-        Ok(Self(format!("{address}/{length}")))
+        let subnet = cidr(text).ok_or_else(|| AddressError::Pool(text.to_owned()))?;
+        Ok(Self(subnet.to_string()))
     }
 }
 
 /// Parses `ADDRESS/LENGTH`.
-pub(super) fn cidr(text: &str) -> Option<(IpAddr, u32)> {
+pub(super) fn cidr(text: &str) -> Option<IpNet> {
     let (address, length) = text.split_once('/')?;
-    let (address, length): (IpAddr, u32) = (address.parse().ok()?, length.parse().ok()?);
-    let longest = if address.is_ipv4() { 32 } else { 128 };
-    (length <= longest).then_some((address, length))
+    IpNet::new(address.parse().ok()?, length.parse().ok()?).ok()
 }
 
 /// Parses a listen address, adding the default swarm port if there is none.
 pub(crate) fn listen_address(text: &str) -> Result<String, AddressError> {
     let bare = text.strip_prefix("tcp://").unwrap_or(text);
-    match bare.rsplit_once(':') {
-        _ if bare.contains("://") => Err(AddressError::Protocol(text.to_owned())),
-        _ if bare.is_empty() => Err(AddressError::Listen),
-        Some((host, port)) if !port.ends_with(']') && (host.ends_with(']') || !host.contains(':')) => {
-            let port: u16 = port.parse().map_err(|_| AddressError::Listen)?;
-            Ok(format!("{}:{port}", if host.is_empty() { "0.0.0.0" } else { host }))
-        }
-        Some(_) if !bare.starts_with('[') => Ok(format!("[{bare}]:{SWARM_PORT}")),
-        _ => Ok(format!("{bare}:{SWARM_PORT}")),
+    if bare.contains("://") {
+        return Err(AddressError::Protocol(text.to_owned()));
+    }
+    if bare.is_empty() {
+        return Err(AddressError::Listen);
+    }
+    if let Some((host, port)) = split_port(bare) {
+        let port: u16 = port.parse().map_err(|_| AddressError::Listen)?;
+        let host = if host.is_empty() { "0.0.0.0" } else { host };
+        return Ok(format!("{host}:{port}"));
+    }
+    let needs_brackets = bare.contains(':') && !bare.starts_with('[');
+    if needs_brackets {
+        Ok(format!("[{bare}]:{SWARM_PORT}"))
+    } else {
+        Ok(format!("{bare}:{SWARM_PORT}"))
+    }
+}
+
+/// Splits `HOST:PORT`. Returns `None` if the last colon is part of an IPv6 address.
+fn split_port(address: &str) -> Option<(&str, &str)> {
+    let (host, port) = address.rsplit_once(':')?;
+    let is_inside_brackets = port.ends_with(']');
+    let is_bare_ipv6 = host.contains(':') && !host.ends_with(']');
+    if is_inside_brackets || is_bare_ipv6 {
+        None
+    } else {
+        Some((host, port))
     }
 }
 

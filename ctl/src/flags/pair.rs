@@ -102,11 +102,17 @@ pub(crate) fn environment(files: &[impl AsRef<Path>], variables: &[String]) -> R
         all.extend(read_pairs(path.as_ref(), inherited)?);
     }
     all.extend(variables.iter().map(|variable| with_inherited_value(variable)));
-    let mut later = BTreeSet::new();
-    all.reverse();
-    all.retain(|variable| later.insert(variable_name(variable).to_owned()) || !variable.contains('='));
-    all.reverse();
-    Ok(all)
+    let mut later_names = BTreeSet::new();
+    let mut kept = Vec::new();
+    for variable in all.into_iter().rev() {
+        let is_last = later_names.insert(variable_name(&variable).to_owned());
+        let is_bare_name = !variable.contains('=');
+        if is_last || is_bare_name {
+            kept.push(variable);
+        }
+    }
+    kept.reverse();
+    Ok(kept)
 }
 
 /// Builds the labels from `--label-file` and `--label`. The last value of a key wins, and the files come first.
@@ -122,14 +128,15 @@ pub(crate) fn labels(files: &[impl AsRef<Path>], labels: &[Pair]) -> Result<BTre
 
 /// Fills in a missing value from this process's environment. A variable that is unset there stays a bare name.
 pub(crate) fn with_inherited_value(variable: &str) -> String {
-    let own = variable.contains('=').then(|| variable.to_owned());
-    own.or_else(|| inherited(variable))
-        .unwrap_or_else(|| variable.to_owned())
+    if variable.contains('=') {
+        return variable.to_owned();
+    }
+    inherited(variable).unwrap_or_else(|| variable.to_owned())
 }
 
 /// Reads the `name=value` lines of a file. `complete` replaces or drops a line that has only a name.
 fn read_pairs(path: &Path, complete: fn(&str) -> Option<String>) -> Result<Vec<String>, Error> {
-    let (text, mut encoding_error) = input::read_commented_text(path, SPEC_BYTES_MAX)?;
+    let (text, encoding_error) = input::read_commented_text(path, SPEC_BYTES_MAX)?;
     // Otherwise a file with CR line endings would be one variable, or one comment.
     let text = if text.contains('\n') {
         text
@@ -142,15 +149,18 @@ fn read_pairs(path: &Path, complete: fn(&str) -> Option<String>) -> Result<Vec<S
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        if let Some(error) = encoding_error.take_if(|_| line.contains(char::REPLACEMENT_CHARACTER)) {
+        if line.contains(char::REPLACEMENT_CHARACTER)
+            && let Some(error) = encoding_error
+        {
             return Err(error);
         }
         let name = variable_name(line);
         let error = if name.is_empty() {
             Some(PairError::Line(line.to_owned()))
+        } else if name.contains(char::is_whitespace) {
+            Some(PairError::Blank(name.to_owned()))
         } else {
-            name.contains(char::is_whitespace)
-                .then(|| PairError::Blank(name.to_owned()))
+            None
         };
         if let Some(source) = error {
             return Err(CommandError::EnvironmentFile {

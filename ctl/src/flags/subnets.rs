@@ -89,13 +89,9 @@ fn containing_subnet<'a>(
 
 /// Returns whether the subnet contains an address, or the first address of a range.
 fn subnet_contains(subnet: &str, part: &str) -> bool {
-    let Some((base, length)) = cidr(subnet) else {
-        return false;
-    };
-    let shared_bits = match (base, part.split('/').next().unwrap_or(part).parse()) {
-        (IpAddr::V4(base), Ok(IpAddr::V4(address))) => (base.to_bits() ^ address.to_bits()).leading_zeros(),
-        (IpAddr::V6(base), Ok(IpAddr::V6(address))) => (base.to_bits() ^ address.to_bits()).leading_zeros(),
-        _ => return false,
-    };
-    shared_bits >= length
+    let first = part.split('/').next().unwrap_or(part);
+    match (cidr(subnet), first.parse::<IpAddr>()) {
+        (Some(subnet), Ok(address)) => subnet.contains(&address),
+        _ => false,
+    }
 }

@@ -11,15 +11,8 @@ use crate::failure::FlagError;
 
 /// Converts a flag value to the Unix timestamp string that the API expects.
 pub(crate) fn unix_timestamp(flag: &'static str, text: &str, now: OffsetDateTime) -> Result<String, FlagError> {
-    let with_days = || {
-        i64::try_from(parse_with_days(text).ok()?.as_nanos())
-            .ok()
-            .map(Nanoseconds)
-    };
-    if let Some(age) = text.parse().ok().or_else(with_days)
-        && text.ends_with(|letter: char| letter.is_ascii_alphabetic())
-    {
-        return Ok(api_time(now.unix_timestamp_nanos() - i128::from(age.0)));
+    if let Some(Nanoseconds(age)) = age(text) {
+        return Ok(api_time(now.unix_timestamp_nanos() - i128::from(age)));
     }
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
         return Ok(text.to_owned());
@@ -31,6 +24,18 @@ pub(crate) fn unix_timestamp(flag: &'static str, text: &str, now: OffsetDateTime
             flag,
             value: text.to_owned(),
         })
+}
+
+/// Parses a duration with a unit. A bare number is a Unix timestamp instead.
+fn age(text: &str) -> Option<Nanoseconds> {
+    if !text.ends_with(|letter: char| letter.is_ascii_alphabetic()) {
+        return None;
+    }
+    if let Ok(age) = text.parse() {
+        return Some(age);
+    }
+    let with_days = parse_with_days(text).ok()?;
+    i64::try_from(with_days.as_nanos()).ok().map(Nanoseconds)
 }
 
 fn zoned(text: &str) -> Option<OffsetDateTime> {
@@ -54,10 +59,8 @@ fn day(text: &str) -> Option<OffsetDateTime> {
 }
 
 fn api_time(nanoseconds: i128) -> String {
-    let (seconds, rest) = (
-        nanoseconds.div_euclid(1_000_000_000),
-        nanoseconds.rem_euclid(1_000_000_000),
-    );
+    let seconds = nanoseconds.div_euclid(1_000_000_000);
+    let rest = nanoseconds.rem_euclid(1_000_000_000);
     format!("{seconds}.{rest:09}")
 }
 

@@ -110,7 +110,7 @@ pub(super) async fn build(args: BuildArgs, client: &Client) -> Result<u8, Error>
     }
     // The ID of an earlier build must not pass for the result of one that failed.
     for path in args.iidfile.iter().chain(&args.metadata_file) {
-        if path.symlink_metadata().is_ok_and(|it| it.is_file()) {
+        if path.symlink_metadata().is_ok_and(|metadata| metadata.is_file()) {
             std::fs::remove_file(path).map_err(Error::file("remove", path))?;
         }
     }
@@ -214,10 +214,8 @@ async fn start(args: &BuildArgs, context: Context, secrets: Secrets, client: &Cl
         .query_if("remote", context.remote.as_ref())
         .query_if("shoal.dockerfile-name", context.dockerfile_name.as_ref());
     let call = Session::new(&args.ssh, &args.build_context)?.open(client, call).await?;
-    Ok(JsonStream::new(
-        upload(call, move |out| context.write(out)).await?.into_body(),
-        BUILD,
-    ))
+    let response = upload(call, move |out| context.write(out)).await?;
+    Ok(JsonStream::new(response.into_body(), BUILD))
 }
 
 fn request<'a>(args: &BuildArgs, secrets: &Secrets, client: &'a Client) -> Result<Call<'a>, Error> {
@@ -241,10 +239,12 @@ fn request<'a>(args: &BuildArgs, secrets: &Secrets, client: &'a Client) -> Resul
             "x-registry-config",
             URL_SAFE.encode(json!(registry_auth::all(client)?).to_string()),
         );
-    call = args.tag.iter().fold(call, |call, tag| call.query("t", tag));
-    call = args.add_host.iter().fold(call, |call, it| {
-        call.query("extrahosts", format!("{}:{}", it.name, it.address))
-    });
+    for tag in &args.tag {
+        call = call.query("t", tag);
+    }
+    for entry in &args.add_host {
+        call = call.query("extrahosts", format!("{}:{}", entry.name, entry.address));
+    }
     let bytes: u64 = secrets.values().map(|value| value.len() as u64).sum();
     let secrets: BTreeMap<_, _> = secrets.iter().map(|(id, value)| (id, STANDARD.encode(value))).collect();
     if bytes > BUILD_SECRETS_BYTES_MAX {
@@ -266,7 +266,9 @@ fn request<'a>(args: &BuildArgs, secrets: &Secrets, client: &'a Client) -> Resul
 
 /// Shows the output and returns the image's ID. A quiet build has output only if it fails.
 async fn follow(mut stream: JsonStream, quiet: bool) -> Result<String, Error> {
-    let (mut id, mut pull) = (None, None::<Screen>);
+    let mut id = None;
+    // The progress of a base image, while it is pulled.
+    let mut pull: Option<Screen> = None;
     while let Some(message) = stream.next::<ProgressMessage>().await? {
         if !message.status.is_empty() {
             show(pull.get_or_insert_with(|| Screen::new(quiet)), message)?;
@@ -309,10 +311,10 @@ fn plain(output: &str) -> String {
     let mut parts = output.split("\x1b[");
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        match part
-            .trim_start_matches(|it: char| it.is_ascii_digit() || it == ';')
-            .strip_prefix('m')
-        {
+        // A colour is `ESC [`, parameters, and `m`.
+        let after_parameters =
+            part.trim_start_matches(|character: char| character.is_ascii_digit() || character == ';');
+        match after_parameters.strip_prefix('m') {
             Some(rest) => text.push_str(rest),
             None => text.extend(["\x1b[", part]),
         }
@@ -337,7 +339,10 @@ impl SecretFlag {
             match (key.as_str(), required(&field, value)?) {
                 ("id", id) => secret.id = id.to_owned(),
                 ("src" | "source", source) => secret.source = Some(source.to_owned()),
-                ("env", name) => (secret.source, secret.from_environment) = (Some(name.to_owned()), Some(true)),
+                ("env", name) => {
+                    secret.source = Some(name.to_owned());
+                    secret.from_environment = Some(true);
+                }
                 ("type", kind @ ("file" | "env")) => secret.from_environment = Some(kind == "env"),
                 ("type", kind) => return Err(invalid_value("type", kind, "use file or env")),
                 _ => {
@@ -358,10 +363,9 @@ impl SecretFlag {
     fn read(&self) -> Result<Vec<u8>, Error> {
         let source = self.source.as_ref().unwrap_or(&self.id);
         let variable = std::env::var_os(source);
-        if !self
-            .from_environment
-            .unwrap_or(self.source.is_none() && variable.is_some())
-        {
+        let has_variable_of_id = self.source.is_none() && variable.is_some();
+        let from_environment = self.from_environment.unwrap_or(has_variable_of_id);
+        if !from_environment {
             return input::read(Path::new(source), BUILD_SECRETS_BYTES_MAX);
         }
         let unset = || {

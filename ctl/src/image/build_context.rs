@@ -16,6 +16,7 @@ use crate::archive::Packer;
 use crate::limits::SPEC_BYTES_MAX;
 use crate::staging::STAGING_PREFIX;
 
+/// The input of a build: a local directory, an archive on standard input, a URL, or only a Dockerfile.
 #[derive(Debug, Default)]
 pub(super) struct Context {
     /// The Dockerfile's path in the context. Empty selects the default.
@@ -26,6 +27,7 @@ pub(super) struct Context {
     pub(super) remote: Option<String>,
     /// The first bytes of an archive whose rest is still on standard input.
     piped: Option<Vec<u8>>,
+    /// The local directory, and the patterns of the files to leave out.
     directory: Option<(PathBuf, Matcher)>,
     /// Files that are added after the directory's, and replace them.
     extra: Vec<(String, Vec<u8>)>,
@@ -123,10 +125,12 @@ impl Context {
             Some(text) => text.into(),
             None => input::read(&path, SPEC_BYTES_MAX)?,
         };
-        let inside = fs::canonicalize(&path)
-            .ok()
-            .filter(|_| path != Path::new("-") && inline.is_none());
-        let inside = inside.as_ref().and_then(|path| path.strip_prefix(&root).ok()?.to_str());
+        let is_file = path != Path::new("-") && inline.is_none();
+        let resolved = if is_file { fs::canonicalize(&path).ok() } else { None };
+        // The Dockerfile's path relative to the context, if it is inside.
+        let inside = resolved
+            .as_ref()
+            .and_then(|path| path.strip_prefix(&root).ok()?.to_str());
 
         // As in BuildKit, an ignore file next to the Dockerfile takes precedence.
         let own_rules = read_rules(&path.with_added_extension("dockerignore"))?;
@@ -135,17 +139,24 @@ impl Context {
 
         let dockerfile = inside.unwrap_or(OUTSIDE_DOCKERFILE).to_owned();
         let mut extra = Vec::new();
-        if inside.is_none() || ignored.excludes(&dockerfile) {
+        let mut dockerfile_name = None;
+        let must_be_added = inside.is_none() || ignored.excludes(&dockerfile);
+        if must_be_added {
+            dockerfile_name = Some(inside.map_or_else(|| path.display().to_string(), str::to_owned));
             extra.push((dockerfile.clone(), content));
-            let sent_rules = root_rules.filter(|_| !ignored.excludes(IGNORE_FILE));
+            let sent_rules = if ignored.excludes(IGNORE_FILE) {
+                None
+            } else {
+                root_rules
+            };
+            // If the rules in the archive are those that excluded the Dockerfile, they list it already.
             let is_listed = sent_rules.is_some() && own_rules.is_none() && inside.is_some();
             if !is_listed {
                 let rules = format!("{}\n{dockerfile}\n", sent_rules.as_deref().unwrap_or(IGNORE_FILE));
                 extra.push((IGNORE_FILE.to_owned(), rules.into_bytes()));
             }
         }
-        let dockerfile_name =
-            (!extra.is_empty()).then(|| inside.map_or_else(|| path.display().to_string(), str::to_owned));
+
         Ok(Self {
             dockerfile,
             dockerfile_name,

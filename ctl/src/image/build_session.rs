@@ -57,6 +57,7 @@ impl Session {
             };
             let mut url = source.to_owned();
             if !is_url(source) {
+                // An unreadable directory is reported before the build starts.
                 Context::named(Path::new(source))?;
                 url = format!("http://buildkit-session/{}", session.directories.len());
                 session.directories.push(source.into());
@@ -100,6 +101,7 @@ impl Session {
             .await)
     }
 
+    /// Serves one gRPC call of the daemon.
     async fn call(
         self: Arc<Self>,
         method: String,

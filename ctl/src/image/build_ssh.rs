@@ -84,9 +84,11 @@ impl Agent {
                 let Some(request) = requests.next().await.transpose()? else {
                     return Ok(None);
                 };
-                let reply = if matches!(request.first(), Some(&(REQUEST_IDENTITIES | SIGN_REQUEST))) {
+                let is_allowed = matches!(request.first(), Some(&(REQUEST_IDENTITIES | SIGN_REQUEST)));
+                let reply = if is_allowed {
                     agent.send(request.freeze()).await?;
-                    agent.next().await.ok_or(io::ErrorKind::UnexpectedEof)??.to_vec()
+                    let reply = agent.next().await.ok_or(io::ErrorKind::UnexpectedEof)?;
+                    reply?.to_vec()
                 } else {
                     vec![FAILURE]
                 };
@@ -101,6 +103,8 @@ fn is_socket(path: &Path) -> bool {
     path.metadata().is_ok_and(|metadata| metadata.file_type().is_socket())
 }
 
+/// Runs under a new `ssh-agent`: adds the keys, prints the agent's socket, and stops the agent when standard input
+/// ends.
 const LOAD_KEYS: &str = r#"ssh-add -q -- "$@" </dev/null && echo "$SSH_AUTH_SOCK" && read -r _; kill "$SSH_AGENT_PID""#;
 
 // Message types of the agent protocol.

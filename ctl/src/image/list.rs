@@ -51,7 +51,8 @@ pub(crate) async fn list(args: ImageListArgs, client: &Client) -> Result<u8, Err
 fn listing(images: &[ImageSummary], args: &ImageListArgs, now: OffsetDateTime) -> Listing {
     let mut table = vec![("Repository", "REPOSITORY"), ("Tag", "TAG")];
     let mut extra_columns = vec![("CreatedAt", "CREATED AT")];
-    if args.digests { &mut table } else { &mut extra_columns }.push(("Digest", "DIGEST"));
+    let columns = if args.digests { &mut table } else { &mut extra_columns };
+    columns.push(("Digest", "DIGEST"));
     table.extend([("ID", "IMAGE ID"), ("CreatedSince", "CREATED"), ("Size", "SIZE")]);
     let rows = images
         .iter()
@@ -67,49 +68,48 @@ fn listing(images: &[ImageSummary], args: &ImageListArgs, now: OffsetDateTime) -
 
 /// Returns one row per tag of an image, or a single row if it is untagged.
 fn rows(image: &ImageSummary, no_trunc: bool, now: OffsetDateTime) -> Vec<Row> {
-    let digest = |repository: &str| {
-        let digests = image
-            .repo_digests
-            .iter()
-            .filter_map(|reference| reference.split_once('@'));
-        digests
-            .into_iter()
-            .find(|(name, _)| *name == repository)
-            .map_or(NONE, |(_, digest)| digest)
-            .to_owned()
+    let id = if no_trunc {
+        &image.id
+    } else {
+        human::short_id(&image.id)
     };
-    let mut names: Vec<(String, String, String)> = image
-        .repo_tags
-        .iter()
-        .filter_map(|reference| reference.rsplit_once(':'))
-        .map(|(repository, tag)| (repository.to_owned(), tag.to_owned(), digest(repository)))
-        .collect();
-    if names.is_empty() {
-        let repository = image
-            .repo_digests
-            .first()
-            .and_then(|reference| reference.split_once('@'));
-        let (repository, digest) = repository.unwrap_or((NONE, NONE));
-        names.push((repository.to_owned(), NONE.to_owned(), digest.to_owned()));
-    }
-    let row = |(repository, tag, digest): (String, String, String)| {
+    let row = |repository: &str, tag: &str, digest: &str| {
         Row::default()
-            .with("Repository", familiar(&repository))
+            .with("Repository", familiar(repository))
             .with("Tag", tag)
             .with("Digest", digest)
-            .with(
-                "ID",
-                if no_trunc {
-                    &image.id
-                } else {
-                    human::short_id(&image.id)
-                },
-            )
+            .with("ID", id)
             .with("CreatedSince", format!("{} ago", human::age_unix(image.created, now)))
             .with("CreatedAt", human::timestamp_unix(image.created))
             .with("Size", human::size(image.size, 3))
     };
-    names.into_iter().map(row).collect()
+    let mut rows = Vec::new();
+    for (repository, tag) in image
+        .repo_tags
+        .iter()
+        .filter_map(|reference| reference.rsplit_once(':'))
+    {
+        rows.push(row(repository, tag, digest_in(image, repository)));
+    }
+    if rows.is_empty() {
+        let first = image
+            .repo_digests
+            .first()
+            .and_then(|reference| reference.split_once('@'));
+        let (repository, digest) = first.unwrap_or((NONE, NONE));
+        rows.push(row(repository, NONE, digest));
+    }
+    rows
+}
+
+fn digest_in<'a>(image: &'a ImageSummary, repository: &str) -> &'a str {
+    let mut digests = image
+        .repo_digests
+        .iter()
+        .filter_map(|reference| reference.split_once('@'));
+    digests
+        .find(|(name, _)| *name == repository)
+        .map_or(NONE, |(_, digest)| digest)
 }
 
 /// The placeholder for a missing repository, tag or digest.

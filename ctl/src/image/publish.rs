@@ -103,9 +103,10 @@ pub(super) async fn save(args: SaveArgs, client: &Client) -> Result<u8, Error> {
             "use the -o flag or redirect",
         ));
     }
-    let call = args.images.iter().fold(client.get("/images/get", SAVE), |call, image| {
-        call.query("names", image)
-    });
+    let mut call = client.get("/images/get", SAVE);
+    for image in &args.images {
+        call = call.query("names", image);
+    }
     let archive = call.response().await?.into_body();
     match &args.output {
         None => download(archive, print_bytes).await,

@@ -22,7 +22,8 @@ pub(crate) struct ListArgs {
 }
 
 pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
-    let (moves, now) = (fetch_moves(client).await?, OffsetDateTime::now_utc());
+    let moves = fetch_moves(client).await?;
+    let now = OffsetDateTime::now_utc();
     let listing = Listing {
         table: vec![
             ("ID", "ID"),
@@ -44,7 +45,7 @@ pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
 fn row(status: &Move, now: OffsetDateTime) -> Row {
     let errors: Vec<&str> = [&*status.error, &*status.obstacle]
         .into_iter()
-        .filter(|it| !it.is_empty())
+        .filter(|text| !text.is_empty())
         .collect();
     Row::default()
         .with("ID", &status.id)

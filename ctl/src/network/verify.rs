@@ -26,14 +26,18 @@ pub(super) async fn verify(args: NetworkVerifyArgs, client: &Client) -> Result<u
         .get("/shoal/networks/verify", "verify the networks")
         .fetch()
         .await?;
-    let all_ok = hosts.iter().all(|host| matches!(host.state.as_str(), "ok" | "down"));
+    let all_ok = !hosts.iter().any(is_faulty);
     let style = Style::new(args.format.as_deref(), args.quiet);
     print_formatted(&listing(hosts, args.quiet).render(&style)?)?;
     Ok(if all_ok { EXIT_SUCCESS } else { EXIT_FAILED })
 }
 
+fn is_faulty(host: &HostVerification) -> bool {
+    !matches!(host.state.as_str(), "ok" | "down")
+}
+
 fn listing(mut hosts: Vec<HostVerification>, faulty_only: bool) -> Listing {
-    hosts.retain(|host| !faulty_only || !matches!(host.state.as_str(), "ok" | "down"));
+    hosts.retain(|host| !faulty_only || is_faulty(host));
     hosts.sort_by(|left, right| natural(&left.hostname, &right.hostname));
     Listing {
         table: vec![("Hostname", "HOST"), ("State", "STATE"), ("Difference", "DIFFERENCE")],

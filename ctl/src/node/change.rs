@@ -65,7 +65,8 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
         send(client, &node).await?;
     }
     print_line(&args.node)?;
-    if node.spec.availability != NodeAvailability::Drain || (args.availability.is_none() && !args.wait) {
+    let is_about_drain = args.availability.is_some() || args.wait;
+    if node.spec.availability != NodeAvailability::Drain || !is_about_drain {
         return Ok(EXIT_SUCCESS);
     }
     let outcome = follow_drain(&args, client, &node, moves.clone()).await;
@@ -127,12 +128,13 @@ async fn send(client: &Client, node: &Node) -> Result<(), Error> {
 
 impl UpdateArgs {
     fn check_move_flags(&self) -> Result<(), Error> {
+        let has_wait_flags = self.moves.detach || self.moves.quiet;
         if self.move_volumes && self.availability != Some(NodeAvailability::Drain) {
             Err(Error::usage(
                 "--move-volumes requires --availability drain",
                 "add --availability drain",
             ))
-        } else if !self.move_volumes && (self.moves.detach || self.moves.quiet) {
+        } else if !self.move_volumes && has_wait_flags {
             Err(Error::usage(
                 "--detach and --quiet require --move-volumes",
                 "remove them, or add --move-volumes",

@@ -21,9 +21,13 @@ pub(crate) async fn list(flags: ListFlags, client: &Client) -> Result<u8, Error>
         .collect();
     print_formatted(&listing(nodes, &info.swarm.node_id, &swarm_tls, &style).render(&style)?)?;
     if matches!(style, Style::Table) {
-        reasons.iter().for_each(|reason| note(reason));
+        for reason in &reasons {
+            note(reason);
+        }
     }
-    info.warnings.iter().flatten().for_each(|warning| note(warning));
+    for warning in info.warnings.iter().flatten() {
+        note(warning);
+    }
     Ok(EXIT_SUCCESS)
 }
 

@@ -136,10 +136,9 @@ fn write_pretty(out: &mut String, node: &Node) -> fmt::Result {
 
 fn write_engine(out: &mut String, engine: &EngineDescription) -> fmt::Result {
     let mut plugins: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    engine
-        .plugins
-        .iter()
-        .for_each(|plugin| plugins.entry(&plugin.kind).or_default().push(&plugin.name));
+    for plugin in &engine.plugins {
+        plugins.entry(&plugin.kind).or_default().push(&plugin.name);
+    }
     if !plugins.is_empty() {
         writeln!(out, "Plugins:")?;
     }

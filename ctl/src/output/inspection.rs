@@ -29,6 +29,14 @@ impl Inspection {
         })
     }
 
+    /// Like [`Self::new`], for a command that prints its own text unless `--format` is given.
+    pub(crate) fn if_given(format: Option<&str>) -> Result<Option<Self>, TemplateError> {
+        if format.is_none() {
+            return Ok(None);
+        }
+        Self::new(format).map(Some)
+    }
+
     /// Like `render`, but a template field that type `T` does not have is an error.
     pub(crate) fn render_as<T: DeserializeOwned>(&self, objects: &[Value]) -> Result<String, TemplateError> {
         match self {

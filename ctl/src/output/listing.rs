@@ -43,7 +43,6 @@ impl Style {
     /// Interprets `--format` and `--quiet`. As in Docker, an explicit format takes precedence.
     pub(crate) fn new(format: Option<&str>, quiet: bool) -> Self {
         match format {
-            None | Some("") if quiet => Self::Quiet,
             None | Some("" | "table") if quiet => Self::Quiet,
             None | Some("" | "table") => Self::Table,
             Some("json") => Self::Json,
@@ -53,9 +52,7 @@ impl Style {
             },
         }
     }
-}
 
-impl Style {
     /// Returns whether the rows are laid out in columns.
     pub(crate) fn is_table(&self) -> bool {
         matches!(self, Self::Table | Self::TableTemplate(_))

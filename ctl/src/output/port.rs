@@ -7,19 +7,21 @@ use crate::limits::PORTS_LISTED_MAX;
 /// Formats the ingress ports, which every node serves.
 pub(crate) fn ingress(ports: &[PortConfig]) -> String {
     let ports = ports.iter().filter(|port| port.publish_mode == PublishMode::Ingress);
-    let ranges = collapse(ports.map(|port| (protocol(port.protocol), port.target_port, port.published_port)));
+    let ranges = collapse(ports.map(|port| Mapping {
+        key: protocol(port.protocol),
+        target: port.target_port,
+        published: port.published_port,
+    }));
     let show = |range: &Range<&str>| format!("*:{}->{}/{}", range.published, range.target, range.key);
     ranges.iter().map(show).collect::<Vec<_>>().join(", ")
 }
 
 /// Formats the host-mode ports, which only the task's node serves.
 pub(crate) fn host(ports: &[PortConfig]) -> String {
-    let ports = ports.iter().map(|it| {
-        (
-            (protocol(it.protocol), it.host_ip.as_str()),
-            it.target_port,
-            it.published_port,
-        )
+    let ports = ports.iter().map(|port| Mapping {
+        key: (protocol(port.protocol), port.host_ip.as_str()),
+        target: port.target_port,
+        published: port.published_port,
     });
     let show = |range: &Range<(&str, &str)>| {
         let (protocol, address) = range.key;
@@ -42,6 +44,15 @@ pub(crate) fn protocol(protocol: PortProtocol) -> &'static str {
     }
 }
 
+/// One port of a container, and the port at which it is published, or zero.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Mapping<K> {
+    /// What the ports of one range must have in common.
+    pub(crate) key: K,
+    pub(crate) target: u32,
+    pub(crate) published: u32,
+}
+
 /// Consecutive ports that share a key, such as their protocol and address.
 pub(crate) struct Range<K> {
     pub(crate) key: K,
@@ -56,8 +67,8 @@ pub(crate) struct Span {
     last: u32,
 }
 
-/// Converts `(key, target, published)` to ranges. A short list keeps its order and has one range for each port.
-pub(crate) fn collapse_if_long<K: Ord>(ports: impl ExactSizeIterator<Item = (K, u32, u32)>) -> Vec<Range<K>> {
+/// Converts ports to ranges. A short list keeps its order and has one range for each port.
+pub(crate) fn collapse_if_long<K: Ord>(ports: impl ExactSizeIterator<Item = Mapping<K>>) -> Vec<Range<K>> {
     if ports.len() > PORTS_LISTED_MAX {
         collapse(ports)
     } else {
@@ -65,23 +76,24 @@ pub(crate) fn collapse_if_long<K: Ord>(ports: impl ExactSizeIterator<Item = (K, 
     }
 }
 
-fn collapse<K: Ord>(ports: impl Iterator<Item = (K, u32, u32)>) -> Vec<Range<K>> {
+fn collapse<K: Ord>(ports: impl Iterator<Item = Mapping<K>>) -> Vec<Range<K>> {
     let mut ports: Vec<_> = ports.collect();
     ports.sort();
     let mut ranges: Vec<Range<K>> = Vec::new();
-    for (key, target, published) in ports {
+    for port in ports {
         match ranges.last_mut() {
-            Some(range) if range.key == key && range.continues(target, published) => {
-                (range.target.last, range.published.last) = (target, published);
+            Some(range) if range.key == port.key && range.continues(port.target, port.published) => {
+                range.target.last = port.target;
+                range.published.last = port.published;
             }
-            _ => ranges.push(Range::single((key, target, published))),
+            _ => ranges.push(Range::single(port)),
         }
     }
     ranges
 }
 
 impl<K> Range<K> {
-    fn single((key, target, published): (K, u32, u32)) -> Self {
+    fn single(Mapping { key, target, published }: Mapping<K>) -> Self {
         let span = |port| Span {
             first: port,
             last: port,
@@ -93,21 +105,23 @@ impl<K> Range<K> {
         }
     }
 
-    /// Both sides advance together, or all ports lead to one target, or none is published.
+    /// Returns whether a port extends this range. Both sides must advance together, or all ports lead to one target,
+    /// or none is published.
     fn continues(&self, target: u32, published: u32) -> bool {
-        let (targets, publishes) = (
-            self.target.last - self.target.first,
-            self.published.last - self.published.first,
-        );
-        match (
-            target.checked_sub(self.target.last),
-            published.checked_sub(self.published.last),
-        ) {
-            (Some(1), Some(0)) => published == 0,
-            _ if self.published.first == 0 => false,
-            (Some(1), Some(1)) => targets == publishes,
-            (Some(0), Some(1)) => targets == 0,
-            _ => false,
+        let target_advances = target.checked_sub(self.target.last) == Some(1);
+        let published_advances = published.checked_sub(self.published.last) == Some(1);
+        if self.published.first == 0 {
+            return target_advances && published == 0;
+        }
+        if !published_advances {
+            return false;
+        }
+        let target_length = self.target.last - self.target.first;
+        let published_length = self.published.last - self.published.first;
+        if target_advances {
+            target_length == published_length
+        } else {
+            target == self.target.last && target_length == 0
         }
     }
 }

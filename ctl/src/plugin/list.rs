@@ -41,15 +41,18 @@ pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
     print_formatted(&listing.render(&args.flags.style())?)
 }
 
-fn row(plugin: &Plugin, is_whole: bool) -> Row {
+fn row(plugin: &Plugin, no_trunc: bool) -> Row {
     let description = plugin.config.description.replace(['\n', '\r'], "");
     Row::default()
-        .with("ID", if is_whole { &plugin.id } else { short_id(&plugin.id) })
+        .with("ID", if no_trunc { &plugin.id } else { short_id(&plugin.id) })
         .with("Name", &plugin.name)
         .with(
             "Description",
-            ellipsis(&description, if is_whole { usize::MAX } else { 45 }),
+            ellipsis(&description, if no_trunc { usize::MAX } else { DESCRIPTION_WIDTH }),
         )
         .with("PluginReference", &plugin.plugin_reference)
         .with_flag("Enabled", plugin.enabled)
 }
+
+/// The width of the DESCRIPTION column in characters.
+const DESCRIPTION_WIDTH: usize = 45;

@@ -144,7 +144,8 @@ pub(super) async fn upgrade(args: UpgradeArgs, client: &Client) -> Result<(), Er
         return Err(Error::usage("the plugin must be disabled before upgrading", hint));
     }
     let remote = with_tag(args.remote.as_ref().unwrap_or(&plugin.plugin_reference));
-    let (old, new) = (familiar(&plugin.plugin_reference), familiar(&remote));
+    let old = familiar(&plugin.plugin_reference);
+    let new = familiar(&remote);
     print_line(&format!("Upgrading plugin {} from {old} to {new}", plugin.name))?;
     if old != new && !args.skip_remote_check && !agrees("Plugin images do not match, are you sure?")? {
         return Err(Error::usage(

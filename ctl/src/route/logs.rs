@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use shoal_api::types::{AccessLogEntry, AccessLogRequest, AccessLogSelection, ProxyNode, Timestamp};
+use shoal_api::types::{AccessLog, AccessLogEntry, AccessLogRequest, AccessLogSelection, ProxyNode, Timestamp};
 use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::escape;
@@ -78,6 +78,7 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
         after: BTreeMap::new(),
         selection,
     };
+    // Only the first response is cut to `--tail`. Later ones continue from each node's cursor.
     let mut tail = args.tail;
     let mut errors = BTreeMap::new();
     loop {
@@ -87,34 +88,15 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
             .fetch()
             .await?;
         let mut entries = Vec::new();
-        for ProxyNode {
-            node_id,
-            hostname,
-            error,
-            log,
-            ..
-        } in &nodes
-        {
-            let last_error = errors.insert(node_id.clone(), error.clone());
-            if let Some(log) = log {
-                if !log.selected && request.selection != AccessLogSelection::default() {
-                    return Err(Error::usage(
-                        "this manager cannot filter requests by time, status, path or client",
-                        "upgrade it to a release with format version 16 or later",
-                    ));
-                }
-                let is_continued = request.after.insert(node_id.clone(), log.cursor).is_some();
-                if log.missed > 0 && (is_continued || args.tail.is_none_or(|tail| log.entries.len() < tail)) {
-                    note(&escape::line(&format!(
-                        "WARNING: at least {} requests on {hostname} are left out: they were lost, are no longer \
-                         kept, or need an earlier --until",
-                        log.missed
-                    )));
-                }
-                entries.extend(log.entries.iter().map(|entry| (hostname, entry)));
-            } else if last_error.as_ref() != Some(error) {
+        for node in &nodes {
+            let last_error = errors.insert(node.node_id.clone(), node.error.clone());
+            if let Some(log) = &node.log {
+                advance(&mut request, node, log)?;
+                entries.extend(log.entries.iter().map(|entry| (&node.hostname, entry)));
+            } else if last_error.as_ref() != Some(&node.error) {
                 note(&escape::line(&format!(
-                    "WARNING: the requests on {hostname} are missing: {error}"
+                    "WARNING: the requests on {} are missing: {}",
+                    node.hostname, node.error
                 )));
             }
         }
@@ -132,6 +114,28 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
     }
 }
 
+/// Makes the next request continue after a node's log, and warns if the node has left out requests.
+fn advance(request: &mut AccessLogRequest, node: &ProxyNode, log: &AccessLog) -> Result<(), Error> {
+    if !log.selected && request.selection != AccessLogSelection::default() {
+        return Err(Error::usage(
+            "this manager cannot filter requests by time, status, path or client",
+            "upgrade it to a release with format version 16 or later",
+        ));
+    }
+    let is_first = request.after.insert(node.node_id.clone(), log.cursor).is_none();
+    // The user does not miss the requests before a complete `--tail`.
+    let is_complete_tail = is_first && request.tail.is_some_and(|tail| log.entries.len() >= tail);
+    if log.missed > 0 && !is_complete_tail {
+        note(&escape::line(&format!(
+            "WARNING: at least {} requests on {} are left out: they were lost, are no longer kept, or need an earlier \
+             --until",
+            log.missed, node.hostname
+        )));
+    }
+    Ok(())
+}
+
+/// Parses the value of `--since` or `--until`.
 fn time(flag: &'static str, text: String) -> Result<Timestamp, FlagError> {
     let seconds = unix_timestamp(flag, &text, OffsetDateTime::now_utc())?.parse().ok();
     // The log's times are whole microseconds.

@@ -118,10 +118,8 @@ fn write_pretty(out: &mut String, kind: Kind, object: &Config) -> fmt::Result {
             .iter()
             .try_for_each(|(key, value)| writeln!(out, " - {key}={value}"))?;
     }
-    let (created, updated) = (
-        human::timestamp(object.created_at.0),
-        human::timestamp(object.updated_at.0),
-    );
+    let created = human::timestamp(object.created_at.0);
+    let updated = human::timestamp(object.updated_at.0);
     writeln!(out, "Created at:\t\t{created}\nUpdated at:\t\t{updated}")?;
     if kind == Kind::Config {
         writeln!(out, "Data:\n{}", String::from_utf8_lossy(&object.spec.data.0))?;

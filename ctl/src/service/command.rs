@@ -128,7 +128,9 @@ async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Error> {
         match removed {
             Ok(response) => {
                 let response: ServiceUpdateResponse = response.unwrap_or_default();
-                response.warnings.iter().for_each(|warning| note(warning));
+                for warning in &response.warnings {
+                    note(warning);
+                }
                 print_line(service)?;
             }
             Err(error) => failures.push(error),

@@ -25,10 +25,10 @@ pub(super) async fn copy(args: ServiceCopyArgs, client: &Client) -> Result<u8, E
     let transfer = Transfer::parse(&args.source, &args.destination, "SERVICE[.SLOT]")?;
     let selection = Selection::fetch(client, transfer.container).await?;
     let task = if transfer.is_upload {
-        selection.only()
+        selection.only()?
     } else {
-        selection.best()
-    }?;
+        selection.best()?
+    };
     copy_with(client, &task, transfer, &args.flags).await
 }
 
@@ -58,11 +58,10 @@ async fn copy_with(
     transfer: Transfer<'_>,
     flags: &CopyFlags,
 ) -> Result<u8, Error> {
-    let outcome = Transfer {
+    let transfer = Transfer {
         container: &task.container,
         ..transfer
-    }
-    .run(flags, client)
-    .await;
+    };
+    let outcome = transfer.run(flags, client).await;
     outcome.map_err(|error| task.explain_missing(error))
 }

@@ -28,6 +28,7 @@ use crate::flags::mount::MountFlag;
 use crate::flags::pair::{Pair, environment, label, to_map, variable};
 use crate::flags::placement::{GenericAmount, SpreadFlag};
 use crate::flags::publish::PublishedPorts;
+use crate::flags::shell_split::ShellWords;
 use crate::flags::ulimit::UlimitFlag;
 
 #[derive(Args, Debug, Default)]
@@ -130,7 +131,9 @@ pub(crate) async fn create(args: CreateArgs, client: &Client) -> Result<u8, Erro
     }
     let spec = args.resolved(client).await?;
     let created: ServiceCreateResponse = call.json(&spec).fetch().await?;
-    created.warnings.iter().for_each(|warning| note(warning));
+    for warning in &created.warnings {
+        note(warning);
+    }
     print_line(&created.id)?;
     let wait = args.shared.wait;
     if wait.detach {
@@ -177,18 +180,15 @@ impl CreateArgs {
             ..ServiceSpec::default()
         };
         self.shared.apply(&mut spec)?;
-        if self
-            .shared
-            .container
-            .entrypoint
-            .as_ref()
-            .is_some_and(|words| words.0.is_empty())
+        if let Some(ShellWords(words)) = &self.shared.container.entrypoint
+            && words.is_empty()
         {
             // An empty list would select the image's entrypoint.
             spec.task_template.container_spec.get_or_insert_default().command = vec![String::new()];
         }
-        let job = matches!(mode, Mode::ReplicatedJob | Mode::GlobalJob);
-        if job && (spec.update_config.is_some() || spec.rollback_config.is_some()) {
+        let is_job = matches!(mode, Mode::ReplicatedJob | Mode::GlobalJob);
+        let configures_updates = spec.update_config.is_some() || spec.rollback_config.is_some();
+        if is_job && configures_updates {
             return Err(FlagError::JobUpdate.into());
         }
         Ok(spec)
@@ -231,15 +231,13 @@ impl CreateArgs {
     }
 
     fn container(&self) -> Result<ContainerSpec, Error> {
-        let (image, command) = self
-            .image_and_command
-            .split_first()
-            .map_or(("", &[][..]), |(image, rest)| (image, rest));
+        let image = self.image_and_command.first().cloned().unwrap_or_default();
+        let command = self.image_and_command.get(1..).unwrap_or_default();
         let (add, drop) = capability::effective(&self.shared.container.cap_add, &self.shared.container.cap_drop);
         let mut labels = to_map(&self.container_label);
         merge_devices(&mut labels, &self.device, &[]).map_err(FlagError::from)?;
         Ok(ContainerSpec {
-            image: image.to_owned(),
+            image,
             args: command.to_vec(),
             labels,
             env: environment(&self.env_file, &self.env)?,

@@ -36,9 +36,8 @@ pub(super) async fn section(client: &Client, service: &Service) -> Result<String
         return Ok(String::new());
     }
     let table = listing(fetch(client, &service.id).await?, false).render(&Style::Table)?;
-    Ok(table
-        .lines()
-        .fold("Endpoints:\n".to_owned(), |text, line| text + " " + line + "\n"))
+    let indented: String = table.lines().map(|line| format!(" {line}\n")).collect();
+    Ok(format!("Endpoints:\n{indented}"))
 }
 
 async fn fetch(client: &Client, service: &str) -> Result<Vec<TaskEndpoint>, Error> {

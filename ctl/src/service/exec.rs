@@ -28,6 +28,7 @@ pub(super) async fn exec(args: ServiceExecArgs, client: &Client) -> Result<u8, E
     .await
 }
 
+/// Runs a command in the task that `reference` selects, and returns its exit code.
 pub(crate) async fn exec_in_task(
     client: &Client,
     reference: &str,

@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use shoal_api::types::{Node, Service, Task};
+use serde::de::DeserializeOwned;
+use shoal_api::types::{Node, Service, Task, TaskSpec};
 use shoal_client::Client;
 use shoal_client::stream::{Channel, Frames, next_chunk};
 use shoal_console::error::{EXIT_SUCCESS, Error};
@@ -47,33 +48,27 @@ pub(crate) async fn print_logs(
     log: LogFlags,
     no_prefix: bool,
 ) -> Result<u8, Error> {
-    let raw = no_prefix
-        || service
-            .spec
-            .task_template
-            .container_spec
-            .as_ref()
-            .is_some_and(|container| container.tty);
+    let raw = no_prefix || has_tty(&service.spec.task_template);
     let target = task.unwrap_or(&service.spec.name).to_owned();
-    logs(
-        LogsArgs {
-            log,
-            no_resolve: false,
-            no_task_ids: true,
-            no_trunc: false,
-            raw,
-            target,
-        },
-        client,
-    )
-    .await
+    let args = LogsArgs {
+        log,
+        no_resolve: false,
+        no_task_ids: true,
+        no_trunc: false,
+        raw,
+        target,
+    };
+    logs(args, client).await
 }
 
 pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Error> {
     let archived = args.log.since.is_some() || args.log.until.is_some();
-    let (path, tty) = match find(client, &args.target).await {
+    let LogSource { path, tty } = match find(client, &args.target).await {
         // The nodes may have kept the logs of a service that was removed.
-        Err(Error::NotFound { .. }) if archived => (format!("/services/{}/logs", args.target), false),
+        Err(Error::NotFound { .. }) if archived => LogSource {
+            path: format!("/services/{}/logs", args.target),
+            tty: false,
+        },
         found => found?,
     };
     if tty && !args.raw {
@@ -119,21 +114,55 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
     Ok(EXIT_SUCCESS)
 }
 
-/// Returns the logs path of the service, or else the task, with that name, and whether it has a TTY.
-async fn find(client: &Client, target: &str) -> Result<(String, bool), Error> {
-    let has_tty =
-        |task: &shoal_api::types::TaskSpec| task.container_spec.as_ref().is_some_and(|container| container.tty);
-    match shoal_client::services::fetch(client, target).await {
-        Ok(service) => Ok((format!("/services/{target}/logs"), has_tty(&service.spec.task_template))),
-        Err(Error::Api { status: 404, .. }) => {
-            let task = client
-                .get(format!("/tasks/{target}"), "find the service or task")
-                .fetch::<Task>()
-                .await;
-            let task = task.map_err(|error| error.or_no_such("task or service", target))?;
-            Ok((format!("/tasks/{target}/logs"), has_tty(&task.spec)))
+/// Where the logs of a service or a task are read.
+struct LogSource {
+    path: String,
+    /// The output of a TTY has no frames, and therefore no lines that could get a prefix.
+    tty: bool,
+}
+
+/// Finds the service, or else the task, with that name.
+async fn find(client: &Client, target: &str) -> Result<LogSource, Error> {
+    if let Some(service) = unless_not_found(shoal_client::services::fetch(client, target).await)? {
+        return Ok(LogSource {
+            path: format!("/services/{target}/logs"),
+            tty: has_tty(&service.spec.task_template),
+        });
+    }
+    let call = client.get(format!("/tasks/{target}"), "find the service or task");
+    let task: Task = call
+        .fetch()
+        .await
+        .map_err(|error| error.or_no_such("task or service", target))?;
+    Ok(LogSource {
+        path: format!("/tasks/{target}/logs"),
+        tty: has_tty(&task.spec),
+    })
+}
+
+fn has_tty(task: &TaskSpec) -> bool {
+    task.container_spec.as_ref().is_some_and(|container| container.tty)
+}
+
+/// The task that has written a line, according to the line's details.
+struct LineOrigin<'a> {
+    task_id: &'a str,
+    service_id: &'a str,
+    node_id: &'a str,
+    /// `SERVICE.SLOT.ID`. The daemon sends it only together with the logs of removed tasks.
+    task_name: Option<&'a str>,
+}
+
+impl<'a> LineOrigin<'a> {
+    fn parse(details: &'a str) -> Self {
+        let details: BTreeMap<&str, &str> = details.split(',').filter_map(|detail| detail.split_once('=')).collect();
+        let detail = |key: &str| details.get(key).copied();
+        Self {
+            task_id: detail("com.docker.swarm.task.id").unwrap_or_default(),
+            service_id: detail("com.docker.swarm.service.id").unwrap_or_default(),
+            node_id: detail("com.docker.swarm.node.id").unwrap_or_default(),
+            task_name: detail("com.docker.swarm.task.name"),
         }
-        Err(other) => Err(other),
     }
 }
 
@@ -149,30 +178,17 @@ struct LinePrefixer<'a> {
 impl LinePrefixer<'_> {
     async fn with_prefix(&mut self, line: &[u8]) -> Result<Vec<u8>, Error> {
         let parts = split(line, self.args.log.timestamps);
-        let details: BTreeMap<&str, &str> = parts
-            .details
-            .split(',')
-            .filter_map(|detail| detail.split_once('='))
-            .collect();
-        let id = |kind: &str| {
-            details
-                .get(format!("com.docker.swarm.{kind}.id").as_str())
-                .copied()
-                .unwrap_or_default()
-        };
-        let (task, service, node) = (id("task"), id("service"), id("node"));
-        if !self.tasks.contains_key(task) {
-            let prefix = self
-                .build_prefix(task, service, node, details.get("com.docker.swarm.task.name").copied())
-                .await?;
-            self.tasks.insert(task.to_owned(), prefix);
+        let origin = LineOrigin::parse(parts.details);
+        if !self.tasks.contains_key(origin.task_id) {
+            let prefix = self.build_prefix(&origin).await?;
+            self.tasks.insert(origin.task_id.to_owned(), prefix);
         }
         let mut text = Vec::new();
         if !parts.timestamp.is_empty() {
             text.extend_from_slice(parts.timestamp.as_bytes());
             text.push(b' ');
         }
-        text.extend_from_slice(self.tasks.get(task).map_or("", String::as_str).as_bytes());
+        text.extend_from_slice(self.tasks.get(origin.task_id).map_or("", String::as_str).as_bytes());
         text.extend_from_slice(b"    | ");
         if self.details {
             let rest: Vec<&str> = parts
@@ -189,13 +205,7 @@ impl LinePrefixer<'_> {
 
     /// Builds a prefix such as `web.1.abcdefghijkl@host`. IDs replace names with `--no-resolve`, or if the object has
     /// been removed.
-    async fn build_prefix(
-        &self,
-        task: &str,
-        service: &str,
-        node: &str,
-        task_name: Option<&str>,
-    ) -> Result<String, Error> {
+    async fn build_prefix(&self, origin: &LineOrigin<'_>) -> Result<String, Error> {
         let short = |id: &str| {
             if self.args.no_trunc {
                 id.to_owned()
@@ -203,26 +213,32 @@ impl LinePrefixer<'_> {
                 short_id(id).to_owned()
             }
         };
-        let (mut name, mut host) = (short(service), short(node));
-        let spec = unless_not_found(shoal_client::services::fetch(self.client, service).await)?.map(|found| found.spec);
-        if !self.args.no_resolve {
-            name = spec.as_ref().map_or(name, |spec| spec.name.clone());
-            let found = unless_not_found(self.client.get(format!("/nodes/{node}"), ACTION).fetch::<Node>().await)?;
-            host = found.map_or(host, |found| found.description.hostname);
+        let resolves = !self.args.no_resolve;
+        let service = shoal_client::services::fetch(self.client, origin.service_id).await;
+        let spec = unless_not_found(service)?.map(|service| service.spec);
+        let mut name = match &spec {
+            Some(spec) if resolves => spec.name.clone(),
+            _ => short(origin.service_id),
+        };
+        let mut host = short(origin.node_id);
+        if resolves && let Some(node) = self.fetch::<Node>(format!("/nodes/{}", origin.node_id)).await? {
+            host = node.description.hostname;
         }
-        if let Some((service, rest)) = task_name.and_then(|name| name.split_once('.'))
-            && !self.args.no_resolve
-        {
-            name = format!("{service}.{}", short(rest.split('.').next().unwrap_or_default()));
-        } else if let Some(task) =
-            unless_not_found(self.client.get(format!("/tasks/{task}"), ACTION).fetch::<Task>().await)?
-        {
-            name += &format!(".{}", short(&slot_or_node(&task, spec.as_ref().map(|spec| &spec.mode))));
+        if resolves && let Some((service, rest)) = origin.task_name.and_then(|name| name.split_once('.')) {
+            let slot = rest.split('.').next().unwrap_or_default();
+            name = format!("{service}.{}", short(slot));
+        } else if let Some(task) = self.fetch::<Task>(format!("/tasks/{}", origin.task_id)).await? {
+            let slot = slot_or_node(&task, spec.as_ref().map(|spec| &spec.mode));
+            name += &format!(".{}", short(&slot));
         }
         if !self.args.no_task_ids {
-            name += &format!(".{}", short(task));
+            name += &format!(".{}", short(origin.task_id));
         }
         Ok(escape::line(&format!("{name}@{host}")))
+    }
+
+    async fn fetch<T: DeserializeOwned>(&self, path: String) -> Result<Option<T>, Error> {
+        unless_not_found(self.client.get(path, ACTION).fetch().await)
     }
 }
 

@@ -164,15 +164,15 @@ impl MergeFlags {
         if !self.host_add.is_empty() || !self.host_rm.is_empty() {
             container.hosts = self.hosts(&container.hosts);
         }
-        let dns: usize = [&self.dns_add, &self.dns_option_add, &self.dns_search_add]
-            .map(Vec::len)
-            .iter()
-            .sum();
-        let dns_rm: usize = [&self.dns_rm, &self.dns_option_rm, &self.dns_search_rm]
-            .map(Vec::len)
-            .iter()
-            .sum();
-        if dns + dns_rm > 0 {
+        let dns_flags = [
+            &self.dns_add,
+            &self.dns_rm,
+            &self.dns_option_add,
+            &self.dns_option_rm,
+            &self.dns_search_add,
+            &self.dns_search_rm,
+        ];
+        if dns_flags.iter().any(|values| !values.is_empty()) {
             let config: &mut DnsConfig = container.dns_config.get_or_insert_default();
             merge_sorted(&mut config.nameservers, &self.dns_add, &self.dns_rm);
             merge_sorted(&mut config.options, &self.dns_option_add, &self.dns_option_rm);
@@ -188,16 +188,12 @@ impl MergeFlags {
         }
         if !self.placement_pref_add.is_empty() || !self.placement_pref_rm.is_empty() {
             let preferences = &mut task.placement.get_or_insert_default().preferences;
-            preferences.retain(|preference| {
-                let spread = preference
-                    .spread
-                    .as_ref()
-                    .map(|spread| spread.spread_descriptor.as_str());
-                !self
-                    .placement_pref_rm
-                    .iter()
-                    .any(|flag| Some(flag.0.as_str()) == spread)
-            });
+            for SpreadFlag(removed) in &self.placement_pref_rm {
+                preferences.retain(|preference| {
+                    let spread = preference.spread.as_ref();
+                    spread.is_none_or(|spread| spread.spread_descriptor != *removed)
+                });
+            }
             // Their order is their priority, so new ones go last.
             preferences.extend(self.placement_pref_add.iter().map(|flag| PlacementPreference {
                 spread: Some(SpreadOver {
@@ -219,13 +215,10 @@ impl MergeFlags {
         let mut by_kind: BTreeMap<String, GenericResource> = BTreeMap::new();
         let mut named = Vec::new();
         for resource in std::mem::take(&mut resources.generic_resources) {
-            match resource
-                .discrete_resource_spec
-                .as_ref()
-                .map(|discrete| discrete.kind.clone())
-            {
-                Some(kind) => drop(by_kind.insert(kind, resource)),
-                None => named.push(resource),
+            if let Some(discrete) = &resource.discrete_resource_spec {
+                by_kind.insert(discrete.kind.clone(), resource);
+            } else {
+                named.push(resource);
             }
         }
         for amount in &self.generic_resource_add {
@@ -239,7 +232,9 @@ impl MergeFlags {
                     .as_ref()
                     .is_none_or(|unit| unit.kind != *kind)
             });
-            if by_kind.remove(kind).is_none() && named.len() == units {
+            let had_named = named.len() < units;
+            let had_discrete = by_kind.remove(kind).is_some();
+            if !had_named && !had_discrete {
                 return Err(FlagError::NoGenericResource(kind.clone()));
             }
         }
@@ -304,14 +299,13 @@ impl MergeFlags {
             }
         }
         lines.extend(self.host_add.iter().map(HostEntry::line));
-        let mut seen = Vec::new();
-        lines.retain(|line| {
-            !seen.contains(line) && {
-                seen.push(line.clone());
-                true
+        let mut unique = Vec::new();
+        for line in lines {
+            if !unique.contains(&line) {
+                unique.push(line);
             }
-        });
-        lines
+        }
+        unique
     }
 
     /// Updates the ports. Removal matches on protocol, target port and mode, regardless of the published port.
@@ -321,7 +315,7 @@ impl MergeFlags {
         let target = |port: &PortConfig| (port.protocol as u8, port.target_port, port.publish_mode as u8);
         let removed: BTreeSet<_> = flat(&self.publish_rm).iter().map(target).collect();
         current.retain(|port| !removed.contains(&target(port)));
-        let whole = |port: &PortConfig| {
+        let identity = |port: &PortConfig| {
             (
                 target(port),
                 port.published_port,
@@ -329,12 +323,13 @@ impl MergeFlags {
                 port.name.clone(),
             )
         };
-        let mut known: BTreeSet<_> = current.iter().map(whole).collect();
-        current.extend(
-            flat(&self.publish_add)
-                .into_iter()
-                .filter(|port| known.insert(whole(port))),
-        );
+        let mut known: BTreeSet<_> = current.iter().map(identity).collect();
+        for port in flat(&self.publish_add) {
+            let is_new = known.insert(identity(&port));
+            if is_new {
+                current.push(port);
+            }
+        }
         current.sort_by_cached_key(|port| {
             format!(
                 "{}:{}/{:?}/{:?}",

@@ -101,12 +101,7 @@ impl Listener {
     /// Returns the next connection and the task's port for it.
     async fn accept(&self) -> (TcpStream, u16) {
         loop {
-            match self
-                .socket
-                .accept()
-                .await
-                .and_then(|(local, _)| local.set_nodelay(true).map(|()| local))
-            {
+            match self.accept_once().await {
                 Ok(local) => return (local, self.port),
                 Err(source) => {
                     report(&Error::Local {
@@ -119,8 +114,15 @@ impl Listener {
             }
         }
     }
+
+    async fn accept_once(&self) -> io::Result<TcpStream> {
+        let (local, _) = self.socket.accept().await?;
+        local.set_nodelay(true)?;
+        Ok(local)
+    }
 }
 
+/// Relays the connections of all listeners to the current task.
 struct Forwarder<'a> {
     client: &'a Client,
     reference: &'a str,
@@ -159,7 +161,9 @@ impl Forwarder<'_> {
         if next == task {
             return Err(failure);
         }
-        if self.task.replace(next.clone()) != next {
+        // Another connection may have switched to the same task already.
+        let previous = self.task.replace(next.clone());
+        if previous != next {
             note(&format!("Now forwarding to {next}"));
         }
         self.open(&next, port).await.map(|remote| (next, remote))
@@ -170,12 +174,8 @@ impl Forwarder<'_> {
             format!("/shoal/containers/{}/forward", task.container),
             "forward the port",
         );
-        match call
-            .query("port", port.to_string())
-            .hijack()
-            .await
-            .map_err(Error::or_unsupported)
-        {
+        let hijacked = call.query("port", port.to_string()).hijack().await;
+        match hijacked.map_err(Error::or_unsupported) {
             Ok((_, remote)) => Ok(remote),
             Err(Error::Api { message, .. }) => Err(CommandError::Forward {
                 event: format!("cannot connect to port {port} of {task}"),
@@ -190,6 +190,7 @@ impl Forwarder<'_> {
     async fn relay(&self, mut local: TcpStream, remote: TokioIo<Upgraded>, task: &RunningTask) {
         let (from_local, to_local) = local.split();
         let (from_task, to_task) = split(remote);
+        // An error in either direction ends the other.
         let upload = async {
             match pump(from_local, to_task).await {
                 // A task that has stopped reading may still have a response to deliver.

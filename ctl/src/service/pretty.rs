@@ -9,7 +9,7 @@ use shoal_syntax::host_access::HostAccess;
 
 use super::list::mode;
 use crate::flags::duration::Nanoseconds;
-use crate::output::port::{Range, collapse_if_long, protocol};
+use crate::output::port::{Mapping, Range, collapse_if_long, protocol};
 
 /// Formats a service in Docker's layout. `networks` maps network IDs to names.
 pub(super) fn pretty(service: &Service, networks: &BTreeMap<String, String>) -> String {
@@ -88,11 +88,11 @@ fn write_endpoint(out: &mut String, service: &Service, networks: &BTreeMap<Strin
         } else {
             "ingress"
         };
-        (
-            (protocol(port.protocol), publish_mode),
-            port.target_port,
-            port.published_port,
-        )
+        Mapping {
+            key: (protocol(port.protocol), publish_mode),
+            target: port.target_port,
+            published: port.published_port,
+        }
     });
     for Range {
         key: (protocol, publish_mode),
@@ -109,9 +109,8 @@ fn write_endpoint(out: &mut String, service: &Service, networks: &BTreeMap<Strin
 }
 
 fn write_update_status(out: &mut String, status: Option<&UpdateStatus>) -> fmt::Result {
-    let Some((status, state)) = status.and_then(|status| Some((status, status.state?))) else {
-        return Ok(());
-    };
+    let Some(status) = status else { return Ok(()) };
+    let Some(state) = status.state else { return Ok(()) };
     let state = serde_json::to_value(state)
         .ok()
         .and_then(|word| word.as_str().map(str::to_owned))
@@ -251,7 +250,8 @@ fn write_health(out: &mut String, service: &Service) -> fmt::Result {
 /// Writes the capabilities, sysctls and ulimits.
 fn write_limits(out: &mut String, service: &Service) -> fmt::Result {
     let container = service.spec.task_template.container_spec.clone().unwrap_or_default();
-    let (add, drop) = (container.capability_add, container.capability_drop);
+    let add = container.capability_add;
+    let drop = container.capability_drop;
     if !add.is_empty() || !drop.is_empty() {
         writeln!(out, "Capabilities:")?;
     }
@@ -276,32 +276,53 @@ fn write_pairs(out: &mut String, title: &str, pairs: &BTreeMap<String, String>) 
 
 fn write_resources(out: &mut String, service: &Service) -> fmt::Result {
     let resources = service.spec.task_template.resources.clone().unwrap_or_default();
-    let cpus = |nano: i64| nano as f64 / 1e9;
     let reserved = resources.reservations.unwrap_or_default();
+    let reserved = Amounts {
+        nano_cpus: reserved.nano_cpus,
+        memory_bytes: reserved.memory_bytes,
+        pids: 0,
+    };
     let limits = resources.limits.unwrap_or_default();
-    let parts = [
-        (reserved.nano_cpus, reserved.memory_bytes, 0, "Reservations"),
-        (limits.nano_cpus, limits.memory_bytes, limits.pids, "Limits"),
-    ];
-    if parts.iter().any(|(cpu, memory, pids, _)| cpu + memory + pids > 0) {
+    let limits = Amounts {
+        nano_cpus: limits.nano_cpus,
+        memory_bytes: limits.memory_bytes,
+        pids: limits.pids,
+    };
+    if reserved.sum() > 0 || limits.sum() > 0 {
         writeln!(out, "Resources:")?;
     }
-    for (cpu, memory, pids, title) in parts {
-        if cpu + memory + pids == 0 {
-            continue;
+    reserved.write(out, "Reservations")?;
+    limits.write(out, "Limits")
+}
+
+/// A service's reservations or limits. Zero means none.
+struct Amounts {
+    nano_cpus: i64,
+    memory_bytes: i64,
+    pids: i64,
+}
+
+impl Amounts {
+    fn sum(&self) -> i64 {
+        self.nano_cpus + self.memory_bytes + self.pids
+    }
+
+    fn write(&self, out: &mut String, title: &str) -> fmt::Result {
+        if self.sum() == 0 {
+            return Ok(());
         }
         writeln!(out, " {title}:")?;
-        if cpu > 0 {
-            writeln!(out, "  CPU:\t\t{}", cpus(cpu))?;
+        if self.nano_cpus > 0 {
+            writeln!(out, "  CPU:\t\t{}", self.nano_cpus as f64 / 1e9)?;
         }
-        if memory > 0 {
-            writeln!(out, "  Memory:\t{}", human::size_binary(memory))?;
+        if self.memory_bytes > 0 {
+            writeln!(out, "  Memory:\t{}", human::size_binary(self.memory_bytes))?;
         }
-        if pids > 0 {
-            writeln!(out, "  PIDs:\t\t{pids}")?;
+        if self.pids > 0 {
+            writeln!(out, "  PIDs:\t\t{}", self.pids)?;
         }
+        Ok(())
     }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -70,6 +70,7 @@ pub(crate) enum Verdict {
 pub(crate) struct Progress {
     goal: Goal,
     converged_since: Option<Duration>,
+    /// Whether the service had converged, and has lost a task since.
     regressed: bool,
     /// Tasks that had already ended at the first poll, whose failures are ignored.
     already_ended: Option<BTreeSet<String>>,
@@ -93,6 +94,17 @@ struct TaskCounts<'a> {
     desired: Option<usize>,
 }
 
+/// Whether a service has stayed converged for its monitor period.
+enum Stability {
+    NotConverged,
+    /// The service had converged, and has lost a task since.
+    Regressed,
+    Verifying {
+        left: Duration,
+    },
+    Stable,
+}
+
 impl Progress {
     pub(crate) fn new(goal: Goal) -> Self {
         Self {
@@ -112,12 +124,6 @@ impl Progress {
     /// Processes one poll. `now` is measured from any fixed point in time.
     pub(crate) fn observe(&mut self, now: Duration, poll: &ServicePoll) -> (Vec<Line>, Verdict) {
         let counts = count_tasks(poll);
-        let mut lines = lines(poll, &counts);
-        let job = poll.service.job_status.as_ref();
-        let status = poll.service.update_status.as_ref();
-        let state = status.and_then(|status| status.state);
-        let message = || status.map(|status| status.message.clone()).unwrap_or_default();
-        let reason = status.and_then(daemon_text::update_reason);
         if let Some(canary) = &poll.service.canary
             && counts.desired != Some(0)
         {
@@ -125,103 +131,77 @@ impl Progress {
             // Once the canary gets traffic, the message has its counts.
             let line = Line {
                 changes_often: canary.stage != "starting" && !awaits_user,
-                ..Line::new("update", message())
+                ..Line::new("update", update_message(&poll.service))
             };
-            return (
-                vec![line],
-                if awaits_user {
-                    Verdict::AwaitsPromotion
-                } else {
-                    Verdict::Wait
-                },
-            );
+            let verdict = if awaits_user {
+                Verdict::AwaitsPromotion
+            } else {
+                Verdict::Wait
+            };
+            return (vec![line], verdict);
         }
-        match state {
-            Some(UpdateState::Paused) => {
-                return (
-                    lines,
-                    Verdict::Paused {
-                        operation: "update",
-                        message: with_last_failure(message(), poll),
-                    },
-                );
-            }
-            Some(UpdateState::RollbackPaused) => {
-                return (
-                    lines,
-                    Verdict::Paused {
-                        operation: "rollback",
-                        message: with_last_failure(message(), poll),
-                    },
-                );
-            }
-            Some(UpdateState::Updating)
-                if poll.service.canary.is_some() || reason == Some(UpdateReason::CanaryPromoted) =>
-            {
-                lines.insert(0, Line::new("update", message()))
-            }
-            Some(UpdateState::RollbackStarted) => lines.insert(0, Line::new("rollback", message())),
-            Some(UpdateState::RollbackCompleted) if self.goal != Goal::Rollback => {
-                let had_canary = reason == Some(UpdateReason::CanaryFailed);
-                return (
-                    lines,
-                    Verdict::RolledBack {
-                        message: message(),
-                        had_canary,
-                    },
-                );
-            }
-            _ => {}
+        let mut lines = Vec::from_iter(update_line(&poll.service));
+        lines.extend(task_lines(poll, &counts));
+        if let Some(verdict) = self.update_verdict(poll).or_else(|| job_verdict(poll, &counts)) {
+            return (lines, verdict);
         }
-        let is_in_progress = matches!(state, None | Some(UpdateState::Updating));
-        if !is_in_progress && job.is_some_and(|job| job.next_execution.is_some()) {
-            return (lines, Verdict::Scheduled { message: message() });
-        }
-        let has_all = counts.desired == Some(counts.done);
-        // A job has no rolling update or rollback, so only its tasks indicate completion.
-        if has_all && job.is_some() {
-            return (lines, Verdict::JobComplete);
-        }
-        if let Some(reason) = job_interruption(poll, &counts) {
-            return (lines, Verdict::JobInterrupted { reason });
-        }
-        let converged = has_all && state != Some(UpdateState::RollbackStarted);
-        let settled =
-            self.goal == Goal::Start || matches!(state, Some(UpdateState::Completed | UpdateState::RollbackCompleted));
-        let verdict = match self.check_stable(now, converged, monitor(&poll.service), settled) {
-            Ok(()) => Verdict::Converged,
-            Err(verify) => {
-                lines.extend(verify.map(|text| Line::new("verify", text)));
-                self.check_failures(poll, &counts)
+        match self.check_stable(now, &poll.service, &counts) {
+            Stability::Stable => return (lines, Verdict::Converged),
+            Stability::NotConverged => {}
+            Stability::Regressed => lines.push(Line::new("verify", "Detected task failure")),
+            Stability::Verifying { left } => {
+                let seconds = left.as_nanos().div_ceil(1_000_000_000);
+                let text = format!("{COUNTDOWN}{seconds} seconds to verify that tasks are stable...");
+                lines.push(Line::new("verify", text));
             }
-        };
-        (lines, verdict)
+        }
+        (lines, self.check_failures(poll, &counts))
     }
 
-    /// Returns `Ok` if the service has been converged for the monitor period, and otherwise the text of the verify
-    /// line. The managers have already monitored an update that they report as completed.
-    fn check_stable(
-        &mut self,
-        now: Duration,
-        converged: bool,
-        monitor: Duration,
-        settled: bool,
-    ) -> Result<(), Option<String>> {
-        if !converged {
-            self.regressed |= self.converged_since.take().is_some();
-            return Err(self.regressed.then(|| "Detected task failure".to_owned()));
+    /// Returns the verdict if the managers have paused the update, or rolled it back against the goal.
+    fn update_verdict(&self, poll: &ServicePoll) -> Option<Verdict> {
+        let service = &poll.service;
+        let paused = |operation| Verdict::Paused {
+            operation,
+            message: with_last_failure(update_message(service), poll),
+        };
+        match update_state(service)? {
+            UpdateState::Paused => Some(paused("update")),
+            UpdateState::RollbackPaused => Some(paused("rollback")),
+            UpdateState::RollbackCompleted if self.goal != Goal::Rollback => Some(Verdict::RolledBack {
+                message: update_message(service),
+                had_canary: update_reason(service) == Some(UpdateReason::CanaryFailed),
+            }),
+            UpdateState::Updating
+            | UpdateState::Completed
+            | UpdateState::RollbackStarted
+            | UpdateState::RollbackCompleted => None,
+        }
+    }
+
+    /// Records whether the service has all its tasks, and returns how long it must still keep them.
+    fn check_stable(&mut self, now: Duration, service: &Service, counts: &TaskCounts<'_>) -> Stability {
+        let state = update_state(service);
+        let is_converged = counts.has_all() && state != Some(UpdateState::RollbackStarted);
+        if !is_converged {
+            self.regressed |= self.is_converged();
+            self.converged_since = None;
+            return if self.regressed {
+                Stability::Regressed
+            } else {
+                Stability::NotConverged
+            };
         }
         self.regressed = false;
         let since = *self.converged_since.get_or_insert(now);
-        let left = monitor.saturating_sub(now.saturating_sub(since));
-        if settled || left.is_zero() {
-            return Ok(());
+        let left = monitor(service).saturating_sub(now.saturating_sub(since));
+        // The managers have already monitored an update that they report as completed.
+        let was_monitored = matches!(state, Some(UpdateState::Completed | UpdateState::RollbackCompleted));
+        if self.goal == Goal::Start || was_monitored || left.is_zero() {
+            Stability::Stable
+        } else {
+            Stability::Verifying { left }
         }
-        // Round up to whole seconds.
-        let seconds = left.as_nanos().div_ceil(1_000_000_000);
-        Err(Some(format!(
-            "{COUNTDOWN}{seconds} seconds to verify that tasks are stable..."
-        )))
     }
 
     /// Returns `Failed` if tasks have failed repeatedly at one position, and otherwise `Wait`.
@@ -268,6 +248,12 @@ impl Progress {
     }
 }
 
+impl TaskCounts<'_> {
+    fn has_all(&self) -> bool {
+        self.desired == Some(self.done)
+    }
+}
+
 impl std::fmt::Display for TaskPosition {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -275,6 +261,47 @@ impl std::fmt::Display for TaskPosition {
             Self::Node(node) => write!(out, "the task on node {}", short_id(node)),
         }
     }
+}
+
+fn update_state(service: &Service) -> Option<UpdateState> {
+    service.update_status.as_ref()?.state
+}
+
+fn update_reason(service: &Service) -> Option<UpdateReason> {
+    daemon_text::update_reason(service.update_status.as_ref()?)
+}
+
+fn update_message(service: &Service) -> String {
+    let status = service.update_status.as_ref();
+    status.map(|status| status.message.clone()).unwrap_or_default()
+}
+
+/// Returns the line with the managers' message during a rollback, or during an update that involves a canary.
+fn update_line(service: &Service) -> Option<Line> {
+    let involves_canary = service.canary.is_some() || update_reason(service) == Some(UpdateReason::CanaryPromoted);
+    match update_state(service) {
+        Some(UpdateState::Updating) if involves_canary => Some(Line::new("update", update_message(service))),
+        Some(UpdateState::RollbackStarted) => Some(Line::new("rollback", update_message(service))),
+        _ => None,
+    }
+}
+
+/// Returns the verdict for a job that waits for its next run, has completed, or was interrupted.
+fn job_verdict(poll: &ServicePoll, counts: &TaskCounts<'_>) -> Option<Verdict> {
+    let service = &poll.service;
+    if let Some(job) = &service.job_status {
+        let is_in_progress = matches!(update_state(service), None | Some(UpdateState::Updating));
+        if !is_in_progress && job.next_execution.is_some() {
+            return Some(Verdict::Scheduled {
+                message: update_message(service),
+            });
+        }
+        // A job has no rolling update or rollback, so only its tasks indicate completion.
+        if counts.has_all() {
+            return Some(Verdict::JobComplete);
+        }
+    }
+    job_interruption(poll, counts).map(|reason| Verdict::JobInterrupted { reason })
 }
 
 /// Returns a failure reason once a global job's tasks are all complete or stopped and some were stopped, because those
@@ -294,13 +321,15 @@ fn job_interruption(poll: &ServicePoll, counts: &TaskCounts<'_>) -> Option<Strin
         .filter(|task| is_stopped(task))
         .map(|task| short_id(&task.node_id))
         .collect();
-    let (done, desired) = (counts.done, counts.positions.len());
-    (!stopped.is_empty() && done + stopped.len() == desired).then(|| {
-        format!(
-            "{done} out of {desired} complete: the job was interrupted on drained or lost nodes: {}",
-            stopped.join(", ")
-        )
-    })
+    let done = counts.done;
+    let desired = counts.positions.len();
+    if stopped.is_empty() || done + stopped.len() != desired {
+        return None;
+    }
+    Some(format!(
+        "{done} out of {desired} complete: the job was interrupted on drained or lost nodes: {}",
+        stopped.join(", ")
+    ))
 }
 
 /// Formats a task's error with its desired and actual state.
@@ -354,8 +383,9 @@ pub(crate) struct EndedTasks<'a> {
 /// Finds tasks that exited on their own. Whether they are replaced depends on the restart policy, which the managers
 /// evaluate.
 pub(crate) fn ended_tasks(poll: &ServicePoll) -> Option<EndedTasks<'_>> {
-    let (service, job) = (&poll.service, is_job(&poll.service));
-    let state = service.update_status.as_ref().and_then(|status| status.state);
+    let service = &poll.service;
+    let job = is_job(service);
+    let state = update_state(service);
     if !job && matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted)) {
         // The rolling update detects the failure and applies its failure action.
         return None;
@@ -363,8 +393,8 @@ pub(crate) fn ended_tasks(poll: &ServicePoll) -> Option<EndedTasks<'_>> {
     let counts = count_tasks(poll);
     let desired = counts.desired?;
     let last = if job { TaskState::Complete } else { TaskState::Running };
-    let is_live = |task: &&&Task| task.status.state <= last && task.desired_state <= last;
-    if counts.positions.values().filter(is_live).count() >= desired {
+    let is_live = |task: &Task| task.status.state <= last && task.desired_state <= last;
+    if counts.positions.values().filter(|task| is_live(task)).count() >= desired {
         return None;
     }
     let mut newest: BTreeMap<TaskPosition, &Task> = BTreeMap::new();
@@ -386,6 +416,7 @@ pub(crate) fn ended_tasks(poll: &ServicePoll) -> Option<EndedTasks<'_>> {
         .map(|task| EndedTasks { task, all_ended })
 }
 
+/// Returns how long the service must stay converged.
 fn monitor(service: &Service) -> Duration {
     let monitor = service
         .spec
@@ -432,11 +463,14 @@ fn count_tasks(poll: &ServicePoll) -> TaskCounts<'_> {
             *entry = task;
         }
     }
-    let finished = |task: &&&Task| match job {
-        true => task.status.state == TaskState::Complete,
-        false => task.status.state == TaskState::Running && task.desired_state <= TaskState::Running,
+    let is_done = |task: &Task| {
+        if job {
+            task.status.state == TaskState::Complete
+        } else {
+            task.status.state == TaskState::Running && task.desired_state <= TaskState::Running
+        }
     };
-    let done = positions.values().filter(finished).count();
+    let done = positions.values().filter(|task| is_done(task)).count();
     let desired = match (&mode.replicated, &mode.replicated_job) {
         _ if is_stopped(&poll.service.spec) => Some(0),
         (Some(replicated), _) => Some(replicated.replicas.unwrap_or(1)),
@@ -455,17 +489,21 @@ fn count_tasks(poll: &ServicePoll) -> TaskCounts<'_> {
 /// Returns whether a task reflects the current state. Tasks of an earlier job run do not. Nor do tasks on a down node,
 /// unless they are job tasks that no other task will replace.
 fn is_relevant(poll: &ServicePoll, task: &Task, job: bool) -> bool {
-    let known = |state: TaskState| state <= TaskState::Rejected;
-    let is_last = job && (is_by_node(&poll.service.spec.mode) || task.status.state == TaskState::Complete);
-    let active = is_last || task.node_id.is_empty() || poll.nodes.contains(&task.node_id);
+    let has_known_states = task.desired_state <= TaskState::Rejected && task.status.state <= TaskState::Rejected;
+    let is_on_down_node = !task.node_id.is_empty() && !poll.nodes.contains(&task.node_id);
+    if !job {
+        return has_known_states && !is_on_down_node;
+    }
+    let is_never_replaced = is_by_node(&poll.service.spec.mode) || task.status.state == TaskState::Complete;
+    let will_be_replaced = is_on_down_node && !is_never_replaced;
     let iteration = poll.service.job_status.as_ref().map(|status| status.job_iteration);
-    known(task.desired_state) && known(task.status.state) && active && (!job || task.job_iteration == iteration)
+    has_known_states && !will_be_replaced && task.job_iteration == iteration
 }
 
-fn lines(poll: &ServicePoll, counts: &TaskCounts<'_>) -> Vec<Line> {
+/// Returns the line with the total, and one for each position unless there are too many.
+fn task_lines(poll: &ServicePoll, counts: &TaskCounts<'_>) -> Vec<Line> {
     let job = is_job(&poll.service);
-    let rolls_back =
-        poll.service.update_status.as_ref().and_then(|status| status.state) == Some(UpdateState::RollbackStarted);
+    let rolls_back = update_state(&poll.service) == Some(UpdateState::RollbackStarted);
     let head = if job { "job progress" } else { "overall progress" };
     let Some(desired) = counts.desired else {
         return vec![Line::new(head, "waiting for new tasks")];

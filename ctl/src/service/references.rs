@@ -92,15 +92,19 @@ pub(crate) async fn attach_files(
     Ok(())
 }
 
+/// Fails if two flags name the same file in the container.
 fn check_targets(kind: &'static str, flags: &[FileFlag]) -> Result<(), FlagError> {
     let mut targets = BTreeSet::new();
-    let second = flags.iter().find(|flag| !targets.insert(&flag.target));
-    second.map_or(Ok(()), |flag| {
-        Err(FlagError::FileTarget {
-            kind,
-            name: flag.source.clone(),
-        })
-    })
+    for flag in flags {
+        let is_new = targets.insert(&flag.target);
+        if !is_new {
+            return Err(FlagError::FileTarget {
+                kind,
+                name: flag.source.clone(),
+            });
+        }
+    }
+    Ok(())
 }
 
 fn file(flag: &FileFlag) -> FileTarget {

@@ -74,6 +74,7 @@ pub(crate) async fn run_task(client: &Client, service: &str, spec: &OneOffSpec) 
         .response()
         .await
         .map_err(Error::or_unsupported)?;
+    // The job exists for as long as this response stays open.
     let mut lease = JsonStream::new(response.into_body(), ACTION);
     let closed = || Error::Body {
         action: ACTION,
@@ -81,14 +82,14 @@ pub(crate) async fn run_task(client: &Client, service: &str, spec: &OneOffSpec) 
     };
     let job = lease.next::<UpperIdResponse>().await?.ok_or_else(closed)?.id;
     // An earlier wait may have replaced the default action of Ctrl-C.
-    let found = tokio::select! {
-        found = container(client, &job) => found.map(Some),
-        _ = ctrl_c() => Ok(None),
+    let container = tokio::select! {
+        container = container(client, &job) => Some(container),
+        _ = ctrl_c() => None,
     };
-    let outcome = match found {
-        Ok(Some(container)) => run_one_off(client, &job, &container, tty, interactive).await,
-        Ok(None) => Ok(EXIT_INTERRUPTED),
-        Err(error) => Err(error),
+    let outcome = match container {
+        None => Ok(EXIT_INTERRUPTED),
+        Some(Ok(container)) => run_one_off(client, &job, &container, tty, interactive).await,
+        Some(Err(error)) => Err(error),
     };
     // The daemon would do this too, but only after this process has exited.
     drop(client.delete(format!("/services/{job}"), ACTION).done().await);

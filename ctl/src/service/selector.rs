@@ -3,7 +3,7 @@
 //! A reference is `SERVICE`, `SERVICE.SLOT`, `SERVICE.NODE` for a global service, a task's full name or a task's ID.
 //! Service names have no dots, so the first dot ends the service. Only [`Selection::fetch`] calls the daemon.
 
-use std::cmp::Reverse;
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -79,15 +79,8 @@ impl Selection {
     /// Returns the running task with the lowest slot, or with the first hostname in a global service. A task that is
     /// being stopped, or whose node is not ready, is the last resort.
     pub(super) fn best(&self) -> Result<RunningTask, Error> {
-        let rank = |task: &Task| (!self.is_node_ready(task), !is_wanted(task));
-        let best = self
-            .named()
-            .filter(|task| container(task).is_some())
-            .min_by(|left, right| {
-                (rank(left).cmp(&rank(right)))
-                    .then_with(|| natural(&self.slot(left), &self.slot(right)))
-                    .then_with(|| (Reverse(left.created_at), &left.id).cmp(&(Reverse(right.created_at), &right.id)))
-            });
+        let with_container = self.named().filter(|task| container(task).is_some());
+        let best = with_container.min_by(|left, right| self.preference(left, right));
         let Some((task, container)) = best.and_then(|task| Some((task, container(task)?))) else {
             return Err(self.unknown_slot().unwrap_or_else(|| self.not_running()));
         };
@@ -96,6 +89,16 @@ impl Selection {
             hostname: self.hostname(task).to_owned(),
             container: container.to_owned(),
         })
+    }
+
+    /// Orders tasks from the best to the worst. Of two in the same slot, the newer is better.
+    fn preference(&self, left: &Task, right: &Task) -> Ordering {
+        let drawbacks = |task: &Task| (!self.is_node_ready(task), !is_wanted(task));
+        drawbacks(left)
+            .cmp(&drawbacks(right))
+            .then_with(|| natural(&self.slot(left), &self.slot(right)))
+            .then_with(|| right.created_at.cmp(&left.created_at))
+            .then_with(|| left.id.cmp(&right.id))
     }
 
     /// Like [`Self::best`], for a copy into a task: fails if the reference also names other replicas, running or not.
@@ -155,15 +158,13 @@ impl Selection {
         let is_full_name = suffix
             .split_once('.')
             .is_some_and(|(first, id)| first == position && is_id(id, &task.id));
-        let is_node_name = || {
-            self.nodes
-                .get(&task.node_id)
-                .is_some_and(|node| node.spec.name == suffix)
-        };
-        suffix == self.slot(task)
-            || suffix == task.id
-            || is_full_name
-            || (self.is_global() && (is_id(suffix, &task.node_id) || is_node_name()))
+        let has_node_name = self
+            .nodes
+            .get(&task.node_id)
+            .is_some_and(|node| node.spec.name == suffix);
+        let names_node = is_id(suffix, &task.node_id) || has_node_name;
+        let names_global_task = self.is_global() && names_node;
+        suffix == self.slot(task) || suffix == task.id || is_full_name || names_global_task
     }
 
     fn is_global(&self) -> bool {
@@ -201,7 +202,10 @@ impl Selection {
 
     /// Returns the error for a suffix that no task has ever had.
     fn unknown_slot(&self) -> Option<Error> {
-        let suffix = self.suffix.as_ref().filter(|_| self.named().next().is_none())?;
+        let suffix = self.suffix.as_ref()?;
+        if self.named().next().is_some() {
+            return None;
+        }
         let name = &self.service.spec.name;
         let mut slots = self.slots(self.tasks.iter().filter(|task| is_wanted(task)));
         let omitted = slots.len().saturating_sub(SLOTS_LISTED_MAX);
@@ -250,9 +254,10 @@ impl Selection {
 
 /// Returns the service that a reference names, and the rest of the reference. For a task's ID, that is its full ID.
 async fn find_service(client: &Client, reference: &str) -> Result<(Service, Option<String>), Error> {
-    let (name, suffix) = reference
-        .split_once('.')
-        .map_or((reference, None), |(name, suffix)| (name, Some(suffix)));
+    let (name, suffix) = match reference.split_once('.') {
+        Some((name, suffix)) => (name, Some(suffix)),
+        None => (reference, None),
+    };
     if name.is_empty() || suffix == Some("") {
         return Err(Error::usage(
             format!("invalid task {reference:?}"),

@@ -60,19 +60,19 @@ pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
         print_formatted(&render_tasks(client, &args.list, &filters).await?)?;
     }
     if args.list.list.style() == Style::Table {
-        schedules.iter().for_each(|text| note(text));
+        for text in &schedules {
+            note(text);
+        }
     }
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
 /// Returns the status line of a cron job, whose next run has no tasks yet.
 fn schedule_note(service: &Service) -> Option<String> {
-    let is_scheduled = service
-        .job_status
-        .as_ref()
-        .is_some_and(|job| job.next_execution.is_some());
-    let status = service.update_status.as_ref().filter(|_| is_scheduled)?;
-    Some(format!("{}: {}", service.spec.name, status.message))
+    let job = service.job_status.as_ref()?;
+    let status = service.update_status.as_ref()?;
+    let is_scheduled = job.next_execution.is_some();
+    is_scheduled.then(|| format!("{}: {}", service.spec.name, status.message))
 }
 
 /// Renders the tasks that match both `filters` and the flags' filters.
@@ -118,27 +118,20 @@ impl Names {
     async fn fetch(client: &Client) -> Result<Self, Error> {
         let services: Vec<Service> = client.get("/services", "list the services").fetch().await?;
         let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
-        let host = |node: Node| {
-            (
-                node.id,
-                if node.spec.name.is_empty() {
-                    node.description.hostname
-                } else {
-                    node.spec.name
-                },
-            )
-        };
-        Ok(Self {
-            modes: services
-                .iter()
-                .map(|service| (service.id.clone(), service.spec.mode.clone()))
-                .collect(),
-            services: services
-                .into_iter()
-                .map(|service| (service.id, service.spec.name))
-                .collect(),
-            nodes: nodes.into_iter().map(host).collect(),
-        })
+        let mut names = Self::default();
+        for Service { id, spec, .. } in services {
+            names.modes.insert(id.clone(), spec.mode);
+            names.services.insert(id, spec.name);
+        }
+        for node in nodes {
+            let name = if node.spec.name.is_empty() {
+                node.description.hostname
+            } else {
+                node.spec.name
+            };
+            names.nodes.insert(node.id, name);
+        }
+        Ok(names)
     }
 
     fn service<'a>(&'a self, id: &'a str) -> &'a str {

@@ -80,7 +80,8 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
         args.check_rollback_only(&spec)?;
     }
     args.apply(&mut spec)?;
-    if service.autoscale.is_some() && spec.labels.contains_key(AUTOSCALE) && args.shared.scale.replicas.is_some() {
+    let stays_autoscaled = service.autoscale.is_some() && spec.labels.contains_key(AUTOSCALE);
+    if stays_autoscaled && args.shared.scale.replicas.is_some() {
         return Err(FlagError::Autoscaled(spec.name).into());
     }
     check_host_access(client, std::slice::from_ref(&spec)).await?;
@@ -118,11 +119,8 @@ impl UpdateArgs {
             set_replicas(&mut spec.mode, &spec.name, replicas).map_err(|_| FlagError::NotReplicated)?;
         }
         if let Some(concurrent) = self.shared.scale.max_concurrent {
-            spec.mode
-                .replicated_job
-                .as_mut()
-                .ok_or(FlagError::MaxConcurrent)?
-                .max_concurrent = Some(concurrent);
+            let job = spec.mode.replicated_job.as_mut().ok_or(FlagError::MaxConcurrent)?;
+            job.max_concurrent = Some(concurrent);
         }
         if let Some(count) = self.shared.scale.replicas_max_per_node {
             spec.task_template.placement.get_or_insert_default().max_replicas = count;

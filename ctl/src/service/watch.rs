@@ -21,29 +21,31 @@ pub(crate) async fn watch(client: &Client, service: &str, quiet: bool) -> Result
 
 /// Watches a service until it reaches `goal`. Ctrl-C stops the watch but not the operation.
 pub(crate) async fn watch_for(client: &Client, service: &str, quiet: bool, goal: Goal) -> Result<u8, Error> {
-    Watch::new(client, service, quiet, goal)?.finish().await
+    let mut watch = Watch::new(client, service, Screen::new(quiet), goal)?;
+    watch.owes_hint = !quiet;
+    watch.finish().await
 }
 
 /// Watches one of several services without progress lines, for which there is no room. Problems are still reported.
 pub(crate) async fn watch_without_progress(client: &Client, service: &str, quiet: bool) -> Result<u8, Error> {
-    Watch {
-        hinted: quiet,
-        reports_canary: !quiet,
-        ..Watch::new(client, service, true, Goal::Update)?
-    }
-    .finish()
-    .await
+    let mut watch = Watch::new(client, service, Screen::Quiet, Goal::Update)?;
+    watch.owes_hint = !quiet;
+    watch.reports_canary = !quiet;
+    watch.finish().await
 }
 
 /// Waits, without progress lines, until a service's tasks run. It does not verify that they are stable.
 pub(crate) async fn watch_start(client: &Client, service: &str) -> Result<u8, Error> {
-    Watch {
-        hinted: false,
-        reports_canary: true,
-        ..Watch::new(client, service, true, Goal::Start)?
-    }
-    .finish()
-    .await
+    let mut watch = Watch::new(client, service, Screen::Quiet, Goal::Start)?;
+    watch.reports_canary = true;
+    watch.finish().await
+}
+
+/// What to do after a poll.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Next {
+    Wait,
+    Finish,
 }
 
 struct Watch<'a> {
@@ -52,15 +54,15 @@ struct Watch<'a> {
     follow: Follow,
     progress: Progress,
     started: Instant,
-    /// Whether the hint about a task that cannot start has been shown.
-    hinted: bool,
+    /// Whether the hint about a task that cannot start is wanted, and has not been shown yet.
+    owes_hint: bool,
     /// Whether to print each stage of a canary, because no progress line shows it.
     reports_canary: bool,
     canary_stage: String,
 }
 
 impl<'a> Watch<'a> {
-    fn new(client: &'a Client, service: &'a str, quiet: bool, goal: Goal) -> Result<Self, Error> {
+    fn new(client: &'a Client, service: &'a str, screen: Screen, goal: Goal) -> Result<Self, Error> {
         Ok(Self {
             client,
             service,
@@ -68,11 +70,11 @@ impl<'a> Watch<'a> {
                 Operation::Service {
                     service: service.to_owned(),
                 },
-                Screen::new(quiet),
+                screen,
             )?,
             progress: Progress::new(goal),
             started: Instant::now(),
-            hinted: quiet,
+            owes_hint: true,
             reports_canary: false,
             canary_stage: String::new(),
         })
@@ -95,23 +97,27 @@ impl<'a> Watch<'a> {
             let outcome = self.process_poll(&poll);
             // A task that failed repeatedly may also have used up its restart attempts.
             let failure = outcome.as_ref().err().and_then(Error::downcast_ref);
-            let may_end = matches!(outcome, Ok(false)) || matches!(failure, Some(CommandError::NotConverged { .. }));
-            if (may_end && self.has_ended(&poll).await?) || outcome? {
+            let may_have_ended =
+                matches!(outcome, Ok(Next::Wait)) || matches!(failure, Some(CommandError::NotConverged { .. }));
+            if may_have_ended && self.has_ended(&poll).await? {
+                return Ok(());
+            }
+            if outcome? == Next::Finish {
                 return Ok(());
             }
             self.follow.pause().await?;
         }
     }
 
-    /// Displays one poll. Returns true if there is nothing more to wait for.
-    fn process_poll(&mut self, poll: &ServicePoll) -> Result<bool, Error> {
+    /// Displays one poll. Fails if the service will not reach its goal.
+    fn process_poll(&mut self, poll: &ServicePoll) -> Result<Next, Error> {
         let (lines, verdict) = self.progress.observe(self.started.elapsed(), poll);
         self.follow.screen.replace(&lines)?;
         let service = || self.service.to_owned();
         match verdict {
             Verdict::Wait => {
                 self.hint(poll);
-                Ok(false)
+                Ok(Next::Wait)
             }
             Verdict::Converged => self.last_line(
                 lines,
@@ -119,7 +125,7 @@ impl<'a> Watch<'a> {
             ),
             Verdict::AwaitsPromotion => {
                 self.hint(poll);
-                Ok(true)
+                Ok(Next::Finish)
             }
             Verdict::JobComplete => self.last_line(lines, Line::new("job", "complete")),
             Verdict::Scheduled { message } => self.last_line(lines, Line::new("schedule", message)),
@@ -186,9 +192,10 @@ impl<'a> Watch<'a> {
         Ok(ended.all_ended)
     }
 
-    fn last_line(&mut self, mut lines: Vec<Line>, last: Line) -> Result<bool, Error> {
+    fn last_line(&mut self, mut lines: Vec<Line>, last: Line) -> Result<Next, Error> {
         lines.push(last);
-        self.follow.screen.replace(&lines).map(|()| true)
+        self.follow.screen.replace(&lines)?;
+        Ok(Next::Finish)
     }
 
     /// Prints a one-time hint on why a task is unschedulable or not ready. The watch continues, because that may change.
@@ -200,19 +207,19 @@ impl<'a> Watch<'a> {
             self.canary_stage.clone_from(&canary.stage);
             note(&format!("service {}: {}", poll.service.spec.name, status.message));
         }
-        if !self.hinted
+        if self.owes_hint
             && let Some(reason) = scheduling_error(poll)
         {
-            self.hinted = true;
+            self.owes_hint = false;
             let name = &poll.service.spec.name;
             note(&format!(
                 "hint: service {name}: {reason}: change the service or add a suitable node; Ctrl-C stops watching"
             ));
         }
-        if !self.hinted
+        if self.owes_hint
             && let Some(reason) = start_error(poll)
         {
-            self.hinted = true;
+            self.owes_hint = false;
             note(&format!(
                 "hint: service {}: a task is not ready: {reason}",
                 poll.service.spec.name

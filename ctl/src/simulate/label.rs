@@ -64,7 +64,7 @@ impl NodeLabel {
         let shared: Vec<&String> = self
             .values
             .iter()
-            .filter(|(_, it)| it.is_none())
+            .filter(|(_, count)| count.is_none())
             .map(|(value, _)| value)
             .collect();
         let left = nodes.len() - values.len();

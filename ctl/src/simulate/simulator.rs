@@ -28,14 +28,12 @@ pub(super) fn run(request: &SimulationRequest) -> Result<Value, Error> {
         .stderr(Stdio::piped());
     let mut child = command.spawn().map_err(run_error)?;
     // The child reads all input before it writes. If it exits without reading, its standard error says why.
-    let written = child.stdin.take().map_or(Ok(()), |mut input| input.write_all(&request));
-    written.or_else(|error| {
-        if error.kind() == ErrorKind::BrokenPipe {
-            Ok(())
-        } else {
-            Err(run_error(error))
-        }
-    })?;
+    if let Some(mut input) = child.stdin.take()
+        && let Err(error) = input.write_all(&request)
+        && error.kind() != ErrorKind::BrokenPipe
+    {
+        return Err(run_error(error));
+    }
     let output = child.wait_with_output().map_err(run_error)?;
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr);

@@ -106,11 +106,13 @@ fn node_loss(by: &str, loss: &SimulatedLoss) -> String {
         );
     }
     let row = |service: &SimulatedService| {
-        let missing_count = service.wanted.saturating_sub(service.running);
-        let recovery_time = match (missing_count, service.fewest < service.before.min(service.wanted)) {
-            (0, true) => time(service.steady_after),
-            (0, false) => "-".to_owned(),
-            _ => "never".to_owned(),
+        let was_affected = service.fewest < service.before.min(service.wanted);
+        let recovery_time = if service.running < service.wanted {
+            "never".to_owned()
+        } else if was_affected {
+            time(service.steady_after)
+        } else {
+            "-".to_owned()
         };
         vec![service.name.clone(), missing(service), recovery_time, running(service)]
     };

@@ -16,7 +16,7 @@ use shoal_api::types::BackupSummary;
 use shoal_client::Client;
 use shoal_client::swarm_backup::save_backup;
 use shoal_console::error::Error;
-use shoal_console::human::{self};
+use shoal_console::human;
 use shoal_console::input::{read_bounded, read_hidden};
 use shoal_console::limits::KEY_BYTES_MAX;
 use shoal_console::streams::{note, print, print_line};

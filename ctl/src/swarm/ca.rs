@@ -74,11 +74,9 @@ pub(crate) async fn ca(args: CaArgs, client: &Client) -> Result<(), Error> {
 
 impl CaArgs {
     fn check(&self) -> Result<(), FlagError> {
-        let (certificate, key, external) = (
-            self.ca_cert.is_some(),
-            self.ca_key.is_some(),
-            !self.external_ca.is_empty(),
-        );
+        let certificate = self.ca_cert.is_some();
+        let key = self.ca_key.is_some();
+        let external = !self.external_ca.is_empty();
         let expiry = self.cert_expiry.is_some();
         let flags = [
             ("ca-cert", certificate),
@@ -101,7 +99,8 @@ impl CaArgs {
 async fn wait(client: &Client, quiet: bool) -> Result<Swarm, Error> {
     let mut follow = Follow::new(Operation::CaRotation, Screen::Quiet)?;
     let mut last_progress = String::new();
-    let mut unchanged_since = Some(Instant::now());
+    let mut unchanged_since = Instant::now();
+    let mut has_reported_stall = false;
     loop {
         let swarm = follow.fetch(|| fetch_swarm(client)).await?;
         let nodes: Vec<Node> = follow.fetch(|| client.get("/nodes", "list the nodes").fetch()).await?;
@@ -116,20 +115,17 @@ async fn wait(client: &Client, quiet: bool) -> Result<Swarm, Error> {
         if !quiet && progress != last_progress {
             note(&progress);
             last_progress = progress;
-            unchanged_since = Some(Instant::now());
+            unchanged_since = Instant::now();
+            has_reported_stall = false;
         }
-        if !quiet
-            && unchanged_since
-                .take_if(|since| since.elapsed() > STALL_TIMEOUT)
-                .is_some()
-        {
+        if !quiet && !has_reported_stall && unchanged_since.elapsed() > STALL_TIMEOUT {
+            has_reported_stall = true;
             let info: SystemInfo = follow
                 .fetch(|| client.get("/info", "check which nodes have not rotated").fetch())
                 .await?;
-            info.swarm
-                .warnings
-                .iter()
-                .for_each(|warning| note(&format!("WARNING: {warning}")));
+            for warning in &info.swarm.warnings {
+                note(&format!("WARNING: {warning}"));
+            }
         }
         follow.pause().await?;
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
-use shoal_api::types::{LocalNodeState, SystemInfo, UnlockRequest};
+use shoal_api::types::{ContainerSummary, LocalNodeState, SystemInfo, UnlockRequest};
 use shoal_client::Client;
 use shoal_client::swarm::{fetch_swarm, fetch_unlock_key};
 use shoal_console::error::{EXIT_SUCCESS, Error};
@@ -100,11 +100,10 @@ async fn leave(args: LeaveArgs, client: &Client) -> Result<(), Error> {
     let before = standalone_networks(client).await;
     call.done().await?;
     for (container, remaining) in standalone_networks(client).await {
-        for network in before
-            .get(&container)
-            .into_iter()
-            .flat_map(|networks| networks.difference(&remaining))
-        {
+        let Some(earlier) = before.get(&container) else {
+            continue;
+        };
+        for network in earlier.difference(&remaining) {
             note(&format!(
                 "container {container} was disconnected from the overlay network {network}; after a join, run 'shoal network connect {network} {container}'"
             ));
@@ -115,26 +114,17 @@ async fn leave(args: LeaveArgs, client: &Client) -> Result<(), Error> {
 
 /// Returns the networks of each running container that is no task. A failure must not keep the node from leaving.
 async fn standalone_networks(client: &Client) -> BTreeMap<String, BTreeSet<String>> {
-    let containers: Vec<serde_json::Value> = client
-        .get("/containers/json", "list containers")
-        .fetch()
-        .await
-        .unwrap_or_default();
-    let standalone = containers
-        .iter()
-        .filter(|container| container["Labels"]["com.docker.swarm.task.id"].is_null());
-    let entry = |container: &serde_json::Value| {
-        let name = container["Names"][0].as_str()?.trim_start_matches('/').to_owned();
-        Some((
-            name,
-            container["NetworkSettings"]["Networks"]
-                .as_object()?
-                .keys()
-                .cloned()
-                .collect(),
-        ))
-    };
-    standalone.filter_map(entry).collect()
+    let call = client.get("/containers/json", "list containers");
+    let containers: Vec<ContainerSummary> = call.fetch().await.unwrap_or_default();
+    let mut standalone = BTreeMap::new();
+    for container in containers {
+        let is_task = container.labels.contains_key("com.docker.swarm.task.id");
+        if !is_task && let Some(name) = container.names.first() {
+            let networks = container.network_settings.networks.into_keys().collect();
+            standalone.insert(name.trim_start_matches('/').to_owned(), networks);
+        }
+    }
+    standalone
 }
 
 async fn unlock(client: &Client) -> Result<(), Error> {

@@ -136,8 +136,8 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
     spec.labels.retain(|key, _| !args.label_rm.contains(key));
     spec.labels.extend(to_map(&args.label_add));
     args.settings.apply(&mut spec);
-    let locked = spec.encryption_config.auto_lock_managers;
-    spec.encryption_config.auto_lock_managers = args.autolock.unwrap_or(locked);
+    let was_autolocked = spec.encryption_config.auto_lock_managers;
+    spec.encryption_config.auto_lock_managers = args.autolock.unwrap_or(was_autolocked);
     let mut flag_labels = args.routes.into_labels()?;
     flag_labels.extend(args.backups.into_labels());
     flag_labels.extend(args.dns.into_labels(&spec, client).await?);
@@ -156,12 +156,13 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
     if let Some(size) = &args.log_max_size {
         spec.task_defaults.log_driver = (!size.is_empty()).then(|| limited_logs(size));
     }
-    if args.autolock.is_none() && args.log_max_size.is_none() && !has_labels && !args.settings.given() {
+    let has_changes = has_labels || args.autolock.is_some() || args.log_max_size.is_some() || args.settings.given();
+    if !has_changes {
         return print_line("Nothing to change: `shoal swarm update --help` lists the flags.");
     }
     send(client, swarm.cluster.version.index, &spec, Rotation::default()).await?;
     print_line("Swarm updated.")?;
-    if spec.encryption_config.auto_lock_managers && !locked {
+    if spec.encryption_config.auto_lock_managers && !was_autolocked {
         print(&unlock_text(&fetch_unlock_key(client).await?))?;
     }
     Ok(())

@@ -50,10 +50,9 @@ pub(crate) async fn join_token(args: JoinTokenArgs, client: &Client) -> Result<(
     let role = args.role;
     let mut swarm = fetch_swarm(client).await?;
     if args.rotate {
-        let (worker, manager) = (role == JoinRole::Worker, role == JoinRole::Manager);
         let rotation = Rotation {
-            worker,
-            manager,
+            worker: role == JoinRole::Worker,
+            manager: role == JoinRole::Manager,
             ..Rotation::default()
         };
         send(client, swarm.cluster.version.index, &swarm.cluster.spec, rotation).await?;
@@ -73,7 +72,8 @@ pub(crate) async fn join_token(args: JoinTokenArgs, client: &Client) -> Result<(
 pub(super) async fn join_text(client: &Client, node: &str, role: JoinRole, swarm: &Swarm) -> Result<String, Error> {
     let node: Node = client.get(format!("/nodes/{node}"), "find this node").fetch().await?;
     let address = escape::line(&node.manager_status.map(|status| status.addr).unwrap_or_default());
-    let (role_name, token) = (role.as_str(), role.token(swarm));
+    let role_name = role.as_str();
+    let token = role.token(swarm);
     Ok(format!(
         "To add a {role_name} to this swarm, run the following command:\n\n    shoal swarm join --token {token} {address}\n\n"
     ))

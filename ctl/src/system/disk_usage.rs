@@ -2,7 +2,7 @@
 //! formulas, and the space that logs use.
 
 use clap::Args;
-use shoal_api::types::{DiskUsage, Volume};
+use shoal_api::types::{BuildCacheRecord, ContainerSummary, DiskUsage, ImageSummary, LogUsage, Volume};
 use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::human;
@@ -42,42 +42,71 @@ pub(super) async fn disk_usage(args: DiskUsageArgs, client: &Client) -> Result<u
     Ok(EXIT_SUCCESS)
 }
 
+/// The objects of one kind, and the bytes that they occupy.
+#[derive(Default)]
+struct Totals {
+    count: usize,
+    active: usize,
+    bytes: i64,
+    active_bytes: i64,
+}
+
+impl Totals {
+    /// `bytes` are those that only this object occupies.
+    fn add(&mut self, bytes: i64, is_active: bool) {
+        self.count += 1;
+        self.bytes += bytes;
+        if is_active {
+            self.active += 1;
+            self.active_bytes += bytes;
+        }
+    }
+
+    fn row(&self, kind: &str) -> Row {
+        let free = self.bytes - self.active_bytes;
+        let share = if self.bytes > 0 && kind != BUILD_CACHE {
+            format!(" ({}%)", free.saturating_mul(100) / self.bytes)
+        } else {
+            String::new()
+        };
+        Row::default()
+            .with("Type", kind)
+            .with("TotalCount", self.count.to_string())
+            .with("Active", self.active.to_string())
+            .with("Size", size(self.bytes))
+            .with("Reclaimable", size(free) + &share)
+    }
+}
+
 fn summary(usage: &DiskUsage) -> Listing {
-    // Each item is whether it is in use, and the bytes that only it occupies.
-    let images = usage
-        .images
-        .iter()
-        .flatten()
-        .map(|it| (it.containers > 0, it.size - it.shared_size.max(0)));
-    let is_active = |state: &str| matches!(state, "running" | "paused" | "restarting");
-    let containers = usage
-        .containers
-        .iter()
-        .flatten()
-        .map(|it| (is_active(&it.state), it.size_rw));
-    let volumes = usage
-        .volumes
-        .iter()
-        .flatten()
-        .map(links_and_size)
-        .map(|(links, size)| (links > 0, size.max(0)));
-    let cache = usage
-        .build_cache
-        .iter()
-        .flatten()
-        .map(|it| (it.in_use, if it.shared { 0 } else { it.size }));
+    let mut images = Totals::default();
+    for image in usage.images.iter().flatten() {
+        images.add(unique_size(image), image.containers > 0);
+    }
+    // The total also has the shared layers.
+    images.bytes = usage.layers_size;
+    let mut containers = Totals::default();
+    for container in usage.containers.iter().flatten() {
+        let is_active = matches!(container.state.as_str(), "running" | "paused" | "restarting");
+        containers.add(container.size_rw, is_active);
+    }
+    let mut volumes = Totals::default();
+    for volume in usage.volumes.iter().flatten() {
+        let (links, bytes) = links_and_size(volume);
+        volumes.add(bytes.max(0), links > 0);
+    }
     let mut rows = vec![
-        summary_row("Images", &images.collect::<Vec<_>>(), Some(usage.layers_size)),
-        summary_row("Containers", &containers.collect::<Vec<_>>(), None),
-        summary_row("Local Volumes", &volumes.collect::<Vec<_>>(), None),
-        summary_row(BUILD_CACHE, &cache.collect::<Vec<_>>(), None),
+        images.row("Images"),
+        containers.row("Containers"),
+        volumes.row("Local Volumes"),
+        cache_totals(usage).row(BUILD_CACHE),
     ];
     if let Some(logs) = &usage.logs {
-        rows.push(summary_row(
-            "Logs",
-            &logs.iter().map(|it| (it.active, it.size)).collect::<Vec<_>>(),
-            None,
-        ));
+        let mut totals = Totals::default();
+        for log in logs {
+            totals.add(log.size, log.active);
+        }
+        rows.push(totals.row("Logs"));
     }
     let table = vec![
         ("Type", "TYPE"),
@@ -94,113 +123,104 @@ fn summary(usage: &DiskUsage) -> Listing {
     }
 }
 
-fn summary_row(kind: &str, items: &[(bool, i64)], total: Option<i64>) -> Row {
-    let total = total.unwrap_or_else(|| items.iter().map(|(_, size)| size).sum());
-    let active = || items.iter().filter(|(is_active, _)| *is_active);
-    let free = total - active().map(|(_, size)| size).sum::<i64>();
-    let share = if total > 0 && kind != BUILD_CACHE {
-        format!(" ({}%)", free.saturating_mul(100) / total)
-    } else {
-        String::new()
-    };
-    Row::default()
-        .with("Type", kind)
-        .with("TotalCount", items.len().to_string())
-        .with("Active", active().count().to_string())
-        .with("Size", size(total))
-        .with("Reclaimable", size(free) + &share)
+fn cache_totals(usage: &DiskUsage) -> Totals {
+    let mut totals = Totals::default();
+    for record in usage.build_cache.iter().flatten() {
+        let own_bytes = if record.shared { 0 } else { record.size };
+        totals.add(own_bytes, record.in_use);
+    }
+    totals
 }
 
+/// Returns the bytes of the layers that no other image has.
+fn unique_size(image: &ImageSummary) -> i64 {
+    image.size - image.shared_size.max(0)
+}
+
+/// Formats the output of `--verbose`: a table for each kind of object.
 fn details(usage: &DiskUsage, now: OffsetDateTime) -> String {
-    let ago = |seconds| format!("{} ago", human::age_unix(seconds, now));
-    let images = usage.images.iter().flatten().map(|it| {
-        let (name, tag) = it
-            .repo_tags
-            .first()
-            .and_then(|name| name.rsplit_once(':'))
-            .unwrap_or(("<none>", "<none>"));
-        let [total, shared, unique] = [it.size, it.shared_size, it.size - it.shared_size.max(0)].map(size);
-        [
-            name.into(),
-            tag.into(),
-            human::short_id(&it.id).into(),
-            ago(it.created),
-            total,
-            shared,
-            unique,
-            it.containers.to_string(),
-        ]
-    });
-    let containers = usage.containers.iter().flatten().map(|it| {
-        let command = format!("\"{}\"", human::ellipsis(&it.command, 20));
-        let volumes = it
-            .mounts
-            .iter()
-            .filter(|mount| mount.driver == "local")
-            .count()
-            .to_string();
-        let name = it
-            .names
-            .first()
-            .map_or("", |name| name.trim_start_matches('/'))
-            .to_owned();
-        [
-            human::short_id(&it.id).into(),
-            it.image.clone(),
-            command,
-            volumes,
-            size(it.size_rw),
-            ago(it.created),
-            it.status.clone(),
-            name,
-        ]
-    });
-    let volumes = usage.volumes.iter().flatten().map(|it| {
-        let (links, bytes) = links_and_size(it);
-        [it.name.clone(), links.to_string(), size(bytes)]
-    });
-    let cache = usage.build_cache.iter().flatten().map(|it| {
-        let [created, used] =
-            [it.created_at, it.last_used_at.unwrap_or(it.created_at)].map(|time| ago(time.0.unix_timestamp()));
-        [
-            human::short_id(&it.id).into(),
-            it.kind.clone(),
-            size(it.size),
-            created,
-            used,
-            it.usage_count.to_string(),
-            it.shared.to_string(),
-        ]
-    });
-    let cache_bytes = usage
-        .build_cache
+    let images = usage.images.iter().flatten().map(|image| image_row(image, now));
+    let containers = usage
+        .containers
         .iter()
         .flatten()
-        .filter(|it| !it.shared)
-        .map(|it| it.size)
-        .sum();
+        .map(|container| container_row(container, now));
+    let volumes = usage.volumes.iter().flatten().map(volume_row);
+    let cache = usage.build_cache.iter().flatten().map(|record| cache_row(record, now));
+    let cache_title = format!("Build cache usage: {}", size(cache_totals(usage).bytes));
     let mut sections = vec![
         section("Images space usage:", IMAGE_HEADERS, images),
         section("Containers space usage:", CONTAINER_HEADERS, containers),
         section("Local Volumes space usage:", ["VOLUME NAME", "LINKS", "SIZE"], volumes),
-        section(
-            &format!("Build cache usage: {}", size(cache_bytes)),
-            CACHE_HEADERS,
-            cache,
-        ),
+        section(&cache_title, CACHE_HEADERS, cache),
     ];
     if let Some(logs) = &usage.logs {
-        let rows = logs.iter().map(|it| {
-            let name = if it.container_id.is_empty() {
-                "(removed tasks)"
-            } else {
-                &it.name
-            };
-            [human::short_id(&it.container_id).into(), name.into(), size(it.size)]
-        });
+        let rows = logs.iter().map(log_row);
         sections.push(section("Logs space usage:", ["CONTAINER ID", "NAME", "SIZE"], rows));
     }
     sections.join("\n")
+}
+
+fn image_row(image: &ImageSummary, now: OffsetDateTime) -> [String; 8] {
+    let first_tag = image.repo_tags.first().and_then(|name| name.rsplit_once(':'));
+    let (name, tag) = first_tag.unwrap_or(("<none>", "<none>"));
+    [
+        name.into(),
+        tag.into(),
+        human::short_id(&image.id).into(),
+        ago(image.created, now),
+        size(image.size),
+        size(image.shared_size),
+        size(unique_size(image)),
+        image.containers.to_string(),
+    ]
+}
+
+fn container_row(container: &ContainerSummary, now: OffsetDateTime) -> [String; 8] {
+    let command = format!("\"{}\"", human::ellipsis(&container.command, 20));
+    let volumes = container.mounts.iter().filter(|mount| mount.driver == "local").count();
+    let name = container.names.first().map_or("", |name| name.trim_start_matches('/'));
+    [
+        human::short_id(&container.id).into(),
+        container.image.clone(),
+        command,
+        volumes.to_string(),
+        size(container.size_rw),
+        ago(container.created, now),
+        container.status.clone(),
+        name.to_owned(),
+    ]
+}
+
+fn volume_row(volume: &Volume) -> [String; 3] {
+    let (links, bytes) = links_and_size(volume);
+    [volume.name.clone(), links.to_string(), size(bytes)]
+}
+
+fn cache_row(record: &BuildCacheRecord, now: OffsetDateTime) -> [String; 7] {
+    let last_used_at = record.last_used_at.unwrap_or(record.created_at);
+    [
+        human::short_id(&record.id).into(),
+        record.kind.clone(),
+        size(record.size),
+        ago(record.created_at.0.unix_timestamp(), now),
+        ago(last_used_at.0.unix_timestamp(), now),
+        record.usage_count.to_string(),
+        record.shared.to_string(),
+    ]
+}
+
+fn log_row(log: &LogUsage) -> [String; 3] {
+    let name = if log.container_id.is_empty() {
+        "(removed tasks)"
+    } else {
+        &log.name
+    };
+    [human::short_id(&log.container_id).into(), name.into(), size(log.size)]
+}
+
+fn ago(unix_seconds: i64, now: OffsetDateTime) -> String {
+    format!("{} ago", human::age_unix(unix_seconds, now))
 }
 
 fn section<const N: usize>(title: &str, headers: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {

@@ -20,7 +20,9 @@ pub(crate) async fn info(args: FormatArgs, client: &Client) -> Result<u8, Error>
     if let Inspection::Pretty = inspection {
         let info: SystemInfo = decode_for_display(response, ACTION)?;
         print(&pretty(&info))?;
-        info.warnings.iter().flatten().for_each(|warning| note(warning));
+        for warning in info.warnings.iter().flatten() {
+            note(warning);
+        }
     } else {
         print_formatted(&inspection.render(&[response])?)?;
     }
@@ -116,7 +118,9 @@ fn write_swarm(out: &mut String, swarm: &SwarmInfo) -> fmt::Result {
         writeln!(out, "  Error: {}", swarm.error)?;
     }
     writeln!(out, "  Is Manager: {}", swarm.control_available)?;
-    if let Some(cluster) = swarm.cluster.as_ref().filter(|_| swarm.control_available) {
+    if swarm.control_available
+        && let Some(cluster) = &swarm.cluster
+    {
         writeln!(
             out,
             "  ClusterID: {}\n  Managers: {}\n  Nodes: {}",

@@ -23,7 +23,8 @@ pub(crate) struct ContextFlags {
 }
 
 impl ContextFlags {
-    /// The file is opened first, because the daemon does not keep the key.
+    /// Makes the call that issues the credentials, and writes them. The file is opened first: the daemon does not keep
+    /// the key, so it would be lost if the file could not be created.
     pub(super) async fn save(self, user: &str, call: Call<'_>) -> Result<(), Error> {
         let call = call.query_if(
             "lifetime",
@@ -82,15 +83,16 @@ fn write(output: impl Write, user: &str, credentials: &UserCredentials) -> io::R
     })
     .to_string();
     let mut archive = tar::Builder::new(output);
-    for (path, content) in [
+    let files = [
         ("meta.json", &meta),
         ("tls/docker/ca.pem", ca),
         ("tls/docker/cert.pem", certificate),
         ("tls/docker/key.pem", key),
-    ]
-    .into_iter()
-    .filter(|(_, content)| !content.is_empty())
-    {
+    ];
+    for (path, content) in files {
+        if content.is_empty() {
+            continue;
+        }
         let mut header = tar::Header::new_ustar();
         header.set_entry_type(tar::EntryType::Regular);
         header.set_mode(0o600);

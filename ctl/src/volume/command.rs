@@ -86,8 +86,14 @@ impl VolumeCommand {
             Self::Forget { home, node, volume } => forget(client, home, &volume, &node).await,
             Self::Inspect { format, volumes } => inspect(client, format.as_deref(), &volumes).await,
             Self::Ls(args) => list(args, client).await,
-            Self::Prune { force: false, .. } if !confirmed("WARNING! This will remove unused volumes.")? => Ok(()),
-            Self::Prune { all, filter, .. } => prune(client, all, filter).await,
+            Self::Prune { all, filter, force } => {
+                let is_confirmed = force || confirmed("WARNING! This will remove unused volumes.")?;
+                if is_confirmed {
+                    prune(client, all, &filter).await
+                } else {
+                    Ok(())
+                }
+            }
             Self::Rm { force, volumes } => remove(client, force, &volumes).await,
             Self::Update { availability, volume } => update(client, &volume, availability).await,
         };
@@ -103,7 +109,9 @@ async fn forget(client: &Client, is_home: bool, name: &str, node: &str) -> Resul
         client.delete(format!("/shoal/volume-records/{name}"), "forget the volume")
     };
     let response: VolumeForgetResponse = call.query("node", node).fetch().await.map_err(Error::or_unsupported)?;
-    response.notes.iter().for_each(|text| note(text));
+    for text in &response.notes {
+        note(text);
+    }
     print_line(name)
 }
 
@@ -120,11 +128,15 @@ async fn inspect(client: &Client, format: Option<&str>, names: &[String]) -> Res
     Error::all(failures)
 }
 
-async fn prune(client: &Client, all: bool, mut filters: Vec<Filter>) -> Result<(), Error> {
-    filters.extend("all=true".parse().ok().filter(|_| all));
-    let call = client
-        .post("/volumes/prune", "prune the volumes")
-        .filters(&to_filters(&filters));
+async fn prune(client: &Client, all: bool, filters: &[Filter]) -> Result<(), Error> {
+    let mut filters = to_filters(filters);
+    if all {
+        filters
+            .entry("all".to_owned())
+            .or_default()
+            .insert("true".to_owned(), true);
+    }
+    let call = client.post("/volumes/prune", "prune the volumes").filters(&filters);
     let pruned: VolumesPruneResponse = call.fetch().await?;
     if let Some(names) = pruned.volumes_deleted.filter(|names| !names.is_empty()) {
         print_line("Deleted Volumes:")?;

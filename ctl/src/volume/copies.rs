@@ -39,8 +39,8 @@ pub(super) async fn list_copies(flags: &ListFlags, client: &Client) -> Result<()
         }
         copies.extend(node.volumes.iter().map(|volume| (volume, node)));
     }
-    copies.sort_by(|left, right| {
-        natural(&left.0.name, &right.0.name).then_with(|| natural(&left.1.hostname, &right.1.hostname))
+    copies.sort_by(|(left, left_node), (right, right_node)| {
+        natural(&left.name, &right.name).then_with(|| natural(&left_node.hostname, &right_node.hostname))
     });
     let listing = Listing {
         table: vec![
@@ -59,7 +59,8 @@ pub(super) async fn list_copies(flags: &ListFlags, client: &Client) -> Result<()
     print_formatted(&listing.render(&style)?)
 }
 
-/// To measure a volume, its node walks over all of its files.
+/// Returns whether the output has sizes. They are requested only then, because a node measures a volume by walking over
+/// all of its files.
 fn shows_sizes(style: &Style) -> bool {
     match style {
         Style::Table | Style::Json => true,
@@ -107,7 +108,8 @@ fn users(volume: &NodeVolume) -> Vec<String> {
     }
 }
 
-/// The managers do not record a volume that only standalone containers use, and Shoal makes no copies of it.
+/// Says what is lost with the copy's node. The managers do not record a volume that only standalone containers use, and
+/// Shoal makes no copies of it.
 fn at_risk(volume: &NodeVolume) -> &str {
     let recorded = volume
         .records

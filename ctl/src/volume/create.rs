@@ -90,7 +90,8 @@ pub(super) async fn create(args: CreateArgs, client: &Client) -> Result<(), Erro
 impl ClusterFlags {
     fn into_spec(self) -> ClusterVolumeSpec {
         let is_mounted = self.kind.as_deref() == Some("mount");
-        let [required_bytes, limit_bytes] = [self.required_bytes, self.limit_bytes].map(|it| it.map_or(0, |it| it.0));
+        let required_bytes = self.required_bytes.map_or(0, |Bytes(bytes)| bytes);
+        let limit_bytes = self.limit_bytes.map_or(0, |Bytes(bytes)| bytes);
         ClusterVolumeSpec {
             group: self.group.unwrap_or_default(),
             access_mode: AccessMode {

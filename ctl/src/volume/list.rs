@@ -31,10 +31,13 @@ pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
         .get("/volumes", "list the volumes")
         .filters(&args.flags.filters());
     let VolumeListResponse { mut volumes, warnings } = call.fetch().await?;
-    warnings.iter().flatten().for_each(|warning| note(warning));
+    for warning in warnings.iter().flatten() {
+        note(warning);
+    }
     volumes.retain(|volume| !args.cluster || volume.cluster_volume.is_some());
     volumes.sort_by(|left, right| natural(&left.name, &right.name));
-    let (name, driver) = (("Name", "VOLUME NAME"), ("Driver", "DRIVER"));
+    let name = ("Name", "VOLUME NAME");
+    let driver = ("Driver", "DRIVER");
     let cluster_columns = vec![
         name,
         ("Group", "GROUP"),
@@ -81,10 +84,10 @@ fn row(volume: &Volume) -> Row {
         .with("Scope", &volume.scope)
         .with("Mountpoint", &volume.mountpoint)
         .with("Labels", labels.join(","))
-        .with("Group", cluster_field(|it| it.spec.group.clone()))
+        .with("Group", cluster_field(|cluster| cluster.spec.group.clone()))
         .with(
             "Availability",
-            cluster_field(|it| format!("{:?}", it.spec.availability).to_lowercase()),
+            cluster_field(|cluster| format!("{:?}", cluster.spec.availability).to_lowercase()),
         )
         .with("Status", cluster_field(status) + &error)
 }

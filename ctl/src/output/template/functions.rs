@@ -8,6 +8,7 @@ use shoal_console::human::capitalised;
 use super::show::{is_true, json, plain};
 use crate::failure::TemplateError;
 
+/// Returns the name of a function that exists, for the parser.
 pub(super) fn named(name: &str) -> Option<&'static str> {
     NAMES.into_iter().find(|known| *known == name)
 }
@@ -15,7 +16,8 @@ pub(super) fn named(name: &str) -> Option<&'static str> {
 /// Calls a function by its name.
 pub(super) fn call(name: &str, arguments: &[Value]) -> Result<Value, TemplateError> {
     match name {
-        "and" | "or" => logic(name == "and", arguments),
+        "and" => first_or_last(arguments, |value| !is_true(value)),
+        "or" => first_or_last(arguments, is_true),
         "eq" | "ne" | "lt" | "le" | "gt" | "ge" => compare(name, arguments),
         "index" => index(arguments),
         "slice" => slice(arguments),
@@ -45,6 +47,7 @@ fn one_argument(name: &str, arguments: &[Value]) -> Result<Value, TemplateError>
         ("len", _) => return Err(argument_error("len", "expected a string, a list or a map")),
         ("upper", value) => plain(value).to_uppercase().into(),
         ("lower", value) => plain(value).to_lowercase().into(),
+        // The only remaining function is `title`.
         (_, value) => plain(value)
             .split(' ')
             .map(capitalised)
@@ -54,11 +57,12 @@ fn one_argument(name: &str, arguments: &[Value]) -> Result<Value, TemplateError>
     })
 }
 
-fn logic(all: bool, arguments: &[Value]) -> Result<Value, TemplateError> {
-    let (last, first) = arguments
-        .split_last()
+/// Returns the first argument that decides `and` or `or`, or else the last one.
+fn first_or_last(arguments: &[Value], decides: fn(&Value) -> bool) -> Result<Value, TemplateError> {
+    let last = arguments
+        .last()
         .ok_or_else(|| argument_error("and, or", "expected an argument"))?;
-    Ok(first.iter().find(|value| is_true(value) != all).unwrap_or(last).clone())
+    Ok(arguments.iter().find(|value| decides(value)).unwrap_or(last).clone())
 }
 
 fn compare(name: &str, arguments: &[Value]) -> Result<Value, TemplateError> {
@@ -111,19 +115,15 @@ fn slice(arguments: &[Value]) -> Result<Value, TemplateError> {
     };
     match value {
         Value::String(text) => {
-            let (start, end) = (
-                bound(0, 0).ok_or_else(invalid)?,
-                bound(1, text.len()).ok_or_else(invalid)?,
-            );
+            let start = bound(0, 0).ok_or_else(invalid)?;
+            let end = bound(1, text.len()).ok_or_else(invalid)?;
             text.get(start..end)
                 .map(Value::from)
                 .ok_or_else(|| argument_error("slice", "out of range for the string"))
         }
         Value::Array(items) => {
-            let (start, end) = (
-                bound(0, 0).ok_or_else(invalid)?,
-                bound(1, items.len()).ok_or_else(invalid)?,
-            );
+            let start = bound(0, 0).ok_or_else(invalid)?;
+            let end = bound(1, items.len()).ok_or_else(invalid)?;
             items
                 .get(start..end)
                 .map(Value::from)
@@ -225,9 +225,9 @@ fn verb_text(verb: char, flags: &str, value: &Value) -> Result<String, TemplateE
 }
 
 fn padded(text: &str, flags: &str) -> String {
-    let (left, digits) = (flags.starts_with('-'), flags.trim_start_matches(['-', '+']));
+    let digits = flags.trim_start_matches(['-', '+']);
     let width = digits.split('.').next().and_then(bounded).unwrap_or(0);
-    if left {
+    if flags.starts_with('-') {
         format!("{text:<width$}")
     } else if digits.starts_with('0') {
         format!("{text:0>width$}")
