@@ -136,17 +136,17 @@ fn split_words(text: &str) -> Vec<String> {
             '\\' => match characters.next() {
                 Some('\n') => line.push(' '),
                 Some('"') => {
-                    characters.find(|it| matches!(it, '"' | '\n'));
+                    characters.find(|next| matches!(next, '"' | '\n'));
                     line.push_str("VALUE");
                 }
                 _ => break,
             },
             '"' | '\'' if line.ends_with([' ', '=']) => {
-                characters.find(|it| *it == character || *it == '\n');
+                characters.find(|next| *next == character || *next == '\n');
                 line.push_str("VALUE");
             }
             '(' if line.ends_with('$') => {
-                characters.find(|it| matches!(it, ')' | '\n'));
+                characters.find(|next| matches!(next, ')' | '\n'));
             }
             '\n' | '`' | '"' | '\'' | '(' | ')' | ';' => break,
             '[' | ']' => {}

@@ -92,7 +92,7 @@ impl Outcome {
         let sent = self
             .requests
             .iter()
-            .filter(|it| it.method == "POST" && it.path().ends_with(suffix));
+            .filter(|request| request.method == "POST" && request.path().ends_with(suffix));
         sent.map(RecordedRequest::json).collect()
     }
 
@@ -107,7 +107,7 @@ impl Outcome {
             .as_array()
             .unwrap()
             .iter()
-            .map(|it| it["Spec"]["Name"].clone())
+            .map(|service| service["Spec"]["Name"].clone())
             .collect()
     }
 
@@ -115,10 +115,11 @@ impl Outcome {
         let deleted = self
             .requests
             .iter()
-            .filter(|it| it.method == "DELETE" && it.path().contains("volume"));
+            .filter(|request| request.method == "DELETE" && request.path().contains("volume"));
         deleted
-            .map(|it| {
-                it.target
+            .map(|request| {
+                request
+                    .target
                     .trim_start_matches("/shoal/")
                     .trim_start_matches("stacks/shop/volumes/")
             })
@@ -138,8 +139,8 @@ fn up_releases_the_named_services_with_their_dependencies_and_keeps_the_others()
     let sent = run("compose --env-file tag.env up -d tool", plain);
     assert_eq!(sent.released(), ["shop_tool"]);
     assert_eq!(sent.release()["Options"]["KeepFailed"], true);
-    let sent = run("up --env-file tag.env --no-deps web", |it| {
-        it.is("GET", "/services").then(|| ok(json!([])))
+    let sent = run("up --env-file tag.env --no-deps web", |request| {
+        request.is("GET", "/services").then(|| ok(json!([])))
     });
     assert_eq!(sent.released(), ["shop_web"]);
     assert!(sent.release()["Services"][0]["Spec"]["Labels"]["shoal.depends-on"].is_null());
@@ -153,16 +154,26 @@ fn a_detached_compose_up_returns_when_the_services_are_ready() {
         request.path().contains("/revisions").then(|| ok(revision))
     }
     assert_eq!(
-        run("compose --env-file tag.env up -d", |it| in_state(it, "monitoring")).code,
+        run("compose --env-file tag.env up -d", |request| in_state(
+            request,
+            "monitoring"
+        ))
+        .code,
         0
     );
     assert_eq!(
-        run("compose --env-file tag.env up -d", |it| in_state(it, "failed")).code,
+        run("compose --env-file tag.env up -d", |request| in_state(
+            request, "failed"
+        ))
+        .code,
         1
     );
-    assert_eq!(run("up --env-file tag.env -d", |it| in_state(it, "failed")).code, 0);
-    let late = run("compose --env-file tag.env up --wait --wait-timeout 1", |it| {
-        in_state(it, "applying")
+    assert_eq!(
+        run("up --env-file tag.env -d", |request| in_state(request, "failed")).code,
+        0
+    );
+    let late = run("compose --env-file tag.env up --wait --wait-timeout 1", |request| {
+        in_state(request, "applying")
     });
     assert!(
         late.code == 1 && late.stderr.contains("timed out after 1s"),
@@ -173,16 +184,22 @@ fn a_detached_compose_up_returns_when_the_services_are_ready() {
 
 #[test]
 fn pull_never_asks_no_registry() {
-    let sent = run("up --env-file tag.env --pull never mail", |it| {
-        it.path()
+    let sent = run("up --env-file tag.env --pull never mail", |request| {
+        request
+            .path()
             .starts_with("/images")
             .then(|| ok(json!({"Id": "sha256:local"})))
     });
     let image = &sent.release()["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"];
     assert_eq!(image, "mail:latest@sha256:local");
-    assert!(sent.requests.iter().all(|it| !it.path().starts_with("/distribution")));
-    let refused = run("up --env-file tag.env --pull never mail", |it| {
-        it.path()
+    assert!(
+        sent.requests
+            .iter()
+            .all(|request| !request.path().starts_with("/distribution"))
+    );
+    let refused = run("up --env-file tag.env --pull never mail", |request| {
+        request
+            .path()
             .starts_with("/images")
             .then(|| error_response(404, "No such image"))
     });
@@ -195,8 +212,9 @@ fn pull_never_asks_no_registry() {
 
 #[test]
 fn pull_missing_needs_no_right_to_read_images() {
-    let sent = run("up --env-file tag.env --pull missing mail", |it| {
-        it.path()
+    let sent = run("up --env-file tag.env --pull missing mail", |request| {
+        request
+            .path()
             .starts_with("/images")
             .then(|| error_response(403, "access denied"))
     });
@@ -227,10 +245,13 @@ fn names_and_flags_that_cannot_be_applied_are_refused() {
             "{arguments}: {}",
             refused.stderr
         );
-        assert!(refused.requests.iter().all(|it| it.method == "GET"), "{arguments}");
+        assert!(
+            refused.requests.iter().all(|request| request.method == "GET"),
+            "{arguments}"
+        );
     }
-    let old = run("compose stop", |it| {
-        it.is("GET", "/nodes").then(|| ok(json!([{"ManagerStatus": {}}])))
+    let old = run("compose stop", |request| {
+        request.is("GET", "/nodes").then(|| ok(json!([{"ManagerStatus": {}}])))
     });
     assert!(old.code == 1 && old.bodies("/update").is_empty(), "{}", old.stderr);
 }
@@ -240,15 +261,16 @@ fn stop_follows_the_dependencies_and_needs_no_variables() {
     let stopped = run("compose stop", plain).bodies("/update");
     let changes: Vec<Value> = stopped
         .iter()
-        .map(|it| json!([it["Name"], it["Labels"]["shoal.stopped"]]))
+        .map(|spec| json!([spec["Name"], spec["Labels"]["shoal.stopped"]]))
         .collect();
     assert_eq!(changes, [json!(["shop_web", "true"]), json!(["shop_db", "true"])]);
 }
 
 #[test]
 fn ps_shows_the_states_of_compose() {
-    let tasks = |it: &RecordedRequest| {
-        it.is("GET", "/tasks")
+    let tasks = |request: &RecordedRequest| {
+        request
+            .is("GET", "/tasks")
             .then(|| ok(json!([task("web", "running"), task("db", "failed")])))
     };
     assert_eq!(run("compose ps -q", tasks).stdout, "c-web\n");
@@ -261,7 +283,7 @@ fn ps_shows_the_states_of_compose() {
 
 #[test]
 fn run_uses_the_current_image_and_variables_of_the_files() {
-    let refuse = |it: &RecordedRequest| it.path().ends_with("/run").then(|| error_response(400, "enough"));
+    let refuse = |request: &RecordedRequest| request.path().ends_with("/run").then(|| error_response(400, "enough"));
     let sent = run("compose --env-file tag.env run --rm -e C=1 web migrate -v", refuse);
     assert_eq!(sent.code, 125);
     assert!(sent.bodies("/revisions").is_empty());
@@ -282,7 +304,7 @@ fn run_uses_the_current_image_and_variables_of_the_files() {
 
 #[test]
 fn run_of_a_service_that_is_not_deployed_uses_a_stopped_template_and_removes_it() {
-    let refuse = |it: &RecordedRequest| it.path().ends_with("/run").then(|| error_response(400, "enough"));
+    let refuse = |request: &RecordedRequest| request.path().ends_with("/run").then(|| error_response(400, "enough"));
     let sent = run("compose --env-file tag.env run tool", refuse);
     let [Value::String(template)] = &sent.released()[..] else {
         panic!("{:?}", sent.released())
@@ -344,7 +366,7 @@ fn volumes(error: &str) -> FakeResponse {
 
 #[test]
 fn down_deletes_only_the_projects_own_volumes_and_only_on_request() {
-    let listed = |it: &RecordedRequest| it.is("GET", "/shoal/volumes").then(|| volumes(""));
+    let listed = |request: &RecordedRequest| request.is("GET", "/shoal/volumes").then(|| volumes(""));
     assert_eq!(run("compose down --remove-orphans", listed).deleted_volumes(), [""; 0]);
     let removed = run("down -v", listed);
     assert_eq!(removed.code, 0, "{}", removed.stderr);
@@ -376,8 +398,10 @@ fn down_deletes_only_the_projects_own_volumes_and_only_on_request() {
         run("compose -p shop down --project-files", listed).deleted_volumes()[0],
         "shop_uploads-0123456789?node=a"
     );
-    let refused = run("compose down -v", |it| {
-        it.is("GET", "/shoal/volumes").then(|| volumes("node host2 is down"))
+    let refused = run("compose down -v", |request| {
+        request
+            .is("GET", "/shoal/volumes")
+            .then(|| volumes("node host2 is down"))
     });
     assert!(
         refused.code == 1 && refused.stderr.contains("node host2 is down"),
@@ -389,7 +413,7 @@ fn down_deletes_only_the_projects_own_volumes_and_only_on_request() {
 
 #[test]
 fn a_refused_down_waits_for_no_task_and_deletes_no_volume() {
-    let refused = run("down -v", |it| match (it.method.as_str(), it.path()) {
+    let refused = run("down -v", |request| match (request.method.as_str(), request.path()) {
         ("DELETE", _) => Some(error_response(403, "access denied")),
         (_, "/tasks") => Some(ok(json!([task("web", "running")]))),
         (_, "/shoal/volumes") => Some(volumes("")),

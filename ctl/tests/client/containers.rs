@@ -23,7 +23,8 @@ fn without_defaults(value: Value) -> Option<Value> {
         Value::Object(members) => {
             let kept = |(key, value): (String, Value)| match key.as_str() {
                 "ExposedPorts" | "Volumes" | "PortBindings" => {
-                    Some((key, value)).filter(|(_, it)| it.as_object().is_some_and(|it| !it.is_empty()))
+                    let has_entries = value.as_object().is_some_and(|entries| !entries.is_empty());
+                    has_entries.then_some((key, value))
                 }
                 "MemorySwappiness" if value == -1 => None,
                 _ => Some((key, without_defaults(value)?)),

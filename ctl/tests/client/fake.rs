@@ -68,10 +68,12 @@ impl FakeDaemon {
         let directory = TempDir::new().unwrap();
         let listener = UnixListener::bind(directory.path().join("api.sock")).unwrap();
         let requests = Arc::new(Mutex::new(Vec::new()));
-        let (handler, recorded) = (Arc::new(handler), Arc::clone(&requests));
+        let handler = Arc::new(handler);
+        let recorded = Arc::clone(&requests);
         thread::spawn(move || {
             for stream in listener.incoming() {
-                let (handler, recorded) = (Arc::clone(&handler), Arc::clone(&recorded));
+                let handler = Arc::clone(&handler);
+                let recorded = Arc::clone(&recorded);
                 thread::spawn(move || serve(stream.unwrap(), &*handler, &recorded));
             }
         });
@@ -180,8 +182,10 @@ fn read(reader: &mut BufReader<UnixStream>) -> Option<RecordedRequest> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|count| *count > 0)?;
     let mut words = line.split_whitespace();
-    let (method, target) = (words.next()?.to_owned(), words.next()?.to_owned());
-    let (mut length, mut is_chunked) = (0, false);
+    let method = words.next()?.to_owned();
+    let target = without_version(words.next()?).to_owned();
+    let mut length = 0;
+    let mut is_chunked = false;
     loop {
         let mut header = String::new();
         reader.read_line(&mut header).ok()?;
@@ -199,14 +203,16 @@ fn read(reader: &mut BufReader<UnixStream>) -> Option<RecordedRequest> {
     if is_chunked {
         body = read_chunks(reader)?;
     }
-    let target = match target
-        .strip_prefix("/v1.")
-        .and_then(|rest| rest.find('/').map(|at| &rest[at..]))
-    {
-        Some(bare) => bare.to_owned(),
-        None => target,
-    };
+
     Some(RecordedRequest { method, target, body })
+}
+
+/// Removes a prefix such as `/v1.50` from a request's target.
+fn without_version(target: &str) -> &str {
+    let Some(rest) = target.strip_prefix("/v1.") else {
+        return target;
+    };
+    rest.find('/').map_or(target, |slash| &rest[slash..])
 }
 
 fn read_chunks(reader: &mut BufReader<UnixStream>) -> Option<Vec<u8>> {

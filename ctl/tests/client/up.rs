@@ -44,7 +44,7 @@ fn run(files: &[(&str, &str)], arguments: &str) -> Outcome {
     let requests = fake.take();
     let release = requests
         .iter()
-        .find(|it| it.path().ends_with("/revisions"))
+        .find(|request| request.path().ends_with("/revisions"))
         .map(RecordedRequest::json)
         .unwrap_or_default();
     let stderr = text(&output.stderr);
@@ -69,8 +69,8 @@ impl Outcome {
     fn targets(&self, prefix: &str) -> Vec<&str> {
         self.requests
             .iter()
-            .filter(|it| it.path().starts_with(prefix))
-            .map(|it| it.target.as_str())
+            .filter(|request| request.path().starts_with(prefix))
+            .map(|request| request.target.as_str())
             .collect()
     }
 }

@@ -28,7 +28,7 @@ fn run(file: &str, networks: Value, arguments: &str) -> (Value, String) {
     let release = fake
         .take()
         .iter()
-        .find(|it| it.path().ends_with("/revisions"))
+        .find(|request| request.path().ends_with("/revisions"))
         .map(RecordedRequest::json)
         .unwrap_or_default();
     let stderr = text(&output.stderr);

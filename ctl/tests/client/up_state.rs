@@ -103,14 +103,14 @@ impl Project {
         let requests = self.fake.take();
         let release = requests
             .iter()
-            .find(|it| it.path().ends_with("/revisions"))
+            .find(|request| request.path().ends_with("/revisions"))
             .map(RecordedRequest::json)
             .unwrap_or_default();
         let stderr = text(&output.stderr);
         assert_eq!(output.status.success(), !release.is_null(), "{stderr}");
         Outcome {
             release,
-            uploads: requests.into_iter().filter(|it| it.method == "PUT").collect(),
+            uploads: requests.into_iter().filter(|request| request.method == "PUT").collect(),
             stderr,
         }
     }
@@ -123,7 +123,7 @@ impl Outcome {
             .unwrap_or_else(|| panic!("{}", self.stderr));
         services
             .iter()
-            .map(|it| &it["Spec"])
+            .map(|service| &service["Spec"])
             .find(|spec| spec["Name"] == format!("shop_{name}"))
             .unwrap()
     }
@@ -149,7 +149,11 @@ impl Outcome {
     /// Lists the archive from which an image was made.
     fn uploaded(&self, image: &Value) -> Vec<String> {
         let (_, digest) = image.as_str().unwrap().split_once('@').unwrap();
-        let upload = self.uploads.iter().find(|it| it.path().ends_with(digest)).unwrap();
+        let upload = self
+            .uploads
+            .iter()
+            .find(|request| request.path().ends_with(digest))
+            .unwrap();
         let mut archive = tar::Archive::new(upload.body.as_slice());
         let describe = |entry: tar::Entry<'_, &[u8]>| match entry.link_name().unwrap() {
             Some(target) => format!("{} -> {}", entry.path().unwrap().display(), target.display()),

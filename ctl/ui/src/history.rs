@@ -128,7 +128,7 @@ mod tests {
         let kept: Vec<_> = history
             .between(0, u64::MAX)
             .into_iter()
-            .map(|it| (&*it.action, &*it.name))
+            .map(|event| (&*event.action, &*event.name))
             .collect();
         assert_eq!(kept, [("die", "c"), ("update", "")]);
     }

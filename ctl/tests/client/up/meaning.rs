@@ -139,7 +139,7 @@ networks: {default: {ipam: {config: [{subnet: 10.9.0.0/24, ip_range: 10.9.0.128/
     assert_eq!(container["Labels"]["shoal.devices"], "/dev/b:/dev/x");
     let configs = container["Configs"].as_array().unwrap().iter();
     let configs: Vec<_> = configs
-        .map(|it| json!([it["ConfigName"], it["File"]["Name"], it["File"]["Mode"]]))
+        .map(|config| json!([config["ConfigName"], config["File"]["Name"], config["File"]["Mode"]]))
         .collect();
     assert_eq!(
         configs,
@@ -168,7 +168,7 @@ volumes: {data: , old: , own: }";
     let sent = run(&[("compose.yaml", main)], "up");
     let mounts = sent.container(0)["Mounts"].as_array().unwrap().iter();
     let mounts: Vec<_> = mounts
-        .map(|it| json!([it["Source"], it["Target"], it["ReadOnly"] == true]))
+        .map(|mount| json!([mount["Source"], mount["Target"], mount["ReadOnly"] == true]))
         .collect();
     assert_eq!(
         mounts,
