@@ -6,14 +6,17 @@
 
 use std::path::{Path, PathBuf};
 
-use shoal_api::types::{FileState, Mount, Timestamp};
+use shoal_api::types::Mount;
 use shoal_syntax::label::FILL_FROM;
 
 use crate::directory::{Directory, name_for, normalize, overlap};
-use crate::facts::SwarmFacts;
+use crate::facts::{CopyOnNode, SwarmFacts};
 use crate::sent_record::SentRecord;
 use crate::spec::{mounts, volume_label};
-use crate::transfers::TOP;
+
+/// The name of a mounted file or directory in its image or volume. It is not stored as the root, because the root could
+/// not have its mode and owner.
+pub const TOP: &str = "files";
 
 /// What follows the stack's name in the name of a copy's volume.
 const INFIX: &str = "_files-";
@@ -35,23 +38,6 @@ enum Layout {
     OldFile,
     /// From before format version 17: a directory, which is the volume's root.
     OldDirectory,
-}
-
-/// What one node has of a copy.
-#[derive(Clone, Debug, Default)]
-pub struct CopyOnNode {
-    pub volume: String,
-    pub node_id: String,
-    /// Why the node could not be asked.
-    pub error: Option<String>,
-    /// When the volume was created.
-    pub created_at: Timestamp,
-    /// When a restore or a failover last took the copy, and with it the record, back in time.
-    pub recovered_at: Option<Timestamp>,
-    /// `None` if no release since format version 17 has sent files to it, or if the node could not be asked.
-    pub record: Option<SentRecord>,
-    /// The record's file. A change of the copy is conditional on it, so that two clients cannot interleave.
-    pub record_file: Option<FileState>,
 }
 
 /// Returns the stack that a volume with this name would be a copy for.

@@ -2,12 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use shoal_api::types::{Home, Node, NodeAvailability, NodeHostPaths, Service, ServiceSpec, Task, VolumeRecord};
+use shoal_api::types::{
+    FileState, Home, Node, NodeAvailability, NodeHostPaths, Service, ServiceSpec, Task, Timestamp, VolumeRecord,
+};
 use shoal_compose::Stack;
 use shoal_syntax::label::ONE_OFF_OF;
 
-use crate::copies::CopyOnNode;
 use crate::intent::Intent;
+use crate::sent_record::SentRecord;
 
 /// The first format version with homes, image mounts and shared namespaces.
 pub const HOMES_VERSION: u32 = 13;
@@ -138,6 +140,23 @@ impl SwarmFacts {
             .find(|node| node.id == id)
             .map_or(id, |node| &node.description.hostname)
     }
+}
+
+/// What one node has of a copy.
+#[derive(Clone, Debug, Default)]
+pub struct CopyOnNode {
+    pub volume: String,
+    pub node_id: String,
+    /// Why the node could not be asked.
+    pub error: Option<String>,
+    /// When the volume was created.
+    pub created_at: Timestamp,
+    /// When a restore or a failover last took the copy, and with it the record, back in time.
+    pub recovered_at: Option<Timestamp>,
+    /// `None` if no release since format version 17 has sent files to it, or if the node could not be asked.
+    pub record: Option<SentRecord>,
+    /// The record's file. A change of the copy is conditional on it, so that two clients cannot interleave.
+    pub record_file: Option<FileState>,
 }
 
 /// What the client finds at a path, following symlinks.

@@ -10,8 +10,7 @@ use shoal_values::refusal::Refusal;
 
 use crate::directory::{Directory, normalize};
 use crate::facts::SwarmFacts;
-use crate::host_paths::found_paths;
-use crate::spec::{binds, has_home, refuses_home, source_path};
+use crate::spec::{binds, found_paths, has_home, refuses_home, source_path};
 
 #[derive(Debug)]
 pub(crate) struct HeldBind {

@@ -15,10 +15,11 @@ pub(crate) use self::socket::SocketGroup;
 use crate::directory::{normalize, overlap};
 use crate::facts::{Input, SwarmFacts};
 use crate::held_binds::{HeldBind, HeldBinds};
-use crate::host_paths::{Location, found_paths, is_socket_or_device, is_system_path, may_hold_data};
+use crate::host_paths::Location;
+use crate::path_kinds::{is_socket_or_device, is_system_path, may_hold_data};
 use crate::ports::{bound_ports, node_with_address};
 use crate::spec::{
-    binds, container, has_home, is_spread, most_tasks, mounts, refuses_home, source_path, volume_device,
+    binds, container, found_paths, has_home, is_spread, most_tasks, mounts, refuses_home, source_path, volume_device,
 };
 
 /// Returns whether all of the service's tasks can see the client's files.

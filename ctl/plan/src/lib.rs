@@ -25,6 +25,7 @@ mod notes;
 mod old_swarm;
 pub mod one_off;
 mod other_stacks;
+mod path_kinds;
 mod paths;
 mod plan;
 mod ports;
@@ -37,9 +38,9 @@ mod spec;
 mod transfers;
 mod uses;
 
-pub use copies::{CopyOnNode, CopyVolume, NamedPaths, stack_of_copy};
+pub use copies::{CopyVolume, NamedPaths, TOP, stack_of_copy};
 pub use directory::{Directory, normalize};
-pub use facts::{Disk, FileInfo, Found, HOMES_VERSION, Input, SwarmFacts};
+pub use facts::{CopyOnNode, Disk, FileInfo, Found, HOMES_VERSION, Input, SwarmFacts};
 pub use intent::{Builds, ImageUpdates, Intent, Meaning, Names, Recreate};
 pub use life_cycle::{keep_mode, let_complete};
 pub use old_swarm::{check_old_swarm, forbid_creation};
@@ -50,7 +51,7 @@ pub use secret_files::{EditedSecret, SecretName, protected_secrets, unedited_sec
 pub use sent_paths::{Deployment, Unsent, differs_from_deployed};
 pub use sent_record::{FileRecord, MountedPath, RECORD_PATH, Reconciled, SentRecord, Version};
 pub use shoal_values::refusal::Refusal;
-pub use transfers::{CopyUpdate, Images, ImmutableTree, InlineFile, TOP, Transfers};
+pub use transfers::{CopyUpdate, Images, ImmutableTree, InlineFile, Transfers};
 
 #[cfg(test)]
 mod tests;

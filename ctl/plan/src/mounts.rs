@@ -9,16 +9,16 @@ use shoal_api::types::{
 use shoal_compose::STACK_LABEL;
 use shoal_syntax::label::FILL_FROM;
 
-use crate::copies::CopyVolume;
+use crate::copies::{CopyVolume, TOP};
 use crate::directory::{Directory, normalize};
 use crate::facts::{Found, Input};
 use crate::held_binds::HeldBinds;
 use crate::homes::can_run_on_client_node;
-use crate::host_paths::{is_socket_or_device, is_system_path, may_hold_data};
+use crate::path_kinds::{is_socket_or_device, is_system_path, may_hold_data};
 use crate::paths::{Decisions, Storage, has_state};
 use crate::sent_label::{SentPath, SentPaths};
 use crate::spec::{binds, container_mut, has_home, is_bind, is_spread, source_path, targets};
-use crate::transfers::{Images, InlineFile, TOP, Transfers};
+use crate::transfers::{Images, InlineFile, Transfers};
 use crate::uses::Uses;
 
 /// Rewrites the mounts of one release's services.

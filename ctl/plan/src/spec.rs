@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::{ContainerSpec, Mount, MountType, PublishMode, ServiceSpec};
-use shoal_syntax::label::{AUTOSCALE, HOME};
+use shoal_syntax::label::{AUTOSCALE, HOME, HOST_PATHS};
 
 use crate::directory::normalize;
 
@@ -112,4 +112,12 @@ pub(crate) fn node_constraints(spec: &ServiceSpec) -> Vec<&String> {
     constraints
         .filter(|constraint| !constraint.starts_with("node.platform"))
         .collect()
+}
+
+/// Returns the host paths for which an earlier release has chosen the service's node.
+pub(crate) fn found_paths(spec: &ServiceSpec) -> Vec<PathBuf> {
+    spec.labels
+        .get(HOST_PATHS)
+        .and_then(|label| serde_json::from_str(label).ok())
+        .unwrap_or_default()
 }

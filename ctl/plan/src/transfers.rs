@@ -18,9 +18,6 @@ use crate::sent_record::MountedPath;
 use crate::spec::{is_spread, mounts, refuses_home};
 use crate::uses::Uses;
 
-/// The name of a mounted file or directory in its image or volume. Their root could not have its mode and owner.
-pub const TOP: &str = "files";
-
 /// The work that precedes a release.
 #[derive(Debug, Default)]
 pub struct Transfers {

@@ -12,8 +12,8 @@ use crate::copies::CopyVolume;
 use crate::directory::{Directory, normalize, overlap};
 use crate::facts::Input;
 use crate::held_binds::HeldBinds;
-use crate::host_paths::is_system_path;
 use crate::life_cycle::keeps_definition;
+use crate::path_kinds::is_system_path;
 use crate::sent_paths::Refreshed;
 use crate::spec::{binds, mounts, source_path, volume_device};
 
