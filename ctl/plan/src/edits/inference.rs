@@ -9,7 +9,8 @@ use super::{LocalFiles, RemoteFiles};
 use crate::sent_record::{FileRecord, MountedPath, SentRecord, Version};
 use crate::transfers::CopyUpdate;
 
-/// `remote` has the copy's versions of the local files, and `created_at` is the volume's creation time.
+/// Returns the record that the fill would have written. `remote` has the copy's versions of the local files, and
+/// `created_at` is the volume's creation time.
 #[must_use]
 pub fn infer_record(
     update: &CopyUpdate,
@@ -18,10 +19,10 @@ pub fn infer_record(
     created_at: Timestamp,
 ) -> SentRecord {
     // A volume that was restored may look newer than what its services wrote.
-    let filled_at = update
-        .first_mounted_at
-        .map_or(created_at, |mounted_at| mounted_at.min(created_at))
-        .0;
+    let Timestamp(filled_at) = match update.first_mounted_at {
+        Some(mounted_at) => mounted_at.min(created_at),
+        None => created_at,
+    };
     let mut record = SentRecord::default();
     for (path, file) in local {
         let is_unedited = file.changed_at <= filled_at.unix_timestamp_nanos();

@@ -9,7 +9,8 @@ use std::path::Path;
 
 use shoal_api::types::{FileKind, Timestamp};
 
-use super::{Change, Comparison, LocalFile, RemoteFiles};
+use super::changes::Change;
+use super::{Comparison, LocalFile, RemoteFiles};
 use crate::limits::RECONCILED_MAX;
 use crate::sent_record::{Reconciled, SentRecord};
 
@@ -20,6 +21,7 @@ impl<'a> Comparison<'a> {
             return BTreeSet::new();
         };
         let checkout = &self.update.checkout;
+        // The mounted paths from which this checkout has fetched files.
         let fetched_files = self
             .local
             .iter()
@@ -27,7 +29,7 @@ impl<'a> Comparison<'a> {
         let fetched_mounts: BTreeSet<&str> = fetched_files.filter_map(|(path, _)| self.written_mount(path)).collect();
         let mut undone = BTreeSet::new();
         for path in self.known_paths() {
-            let is_older = match self.change(path) {
+            let predates_recovery = match self.change(path) {
                 Change::Edited(file) => file.state.modified <= recovered_at.0.unix_timestamp(),
                 Change::Deleted => true,
                 Change::None | Change::Missing => continue,
@@ -39,7 +41,8 @@ impl<'a> Comparison<'a> {
             let was_in_use = self.record.fetchers.contains(checkout)
                 || fetched_mounts.contains(mount)
                 || self.sent(mount).is_some_and(|sent| sent.checkout == *checkout);
-            if (was_in_use || is_older) && !self.is_reconciled(path, recovered_at) {
+            let may_be_undone = was_in_use || predates_recovery;
+            if may_be_undone && !self.is_reconciled(path, recovered_at) {
                 undone.insert(path);
             }
         }
@@ -52,7 +55,8 @@ impl<'a> Comparison<'a> {
         parents.find(|parent| self.record.paths.get(*parent).is_some_and(|mounted| mounted.is_written))
     }
 
-    /// Returns whether the file came from the swarm. It shows a fetch that the restored record cannot know of.
+    /// Returns whether a local file came from the swarm. Such a file proves a fetch, even one that the restored record
+    /// does not know of.
     fn is_created_by_service(&self, path: &str, file: &LocalFile, remote: &RemoteFiles) -> bool {
         if file.state.kind == FileKind::Directory || self.sent(path).is_some() {
             return false;
@@ -61,14 +65,13 @@ impl<'a> Comparison<'a> {
         was_fetched_earlier || remote.contains_key(path)
     }
 
+    /// Returns whether this checkout has been reconciled with the path since the recovery.
     fn is_reconciled(&self, path: &str, recovered_at: Timestamp) -> bool {
-        let of_recovery = self
-            .record
-            .reconciled
-            .iter()
-            .filter(|it| it.recovered_at == recovered_at);
-        let mut of_checkout = of_recovery.filter(|it| it.checkout == self.update.checkout);
-        of_checkout.any(|it| Path::new(path).starts_with(&it.path))
+        self.record.reconciled.iter().any(|entry| {
+            entry.recovered_at == recovered_at
+                && entry.checkout == self.update.checkout
+                && Path::new(path).starts_with(&entry.path)
+        })
     }
 
     /// Records that the checkout's further changes of the update's paths are edits.
@@ -76,7 +79,7 @@ impl<'a> Comparison<'a> {
         let Some(recovered_at) = self.update.recovered_at else {
             return;
         };
-        record.reconciled.retain(|it| it.recovered_at == recovered_at);
+        record.reconciled.retain(|entry| entry.recovered_at == recovered_at);
         for path in self.update.outermost_paths() {
             let checkout = self.update.checkout.clone();
             let entry = Reconciled {
@@ -88,8 +91,7 @@ impl<'a> Comparison<'a> {
                 record.reconciled.push(entry);
             }
         }
-        record
-            .reconciled
-            .drain(..record.reconciled.len().saturating_sub(RECONCILED_MAX));
+        let excess = record.reconciled.len().saturating_sub(RECONCILED_MAX);
+        record.reconciled.drain(..excess);
     }
 }

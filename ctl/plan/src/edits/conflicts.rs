@@ -1,0 +1,101 @@
+//! Decides whether sending a checkout's edit could destroy data in the copy, and words the refusal if it could.
+//!
+//! The record has a file's *sent* version, and an *own* version for each checkout that has fetched it. A checkout's
+//! *base* is its own version, or else the sent one.
+
+use std::collections::BTreeSet;
+
+use shoal_api::types::FileState;
+use shoal_values::refusal::Refusal;
+
+use super::Comparison;
+use super::changes::Change;
+
+impl Comparison<'_> {
+    /// Returns whether the checkout's change of a path must not be sent, usually because a service has changed the path
+    /// too, and in another way.
+    ///
+    /// `found` is the copy's state of the path. `undone` is the result of [`Self::changes_before_recovery`].
+    pub(super) fn is_conflict(
+        &self,
+        path: &String,
+        change: Change<'_>,
+        found: Option<&FileState>,
+        undone: &BTreeSet<&String>,
+    ) -> bool {
+        let wanted = match change {
+            Change::Edited(file) => Some(&file.state),
+            Change::None | Change::Deleted | Change::Missing => None,
+        };
+        if is_same_content(found, wanted) {
+            return false;
+        }
+        let base = self.base(path).map(|base| &base.state);
+        let is_changed_in_copy = !is_same_content(found, base);
+        let is_reverted = wanted.is_some_and(|wanted| self.is_reverted(path, wanted));
+        is_changed_in_copy || is_reverted || undone.contains(path) || self.is_owned_by_other_checkout(path)
+    }
+
+    /// Returns whether the checkout has the sent version again, in place of one that it has fetched. Version control
+    /// does that, so it is no request to discard the service's data.
+    fn is_reverted(&self, path: &str, local: &FileState) -> bool {
+        let equals_sent = self.sent(path).is_some_and(|sent| sent.state.has_same_content(local));
+        let equals_base = self.base(path).is_some_and(|base| base.state.has_same_content(local));
+        self.has_own_version(path) && equals_sent && !equals_base
+    }
+
+    /// Returns whether another checkout has sent the file, and the command releases no service that mounts it.
+    fn is_owned_by_other_checkout(&self, path: &str) -> bool {
+        let Some(sent) = self.sent(path) else {
+            return false;
+        };
+        let is_from_other_checkout = !sent.checkout.is_empty() && sent.checkout != self.update.checkout;
+        let local = self.update.volume.local_path(path);
+        let is_released = self
+            .mounted_ancestors(&local)
+            .any(|mounted| !self.update.unreleased.contains(mounted));
+        is_from_other_checkout && !is_released && !self.has_own_version(path)
+    }
+
+    pub(super) fn conflict_after_recovery(&self, paths: &[String]) -> Refusal {
+        let first = self.display(&paths[0]);
+        let first = first.display();
+        Refusal::new(
+            format!(
+                "a restore or a failover has replaced the swarm's data, which now differs in {}",
+                self.list(paths)
+            ),
+            format!(
+                "to keep the swarm's version, run `shoal compose fetch {first}`; to overwrite it, run `shoal compose \
+                 replace {first}`; both also take a directory"
+            ),
+        )
+    }
+
+    pub(super) fn conflict(&self, paths: &[String]) -> Refusal {
+        let first = self.display(&paths[0]);
+        let first = first.display();
+        let is_unknown = self.update.volume.is_old() && paths.iter().any(|path| self.base(path).is_none());
+        let problem = if is_unknown {
+            "changed here, and may have changed in the swarm"
+        } else {
+            "changed both here and in the swarm"
+        };
+        Refusal::new(
+            format!("{} {problem}, so nothing was sent", self.list(paths)),
+            format!(
+                "to overwrite the file here with the swarm's, run `shoal compose fetch {first}`; to overwrite the swarm's, \
+                 run `shoal compose replace {first}`; both also take a directory"
+            ),
+        )
+    }
+}
+
+/// Compares two states of a path, of which `None` means that it does not exist.
+pub(super) fn is_same_content(left: Option<&FileState>, right: Option<&FileState>) -> bool {
+    match (left, right) {
+        (Some(left), Some(right)) => left.has_same_content(right),
+        (None, None) => true,
+        (Some(_), None) | (None, Some(_)) => false,
+    }
+}

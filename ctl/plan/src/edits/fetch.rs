@@ -1,0 +1,155 @@
+//! Plans `shoal compose fetch`, which brings what services have written from the swarm's copy into the checkout, and
+//! keeps the checkout's edits that have yet to be sent.
+//!
+//! The record has a file's *sent* version, and an *own* version for each checkout that has fetched it. A checkout's
+//! *base* is its own version, or else the sent one.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use shoal_api::types::{FileKind, FileState};
+
+use super::changes::Change;
+use super::conflicts::is_same_content;
+use super::{Comparison, LocalFile, LocalFiles, RemoteFiles};
+use crate::sent_record::{FileRecord, SentRecord, Version};
+
+/// What a fetch does to the checkout. The paths are those in the volume, and a directory comes before its entries.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Fetch {
+    /// The checkout gets the copy's version of these.
+    pub taken: Vec<String>,
+    /// A service has deleted these, and the checkout loses them too.
+    pub deleted: Vec<String>,
+    /// These have edits that the next `up` can send, so they stay as they are.
+    pub unsent: Vec<String>,
+    /// These have changes from before a restore or a failover, which may exist nowhere else. They are moved to a
+    /// directory of their own first.
+    pub set_aside: Vec<String>,
+}
+
+impl Comparison<'_> {
+    /// Takes the copy's version wherever a service has made a change, and for a file that the command names.
+    #[must_use]
+    pub fn fetch(&self, remote: &RemoteFiles) -> Fetch {
+        let mut fetch = Fetch::default();
+        let undone = self.changes_before_recovery(remote);
+        let mut paths = self.known_paths();
+        paths.extend(remote.keys().filter(|path| self.covers(path)));
+        for path in paths {
+            let local = self.local.get(path).map(|file| &file.state);
+            let found = remote.get(path);
+            if is_same_content(local, found) {
+                continue;
+            }
+            if let Some(local) = local
+                && undone.contains(path)
+            {
+                // The local version predates a restore or a failover, so it yields to the copy's.
+                if local.kind != FileKind::Directory {
+                    fetch.set_aside.push(path.clone());
+                }
+            } else if self.must_keep_local(path, found, &undone, &fetch.unsent) {
+                fetch.unsent.push(path.clone());
+                continue;
+            }
+            if found.is_some() {
+                fetch.taken.push(path.clone());
+            } else {
+                fetch.deleted.push(path.clone());
+            }
+        }
+        fetch
+    }
+
+    /// Returns whether a path that differs from the copy's `found` stays as it is in the checkout. `kept` has the
+    /// earlier paths that stay.
+    fn must_keep_local(
+        &self,
+        path: &String,
+        found: Option<&FileState>,
+        undone: &BTreeSet<&String>,
+        kept: &[String],
+    ) -> bool {
+        let change = self.change(path);
+        let is_named = self.is_named(path);
+        let is_edited = matches!(change, Change::Edited(_) | Change::Deleted);
+        let can_be_sent = is_edited && !is_named && !self.is_conflict(path, change, found, undone);
+        // A file that may never have been sent has no other copy, so it is not deleted.
+        let may_be_new = match self.base(path) {
+            Some(base) => *base == Version::unknown() && !is_named,
+            None => true,
+        };
+        let may_exist_only_here = found.is_none() && may_be_new;
+        can_be_sent || may_exist_only_here || self.lacks_parent_directory(path, kept)
+    }
+
+    /// Returns whether one of the `kept` edits has deleted a directory above the path, or has put a file or a symlink
+    /// in its place.
+    fn lacks_parent_directory(&self, path: &str, kept: &[String]) -> bool {
+        let is_local_directory = |path: &String| {
+            self.local
+                .get(path)
+                .is_some_and(|file| file.state.kind == FileKind::Directory)
+        };
+        kept.iter()
+            .any(|edited| Path::new(path).starts_with(edited) && !is_local_directory(edited))
+    }
+
+    /// Returns the record after a fetch, which has left the checkout with the files in `now`.
+    #[must_use]
+    pub fn after_fetch(&self, remote: &RemoteFiles, now: &LocalFiles) -> SentRecord {
+        let mut record = self.record.clone();
+        for (path, file) in now {
+            if self.covers(path)
+                && let Some(found) = remote.get(path)
+                && found.has_same_content(&file.state)
+            {
+                let known = record.files.entry(path.clone()).or_default();
+                self.record_fetched_file(path, file, found, known);
+            }
+        }
+        for (path, known) in &mut record.files {
+            let is_gone = self.covers(path) && !remote.contains_key(path) && !now.contains_key(path);
+            if is_gone {
+                self.record_fetched_deletion(known);
+            }
+        }
+        self.reconcile(&mut record);
+        record.add_fetcher(&self.update.checkout);
+        record
+    }
+
+    /// Records that the checkout's `file` now has the content of the copy's, `found`.
+    fn record_fetched_file(&self, path: &str, file: &LocalFile, found: &FileState, known: &mut FileRecord) {
+        // Other checkouts of the same commit still have the file that was here, which must not count as their edit.
+        let is_unrecorded = *known == FileRecord::default();
+        if is_unrecorded
+            && let Some(before) = self.local.get(path)
+            && !before.state.has_same_content(&file.state)
+        {
+            known.sent = Some(self.version(before));
+        }
+        let checkout = &self.update.checkout;
+        if let Some(sent) = &mut known.sent
+            && self.is_same(file, sent)
+        {
+            sent.is_superseded = false;
+            known.own.remove(checkout);
+        } else {
+            known.own.insert(checkout.clone(), Some(self.own_version(file, found)));
+        }
+    }
+
+    /// Records that a file is in neither the copy nor the checkout.
+    fn record_fetched_deletion(&self, known: &mut FileRecord) {
+        let checkout = &self.update.checkout;
+        known.also_in.clear();
+        // The record keeps the sent version, so that other checkouts do not send it again.
+        if known.sent.is_some() {
+            known.own.insert(checkout.clone(), None);
+        } else {
+            known.own.remove(checkout);
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Plans the edits that a release sends to the swarm's copy: what the checkout has changed since the record was written.
+//! If a service has changed one of those files too, nothing is sent. The [parent module](super) explains the terms.
+
+use std::collections::BTreeSet;
+
+use shoal_api::types::{FileEdit, FileKind, FileState};
+use shoal_values::refusal::Refusal;
+
+use super::changes::Change;
+use super::{ALL_EXECUTE, Comparison, LocalFile, OWNER_EXECUTES, Outcome, RemoteFiles};
+use crate::limits::ORIGINS_MAX;
+use crate::sent_record::{SentRecord, Version};
+
+/// The mode with which Docker creates the missing source of a bind mount.
+const NEW_DIRECTORY_MODE: u32 = 0o755;
+
+impl Comparison<'_> {
+    /// Returns the paths whose state in the copy [`Self::send`] needs.
+    #[must_use]
+    pub fn paths_to_examine(&self) -> Vec<String> {
+        let mut paths: BTreeSet<String> = self.edited_paths().into_iter().cloned().collect();
+        paths.extend(self.update.paths.keys().map(|path| self.update.volume.key(path)));
+        paths.into_iter().collect()
+    }
+
+    /// Returns the checkout's edits for the copy, whose files at [`Self::paths_to_examine`] are in `remote`.
+    ///
+    /// # Errors
+    /// Fails, naming the files, if a service has changed one that the checkout has edited too.
+    pub fn send(&self, remote: &RemoteFiles) -> Result<Outcome, Refusal> {
+        if self.record.has_forgotten(&self.update.checkout) {
+            return Err(Refusal::new(
+                "the swarm no longer knows which files this checkout has fetched, so it cannot tell them from edits",
+                "run the command in a fresh checkout, or run `shoal compose fetch .` and delete the files that it keeps",
+            ));
+        }
+        let mut outcome = Outcome::starting_from(self.record);
+        let undone = self.changes_before_recovery(remote);
+        let mut conflicts = Vec::new();
+        for path in self.known_paths() {
+            let found = remote.get(path);
+            match self.change(path) {
+                Change::None if self.is_overridden(path) => outcome.overridden.push(path.clone()),
+                Change::None => self.note_presence(path, &mut outcome.record),
+                Change::Missing if self.may_expect_deletion(path) => outcome.kept.push(path.clone()),
+                Change::Missing => {}
+                change if self.is_conflict(path, change, found, &undone) => conflicts.push(path.clone()),
+                Change::Edited(file) => self.apply_edit(path, file, found, &mut outcome),
+                Change::Deleted => apply_deletion(path, found, &mut outcome),
+            }
+        }
+        if conflicts.iter().any(|path| undone.contains(path)) {
+            return Err(self.conflict_after_recovery(&conflicts));
+        }
+        if !conflicts.is_empty() {
+            return Err(self.conflict(&conflicts));
+        }
+        self.restore_mounted_paths(remote, &mut outcome);
+        self.record_paths(&mut outcome.record);
+        self.reconcile(&mut outcome.record);
+        outcome.record.drop_empty_files();
+        Ok(outcome.in_order())
+    }
+
+    /// Records that this checkout has the file as it was sent or fetched, so that its deletion here counts.
+    fn note_presence(&self, path: &str, record: &mut SentRecord) {
+        let Some(file) = self.local.get(path) else {
+            return;
+        };
+        let Some(known) = record.files.get_mut(path) else {
+            return;
+        };
+        if let Some(sent) = &mut known.sent
+            && self.is_same(file, sent)
+        {
+            *sent = self.version(file);
+            return;
+        }
+        let is_of_other_checkout = file.state.kind != FileKind::Directory && !self.has_own_version(path);
+        if is_of_other_checkout && !known.was_also_in(&self.update.checkout) {
+            known.also_in.push(self.update.checkout.clone());
+        }
+    }
+
+    /// Adds the edit of one file to the outcome, unless the copy already has that state, and records the new version.
+    fn apply_edit(&self, path: &str, file: &LocalFile, found: Option<&FileState>, outcome: &mut Outcome) {
+        let mut new = self.with_owner(path, &file.state, found);
+        if let Some(found) = found
+            && found.kind == new.kind
+        {
+            new.mode = self.merge_modes(path, file.state.mode, found.mode);
+        }
+        let is_up_to_date = found.is_some_and(|found| found.has_same_content(&new) && found.mode == new.mode);
+        if !is_up_to_date {
+            outcome.edits.push(self.edit(path, found, new.clone()));
+        }
+        let known = outcome.record.files.entry(path.to_owned()).or_default();
+        match known.own.get_mut(&self.update.checkout) {
+            Some(own) => *own = Some(self.own_version(file, &new)),
+            None => known.sent = Some(self.version(file)),
+        }
+        known.supersede(&new);
+    }
+
+    /// Applies the bits that the user has changed to the copy's mode. The others stay as a service has set them, as
+    /// PostgreSQL needs for its directory.
+    fn merge_modes(&self, path: &str, local: u32, in_copy: u32) -> u32 {
+        let Some(base) = self.base(path).filter(|base| **base != Version::unknown()) else {
+            return in_copy;
+        };
+        if base.state.mode == in_copy {
+            return local;
+        }
+        let mut changed = base.state.mode ^ local;
+        if base.checkout != self.update.checkout {
+            // Only a change of the executable bit counts. The other bits may differ because of another umask.
+            if changed & OWNER_EXECUTES == 0 {
+                changed = 0;
+            } else {
+                changed &= ALL_EXECUTE;
+            }
+        }
+        (in_copy & !changed) | (local & changed)
+    }
+
+    /// Creates a directory at each mounted path that the copy would lack, as Docker does when it starts a container.
+    fn restore_mounted_paths(&self, remote: &RemoteFiles, outcome: &mut Outcome) {
+        for path in self.update.paths.keys().map(|path| self.update.volume.key(path)) {
+            let is_sent = outcome.edits.iter().any(|edit| edit.path == path);
+            let is_volume_root = path.is_empty();
+            if remote.contains_key(&path) || is_sent || is_volume_root {
+                continue;
+            }
+            let state = FileState {
+                kind: FileKind::Directory,
+                mode: NEW_DIRECTORY_MODE,
+                ..FileState::default()
+            };
+            outcome.edits.push(self.edit(&path, None, state.clone()));
+            // With the directory on record, a file that the user puts there later is an edit, and no conflict.
+            let sent = Version {
+                state,
+                ..Version::default()
+            };
+            outcome.record.files.entry(path).or_default().sent.get_or_insert(sent);
+        }
+    }
+
+    /// Enters the update's mounted paths in the record, with this checkout as their latest origin.
+    fn record_paths(&self, record: &mut SentRecord) {
+        for (path, mounted) in &self.update.paths {
+            let known = record.paths.entry(self.update.volume.key(path)).or_default();
+            known.is_written |= mounted.is_written;
+            for origin in &mounted.origins {
+                known.origins.retain(|other| other != origin);
+                known.origins.push(origin.clone());
+            }
+            let excess = known.origins.len().saturating_sub(ORIGINS_MAX);
+            known.origins.drain(..excess);
+        }
+    }
+}
+
+fn apply_deletion(path: &str, found: Option<&FileState>, outcome: &mut Outcome) {
+    if found.is_some() {
+        outcome.edits.push(FileEdit {
+            path: path.to_owned(),
+            old: found.cloned(),
+            ..FileEdit::default()
+        });
+    }
+    if let Some(known) = outcome.record.files.get_mut(path) {
+        known.sent = None;
+    }
+}
