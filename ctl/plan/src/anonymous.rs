@@ -11,59 +11,56 @@ use shoal_syntax::label::{self, ANONYMOUS, AUTOSCALE, CANARY, SNAPSHOT_SKIP, WAI
 use crate::directory::{name_for, normalize};
 use crate::facts::Input;
 use crate::intent::Meaning;
-use crate::spec::{container_mut, mounts, targets, volume_label};
+use crate::spec::{container_mut, mounts, target_path, targets, volume_label};
 
-/// `written` is the service in the files. `of_image` has the image's `VOLUME` paths, if they are known. Returns notes for
-/// the user.
+/// Replaces the service's anonymous volumes with named ones, and returns notes for the user.
+///
+/// `written` is the service in the files. `image_volumes` has the image's `VOLUME` paths, if they are known.
 pub(crate) fn name_volumes(
     spec: &mut ServiceSpec,
     written: &StackService,
-    of_image: Option<&Vec<String>>,
+    image_volumes: Option<&Vec<String>>,
     input: Input<'_>,
 ) -> Vec<String> {
-    let deployed = input.swarm.deployed(&spec.name).into_iter().flat_map(mounts);
-    let deployed: Vec<&Mount> = deployed
+    let deployed_mounts = input.swarm.deployed(&spec.name).into_iter().flat_map(mounts);
+    let deployed_volumes: Vec<&Mount> = deployed_mounts
         .filter(|mount| volume_label(mount, ANONYMOUS).is_some())
         .collect();
-    let deployed_targets: Vec<String> = deployed.iter().map(|mount| mount.target.clone()).collect();
-    // The tasks of these come and go in any slot and on any node, so they cannot wait for a volume.
-    if let Some(label) = [CANARY, AUTOSCALE]
-        .into_iter()
-        .find(|label| spec.labels.contains_key(*label))
-    {
-        let warn = |target| {
-            format!(
-                "WARNING: with {label}, each task of {} starts with an empty volume at {target}",
-                spec.name
-            )
-        };
-        return deployed_targets.iter().map(warn).collect();
+    let deployed_targets: Vec<String> = deployed_volumes.iter().map(|mount| mount.target.clone()).collect();
+    if let Some(label) = label_without_fixed_slots(spec) {
+        let service = &spec.name;
+        return deployed_targets
+            .iter()
+            .map(|target| {
+                format!("WARNING: with {label}, each task of {service} starts with an empty volume at {target}")
+            })
+            .collect();
     }
-    // The file says that these hold nothing worth keeping, and a snapshot cannot skip a named volume.
+    // These paths stay anonymous: the file says that they hold nothing worth keeping, and a snapshot cannot skip a
+    // named volume.
     let skipped: Vec<PathBuf> = label::entries(&spec.labels, SNAPSHOT_SKIP)
         .into_iter()
         .map(PathBuf::from)
         .collect();
-    add_image_volumes(spec, of_image.unwrap_or(&deployed_targets), &skipped);
+    add_image_volumes(spec, image_volumes.unwrap_or(&deployed_targets), &skipped);
+
     let service = spec.name.clone();
     let mut notes = Vec::new();
-    let mut has_any = false;
+    let mut has_named_any = false;
     for mount in &mut container_mut(spec).mounts {
-        let target = normalize(Path::new(&mount.target));
+        let target = target_path(mount);
         if !is_nameable(mount) || skipped.contains(&target) {
             continue;
         }
-        let current = deployed
-            .iter()
-            .find(|it| normalize(Path::new(&it.target)) == target)
-            .map(|it| it.source.as_str());
-        mount.source = volume_name(&service, &target, current, input, &mut notes);
+        let deployed_volume = deployed_volumes.iter().find(|deployed| target_path(deployed) == target);
+        let current_name = deployed_volume.map(|deployed| deployed.source.as_str());
+        mount.source = volume_name(&service, &target, current_name, input, &mut notes);
         let labels = &mut mount.volume_options.get_or_insert_default().labels;
         labels.insert(ANONYMOUS.to_owned(), "true".to_owned());
         labels.insert(STACK_LABEL.to_owned(), input.stack.name.clone());
-        has_any = true;
+        has_named_any = true;
     }
-    if has_any {
+    if has_named_any {
         spec.labels
             .entry(WAIT_FOR_VOLUMES.to_owned())
             .or_insert("always".to_owned());
@@ -72,6 +69,15 @@ pub(crate) fn name_volumes(
     notes
 }
 
+/// Returns the label, if any, by which the service's tasks come and go in any slot and on any node. Such a task cannot
+/// wait for its slot's volume.
+fn label_without_fixed_slots(spec: &ServiceSpec) -> Option<&'static str> {
+    [CANARY, AUTOSCALE]
+        .into_iter()
+        .find(|label| spec.labels.contains_key(*label))
+}
+
+/// Adds an anonymous volume at each of the image's `VOLUME` paths at which the service mounts nothing.
 fn add_image_volumes(spec: &mut ServiceSpec, paths: &[String], skipped: &[PathBuf]) {
     let mut taken = targets(spec);
     taken.push(PathBuf::from("/"));
@@ -98,7 +104,8 @@ fn is_nameable(mount: &Mount) -> bool {
     is_anonymous && !mount.read_only && !has_subpath
 }
 
-/// Returns the template for the volumes' names. `current` is the one that the deployed service has.
+/// Returns the template for the volumes' names, `STEM[-gGENERATION]-SLOT`. `current` is the template that the deployed
+/// service has.
 fn volume_name(
     service: &str,
     target: &Path,
@@ -145,15 +152,18 @@ fn with_generation(stem: &str, generation: u32) -> String {
     }
 }
 
+/// Returns the generation in a name that [`volume_name`] has made from `stem`, or `None` for any other name.
 fn generation_of(name: &str, stem: &str) -> Option<u32> {
-    let rest = name.strip_prefix(stem)?.strip_prefix('-')?;
-    match rest.strip_prefix('g') {
-        Some(numbered) => numbered.split_once('-')?.0.parse().ok(),
-        None => Some(0),
-    }
+    let suffix = name.strip_prefix(stem)?.strip_prefix('-')?;
+    let Some(numbered) = suffix.strip_prefix('g') else {
+        return Some(0);
+    };
+    let (generation, _slot) = numbered.split_once('-')?;
+    generation.parse().ok()
 }
 
-/// A task and its successor must not write to the volume at once, unless the file says so.
+/// Makes updates and rollbacks stop a task before they start its successor, so that the two never write to a volume at
+/// once. An order that the file sets stays.
 pub(crate) fn stop_first(spec: &mut ServiceSpec, written: &StackService) {
     if written.has_order {
         return;

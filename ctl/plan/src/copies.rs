@@ -3,6 +3,9 @@
 //! A stack normally has one, whose root stands for the project's directory, and which has only the mounted paths. A path
 //! gets a volume of its own if it is outside that directory, or if its services cannot run where the others do. Releases
 //! before format version 17 gave every path its own, and those volumes stay in use.
+//!
+//! A *local path* is a path of the checkout, and an *inner path* is its place in the volume. The volume's *record* says
+//! which files were last sent to it.
 
 use std::path::{Path, PathBuf};
 
@@ -21,15 +24,16 @@ pub const TOP: &str = "files";
 /// What follows the stack's name in the name of a copy's volume.
 const INFIX: &str = "_files-";
 
-/// A volume that stands for a local path.
+/// A volume that stands for a local path, and for the paths below it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CopyVolume {
-    /// The local path.
+    /// The local path that the volume stands for.
     pub root: PathBuf,
     pub name: String,
     layout: Layout,
 }
 
+/// Where in the volume its local root is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Layout {
     /// The root is at [`TOP`], beside the record.
@@ -50,12 +54,13 @@ pub fn stack_of_copy(volume: &str) -> Option<&str> {
 #[derive(Clone, Debug)]
 pub struct NamedPaths {
     pub directory: Directory,
-    /// With their symlinks resolved.
+    /// The sources of the mounts, with their symlinks resolved.
     pub paths: Vec<PathBuf>,
 }
 
 impl NamedPaths {
-    /// Returns whether they include all that services may have written to a volume. Other files may share the volume.
+    /// Returns whether these paths include all that services may have written to a volume. They may not, because other
+    /// Compose files can share the volume.
     #[must_use]
     pub fn cover(&self, volume: &str, record: Option<&SentRecord>) -> bool {
         let roots = self.paths.iter().flat_map(|path| path.ancestors());
@@ -64,17 +69,16 @@ impl NamedPaths {
             return false;
         };
         let is_named = |local: &Path| self.paths.iter().any(|named| local.starts_with(named));
-        match record {
-            Some(record) => record
-                .paths
-                .iter()
-                .all(|(inner, path)| !path.is_written || is_named(&copy.local_path(inner))),
-            None => is_named(&copy.root),
-        }
+        let Some(record) = record else {
+            return is_named(&copy.root);
+        };
+        let mut written = record.paths.iter().filter(|(_, mounted)| mounted.is_written);
+        written.all(|(inner, _)| is_named(&copy.local_path(inner)))
     }
 }
 
 impl CopyVolume {
+    /// Returns the volume that this release of Shoal makes for a local path.
     pub(crate) fn new(directory: &Directory, root: &Path) -> Self {
         let prefix = format!("{}{INFIX}", directory.stack);
         let name = name_for(&prefix, &directory.relative(root).to_string_lossy(), "copy");
@@ -107,7 +111,7 @@ impl CopyVolume {
         inner
     }
 
-    /// Like [`Self::inner_path`], for a path that comes from a Compose file, and is therefore text.
+    /// Returns [`Self::inner_path`] as text, the form in which records and requests name a path.
     #[must_use]
     pub fn key(&self, local: &Path) -> String {
         self.inner_path(local).display().to_string()
@@ -121,15 +125,18 @@ impl CopyVolume {
         normalize(&self.root.join(below_root))
     }
 
-    /// A file that was missing at first was taken for a directory. An old volume of that kind cannot stand for the file.
+    /// Returns whether the volume can stand for a path that is a file now. Old releases took a missing path for a
+    /// directory, and the root of such a volume cannot become a file.
     pub(crate) fn can_hold_file(&self, path: &Path) -> bool {
         self.layout != Layout::OldDirectory || self.root != path
     }
 
+    /// Returns whether a release before format version 17 has made the volume.
     pub(crate) fn is_old(&self) -> bool {
         self.layout != Layout::Recorded
     }
 
+    /// Returns whether a node has the volume, or a deployed service mounts it.
     pub(crate) fn exists_in(&self, swarm: &SwarmFacts) -> bool {
         swarm.volumes.iter().any(|record| record.name == self.name) || self.deployed_mounts(swarm).next().is_some()
     }
@@ -145,14 +152,17 @@ impl CopyVolume {
         nodes
     }
 
+    /// Returns what each node that was asked has of the volume.
     pub fn on_nodes<'a>(&self, swarm: &'a SwarmFacts) -> impl Iterator<Item = &'a CopyOnNode> {
         swarm.copies.iter().filter(|copy| copy.volume == self.name)
     }
 
+    /// Returns the record of sent files from the first node that has one.
     pub(crate) fn record<'a>(&self, swarm: &'a SwarmFacts) -> Option<&'a SentRecord> {
         self.on_nodes(swarm).find_map(|copy| copy.record.as_ref())
     }
 
+    /// Returns the deployed services' mounts of the volume.
     pub(crate) fn deployed_mounts<'a>(&self, swarm: &'a SwarmFacts) -> impl Iterator<Item = &'a Mount> {
         swarm
             .services
@@ -188,7 +198,7 @@ impl CopyVolume {
         written
     }
 
-    /// Returns whether the volume is where the path's data is, or that of something below it.
+    /// Returns whether the volume has data that services may have written to the path, or to something below it.
     pub(crate) fn holds(&self, path: &Path, swarm: &SwarmFacts) -> bool {
         path.starts_with(&self.root) && self.written_paths(swarm).iter().any(|written| overlap(path, written))
     }

@@ -1,17 +1,17 @@
 //! The paths of a project, and the names of the objects that stand for them. A name depends only on the stack and on the
 //! relative path, so every checkout finds the same objects. Changing how names are made would orphan data.
 
-use shoal_compose::Stack;
 use std::path::{Component, Path, PathBuf};
 
 use sha2::{Digest, Sha256};
+use shoal_compose::Stack;
 use shoal_syntax::hex;
 
 /// A project's directory on this machine.
 #[derive(Clone, Debug)]
 pub struct Directory {
     pub stack: String,
-    /// Normalized.
+    /// The absolute path, without `.` and `..`.
     pub path: PathBuf,
 }
 
@@ -56,6 +56,8 @@ impl Directory {
         self.name(path, if is_writable { "writable file" } else { "file" })
     }
 
+    /// Names an object of the stack that stands for a path. `kind` only enters the digest, so that each kind of object
+    /// gets another name.
     pub(crate) fn name(&self, path: &Path, kind: &str) -> String {
         name_for(
             &format!("{}_", self.stack),
@@ -65,14 +67,15 @@ impl Directory {
     }
 }
 
+/// The length of the digest that ends a name.
 const DIGEST_BYTES: usize = 5;
 
 /// Returns a name made of the prefix, the readable end of the path, and a digest that makes it unique.
 pub(crate) fn name_for(prefix: &str, path: &str, kind: &str) -> String {
     const READABLE_LENGTH: usize = 20;
     let words: Vec<&str> = path
-        .split(|it: char| !it.is_ascii_alphanumeric())
-        .filter(|it| !it.is_empty())
+        .split(|character: char| !character.is_ascii_alphanumeric())
+        .filter(|word| !word.is_empty())
         .collect();
     let words = if words.is_empty() {
         "project".to_owned()
@@ -104,6 +107,6 @@ pub fn normalize(path: &Path) -> PathBuf {
 }
 
 /// Returns whether one path contains the other.
-pub(crate) fn overlap(one: &Path, other: &Path) -> bool {
-    one.starts_with(other) || other.starts_with(one)
+pub(crate) fn overlap(left: &Path, right: &Path) -> bool {
+    left.starts_with(right) || right.starts_with(left)
 }

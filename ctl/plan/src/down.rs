@@ -12,7 +12,7 @@ use shoal_syntax::label::{self, ANONYMOUS, FILL_FROM, ONE_OFF_OF, Value};
 
 use crate::Names;
 
-/// Docker Compose sets it on the volumes that it creates.
+/// The label that Docker Compose sets on the volumes that it creates.
 const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
 const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
 /// A slot's number is shorter than the digest that ends the name of a project path's volume.
@@ -53,7 +53,7 @@ pub struct Deletes {
 pub struct Files {
     /// The services of all profiles.
     pub services: Names,
-    /// Those of the active profiles, or the named ones with their dependencies.
+    /// The services of the active profiles, or the named ones with their dependencies.
     pub selected: Names,
     pub volumes: Vec<DeclaredVolume>,
 }
@@ -86,11 +86,12 @@ pub enum KeepReason {
     NotInFiles,
     InUse,
     ProjectPath,
-    /// See [`crate::NamedPaths::cover`].
+    /// It also holds paths that the files do not mount. See [`crate::NamedPaths::cover`].
     OtherPaths,
     EarlierAnonymous,
 }
 
+/// What a volume is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Named,
@@ -124,18 +125,24 @@ impl Down {
             .collect()
     }
 
-    /// Compose removes a service's dependents too, but only those that the command has selected anyway.
+    /// Returns the named services and those that depend on them. Compose removes a service's dependents too, but only
+    /// those that the command has selected anyway.
     fn named_with_dependents(&self, needs: &BTreeMap<String, Vec<String>>) -> Names {
         let Target::Project { named, .. } = &self.target else {
             return Names::new();
         };
         let mut names = named.clone();
         loop {
-            let dependent = needs.iter().find(|(name, needed)| {
-                !names.contains(*name) && self.is_selected(name) && needed.iter().any(|other| names.contains(other))
-            });
-            let Some((name, _)) = dependent else { return names };
-            names.insert(name.clone());
+            let count_before = names.len();
+            for (service, dependencies) in needs {
+                let is_dependent = dependencies.iter().any(|dependency| names.contains(dependency));
+                if is_dependent && self.is_selected(service) {
+                    names.insert(service.clone());
+                }
+            }
+            if names.len() == count_before {
+                return names;
+            }
         }
     }
 
@@ -151,30 +158,40 @@ impl Down {
     #[must_use]
     pub fn fate(&self, volume: &NodeVolume, removed: &[Service], remaining: &[Service]) -> Fate {
         let kind = self.kind(volume, removed);
-        if !self.owns(volume, kind) {
+        if !self.owns(volume, kind) || !self.concerns(kind) {
             return Fate::Unrelated;
         }
-        let reason = match kind {
-            Kind::ProjectPath if self.deletes.project_files => None,
-            // `rm` is about containers, so nobody expects it to delete more than their anonymous volumes.
-            Kind::ProjectPath | Kind::Named if matches!(self.target, Target::Services(_)) => return Fate::Unrelated,
-            _ if !self.deletes.volumes => return Fate::Unrelated,
-            Kind::ProjectPath => Some(KeepReason::ProjectPath),
+        if self.declaration(volume).is_some_and(|declared| declared.is_external) {
+            return Fate::Keep(KeepReason::External);
+        }
+        if kind == Kind::ProjectPath && !self.deletes.project_files {
+            return Fate::Keep(KeepReason::ProjectPath);
+        }
+        // A stopped service has no task that a record could name, so the specs count too.
+        let is_used_by_task = volume.records.iter().any(|record| record.in_use);
+        if is_used_by_task || remaining.iter().any(|service| mounts(service, volume)) {
+            return Fate::Keep(KeepReason::InUse);
+        }
+        let reason_to_keep = match kind {
+            Kind::ProjectPath => None,
             Kind::Named => self.reason_to_keep_named(volume),
             Kind::Anonymous => self.reason_to_keep_anonymous(volume, removed),
         };
-        // A stopped service has no task that a record could name, so the specs count too.
-        let is_in_use =
-            volume.records.iter().any(|record| record.in_use) || remaining.iter().any(|it| mounts(it, volume));
-        match reason {
-            _ if self.declaration(volume).is_some_and(|declared| declared.is_external) => {
-                Fate::Keep(KeepReason::External)
-            }
-            Some(KeepReason::ProjectPath) => Fate::Keep(KeepReason::ProjectPath),
-            _ if is_in_use => Fate::Keep(KeepReason::InUse),
+        match reason_to_keep {
             Some(reason) => Fate::Keep(reason),
             None if volume.unlisted => Fate::Forget,
             None => Fate::Delete,
+        }
+    }
+
+    /// Returns whether the command deletes volumes of this kind, or must say why it keeps them.
+    fn concerns(&self, kind: Kind) -> bool {
+        // `rm` is about containers, so nobody expects it to delete more than their anonymous volumes.
+        let is_rm = matches!(self.target, Target::Services(_));
+        match kind {
+            Kind::ProjectPath if self.deletes.project_files => true,
+            Kind::ProjectPath | Kind::Named => self.deletes.volumes && !is_rm,
+            Kind::Anonymous => self.deletes.volumes,
         }
     }
 
@@ -188,7 +205,7 @@ impl Down {
         if !volume.unlisted {
             return kind_by_labels(&volume.labels);
         }
-        // The labels are gone with the data.
+        // The volume is only a record, and its labels are gone with its data. Its mounts or its name must tell.
         let mut known = removed
             .iter()
             .flat_map(volume_mounts)
@@ -208,34 +225,37 @@ impl Down {
         }
     }
 
+    /// Returns whether the volume belongs to this project: by its label, or else by what the files say.
     fn owns(&self, volume: &NodeVolume, kind: Kind) -> bool {
-        if let Some(project) = volume
+        let project_label = volume
             .labels
             .get(STACK_LABEL)
-            .or(volume.labels.get(COMPOSE_PROJECT_LABEL))
-        {
+            .or(volume.labels.get(COMPOSE_PROJECT_LABEL));
+        if let Some(project) = project_label {
             return *project == self.stack;
         }
         let Some(files) = &self.files else { return false };
-        // A template fits many names, so only a label could tell.
+        // A declared template does not count, because it fits the names of other projects too.
         let is_declared = files
             .volumes
             .iter()
             .any(|declared| !declared.is_external && declared.name == volume.name);
-        let is_lost_by_project =
-            |record: &VolumeRecord| (record.node_removed || record.missing) && files.services.contains(&record.service);
+        let is_lost_by_project = |record: &VolumeRecord| {
+            let is_lost = record.node_removed || record.missing;
+            is_lost && files.services.contains(&record.service)
+        };
         match kind {
             Kind::Named => is_declared,
             Kind::Anonymous | Kind::ProjectPath => volume.unlisted && volume.records.iter().any(is_lost_by_project),
         }
     }
 
-    /// Of several declarations that fit, an external one wins, and then a selected one.
+    /// Returns the files' declaration of the volume. If several fit, an external one wins, and then a selected one.
     fn declaration(&self, volume: &NodeVolume) -> Option<&DeclaredVolume> {
-        let declared = self.files.iter().flat_map(|files| &files.volumes);
-        declared
-            .filter(|it| fits(&it.name, &volume.name))
-            .max_by_key(|it| (it.is_external, it.is_selected))
+        let declarations = self.files.iter().flat_map(|files| &files.volumes);
+        declarations
+            .filter(|declared| fits(&declared.name, &volume.name))
+            .max_by_key(|declared| (declared.is_external, declared.is_selected))
     }
 
     fn reason_to_keep_named(&self, volume: &NodeVolume) -> Option<KeepReason> {
@@ -257,7 +277,7 @@ impl Down {
         // As in Compose, an orphan's volumes stay even if the orphan goes.
         let is_mounted_now = removed
             .iter()
-            .any(|it| self.is_in_files(owner(&it.spec)) && mounts(it, volume));
+            .any(|service| self.is_in_files(owner(&service.spec)) && mounts(service, volume));
         if is_mounted_now {
             return None;
         }
@@ -267,9 +287,10 @@ impl Down {
             Target::Project { named, .. } | Target::Services(named) => named.contains(service),
         };
         // Without a record, the service is unknown, so only a command for every service may delete the volume.
+        let unknown_service = String::new();
         let was_of_target = match volume.records.iter().find(|record| !record.service.is_empty()) {
             Some(record) => is_of_target(&record.service),
-            None => self.files.is_none() && is_of_target(&String::new()),
+            None => self.files.is_none() && is_of_target(&unknown_service),
         };
         let deletes_earlier = self.deletes.earlier_volumes || matches!(self.target, Target::Stack);
         if !was_of_target {
@@ -286,12 +307,17 @@ impl Down {
 /// of the stack remain, an object that no removed service used may be there for their rollback.
 #[must_use]
 pub fn is_left_over(id: &str, name: &str, removed: &[Service], remaining: &[Service]) -> bool {
-    let is_used_by = |service: &Service| {
-        refers_to(&service.spec, id, name) || service.previous_spec.as_ref().is_some_and(|it| refers_to(it, id, name))
+    if remaining.is_empty() {
+        return true;
+    }
+    let uses_object = |service: &Service| {
+        let previous = service.previous_spec.as_ref();
+        refers_to(&service.spec, id, name) || previous.is_some_and(|previous| refers_to(previous, id, name))
     };
-    remaining.is_empty() || (removed.iter().any(is_used_by) && !remaining.iter().any(is_used_by))
+    removed.iter().any(uses_object) && !remaining.iter().any(uses_object)
 }
 
+/// Returns whether the spec uses the network, secret or config with this ID and name.
 fn refers_to(spec: &ServiceSpec, id: &str, name: &str) -> bool {
     let mut references: Vec<&str> = Vec::new();
     references.extend(
@@ -365,7 +391,10 @@ pub fn mounts(service: &Service, volume: &NodeVolume) -> bool {
 
 /// Returns whether a name, which may be a template, can expand to `name`.
 fn fits(template: &str, name: &str) -> bool {
-    let Some(((start, _), (_, end))) = template.split_once("{{").zip(template.rsplit_once("}}")) else {
+    let Some((start, _)) = template.split_once("{{") else {
+        return template == name;
+    };
+    let Some((_, end)) = template.rsplit_once("}}") else {
         return template == name;
     };
     let Some(expansion) = name.strip_prefix(start).and_then(|rest| rest.strip_suffix(end)) else {
@@ -373,7 +402,7 @@ fn fits(template: &str, name: &str) -> bool {
     };
     // A slot is a number or a node's ID. Anything longer is the name of another volume that begins alike.
     let is_only_slot = template == format!("{start}{SLOT_TEMPLATE}{end}");
-    !is_only_slot || expansion.chars().all(|it| it.is_ascii_alphanumeric())
+    !is_only_slot || expansion.chars().all(|character| character.is_ascii_alphanumeric())
 }
 
 #[cfg(test)]

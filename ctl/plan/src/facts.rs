@@ -21,6 +21,7 @@ const COMPOSE_VERSION: u32 = 17;
 pub struct Input<'a> {
     /// The whole project, even if only some services are selected.
     pub stack: &'a Stack,
+    /// What the command's flags ask for.
     pub intent: &'a Intent,
     pub swarm: &'a SwarmFacts,
     pub disk: &'a dyn Disk,
@@ -36,12 +37,12 @@ impl Input<'_> {
     /// Returns whether the command releases this service's definition in the files.
     pub(crate) fn is_selected(&self, service: &str) -> bool {
         let is_active = self.stack.services.iter().any(|active| active.spec.name == service);
-        is_active
-            && self
-                .intent
-                .selected
-                .as_ref()
-                .is_none_or(|names| names.contains(service))
+        let is_asked_for = self
+            .intent
+            .selected
+            .as_ref()
+            .is_none_or(|names| names.contains(service));
+        is_active && is_asked_for
     }
 }
 
@@ -57,8 +58,9 @@ pub struct SwarmFacts {
     /// The stack's services and their tasks.
     pub services: Vec<Service>,
     pub tasks: Vec<Task>,
-    /// The stack's homes, also of removed services.
+    /// The nodes that have the state of the stack's services, including removed ones.
     pub homes: Vec<Home>,
+    /// The managers' records of which node has which volume, for all stacks.
     pub volumes: Vec<VolumeRecord>,
     /// The host paths that the services of other stacks can write to. Only a client on a node needs them.
     pub written_by_others: Vec<PathBuf>,
@@ -72,16 +74,14 @@ impl SwarmFacts {
     /// Returns the host names of the nodes that are older than a format version.
     #[must_use]
     pub fn nodes_before(&self, version: u32) -> Vec<&str> {
-        // A node that is still joining has not described itself.
-        let described = self
-            .nodes
-            .iter()
-            .map(|node| &node.description)
-            .filter(|it| !it.hostname.is_empty());
-        let mut old: Vec<&str> = described
-            .filter(|it| it.engine.format_version < version)
-            .map(|it| it.hostname.as_str())
-            .collect();
+        let mut old: Vec<&str> = Vec::new();
+        for Node { description, .. } in &self.nodes {
+            // A node that is still joining has not described itself.
+            let is_described = !description.hostname.is_empty();
+            if is_described && description.engine.format_version < version {
+                old.push(&description.hostname);
+            }
+        }
         if old.is_empty() && self.daemon_format < version {
             old.push(&self.daemon_name);
         }
@@ -111,6 +111,7 @@ impl SwarmFacts {
         self.services.iter().find(|service| service.spec.name == name)
     }
 
+    /// Returns the spec that a service has in the swarm.
     pub(crate) fn deployed(&self, name: &str) -> Option<&ServiceSpec> {
         self.service(name).map(|service| &service.spec)
     }
@@ -125,14 +126,15 @@ impl SwarmFacts {
 
     /// Returns the client's node, unless it takes no tasks.
     pub(crate) fn usable_client_node(&self) -> Option<&str> {
-        let is_drained = |id: &&str| {
-            self.nodes
-                .iter()
-                .any(|node| node.id == *id && node.spec.availability == NodeAvailability::Drain)
-        };
-        self.client_node.as_deref().filter(|id| !is_drained(id))
+        let id = self.client_node.as_deref()?;
+        let is_drained = self
+            .nodes
+            .iter()
+            .any(|node| node.id == id && node.spec.availability == NodeAvailability::Drain);
+        if is_drained { None } else { Some(id) }
     }
 
+    /// Returns the host name of a node, or its ID if the node is unknown.
     #[must_use]
     pub fn hostname<'a>(&'a self, id: &'a str) -> &'a str {
         self.nodes
@@ -142,7 +144,7 @@ impl SwarmFacts {
     }
 }
 
-/// What one node has of a copy.
+/// What one node has of a volume with copies of the project's paths.
 #[derive(Clone, Debug, Default)]
 pub struct CopyOnNode {
     pub volume: String,

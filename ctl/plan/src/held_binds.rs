@@ -1,4 +1,7 @@
 //! The bind mounts in which earlier releases keep data, and the checkout that they came from.
+//!
+//! A bind is *held* if a deployed service mounts it, or if the managers remember it with a service's home, the node
+//! that has the service's state. A new release must find that data, even if it comes from another directory.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,22 +15,26 @@ use crate::directory::{Directory, normalize};
 use crate::facts::SwarmFacts;
 use crate::spec::{binds, found_paths, has_home, refuses_home, source_path};
 
+/// A path on a node that an earlier release of the stack has bound.
 #[derive(Debug)]
 pub(crate) struct HeldBind {
-    /// As the service spells it.
+    /// The source, as the service spells it.
     pub(crate) source: String,
+    /// The normalized source.
     pub(crate) path: PathBuf,
-    /// `None` if every node has it, or if no task has used it yet.
+    /// The node that has the path. `None` if every node has it, or if no task has used it yet.
     pub(crate) node: Option<String>,
     pub(crate) is_writable: bool,
     /// `up` chose to leave it on its node, and not to send it.
     pub(crate) is_left_on_node: bool,
+    /// It may be a path of some checkout, and is not known to be a host path.
     may_be_of_project: bool,
     /// Zero if a service mounts it. Otherwise its place in a home's record, which has the latest paths first.
     age: usize,
 }
 
 impl HeldBind {
+    /// Returns whether a deployed service mounts it now.
     pub(crate) fn is_mounted(&self) -> bool {
         self.age == 0
     }
@@ -41,6 +48,7 @@ pub(crate) struct Holder<'a> {
     pub(crate) bind: &'a HeldBind,
 }
 
+/// All held binds of one stack.
 #[derive(Debug, Default)]
 pub(crate) struct HeldBinds {
     binds: Vec<HeldBind>,
@@ -68,7 +76,8 @@ impl HeldBinds {
         for home in &swarm.homes {
             for (age, source) in (1..).zip(&home.paths) {
                 let path = normalize(Path::new(source));
-                if held.iter().any(|bind| bind.path == path && bind.is_writable) {
+                let is_listed = held.iter().any(|bind| bind.path == path && bind.is_writable);
+                if is_listed {
                     continue;
                 }
                 held.push(HeldBind {
@@ -94,73 +103,109 @@ impl HeldBinds {
         self.binds.iter()
     }
 
-    /// Looks for the other checkout from which the stack was released: the directory that explains the latest, and then
-    /// the most, of the binds that the files no longer name.
+    /// Looks for the other checkout from which the stack was released, given the project's `paths` in this one.
+    ///
+    /// A directory *explains* a bind if one of the project's paths would have that source in it. The result is the
+    /// directory that explains the latest, and then the most, of the binds that the files no longer name.
     pub(crate) fn find_earlier_directory(
         &mut self,
         directory: &Directory,
         paths: &BTreeSet<&Path>,
         host_paths: &[PathBuf],
     ) {
-        let mut unexplained: BTreeMap<&Path, usize> = BTreeMap::new();
+        let unexplained = self.unexplained_binds(directory, paths, host_paths);
+        let relative_paths: Vec<PathBuf> = paths.iter().map(|path| directory.relative(path)).collect();
+        let mut candidates = BTreeSet::new();
+        for relative in &relative_paths {
+            candidates.extend(unexplained.keys().filter_map(|bound| directory_of(bound, relative)));
+        }
+        // The last maximum wins, so the reverse order prefers a directory to those below it.
+        let best = candidates
+            .into_iter()
+            .rev()
+            .max_by_key(|candidate| Score::of(candidate, &relative_paths, &unexplained));
+        self.earlier_directory = best;
+    }
+
+    /// Returns the binds outside this checkout that the files do not name, each with the age of its latest use.
+    fn unexplained_binds(
+        &self,
+        directory: &Directory,
+        paths: &BTreeSet<&Path>,
+        host_paths: &[PathBuf],
+    ) -> BTreeMap<&Path, usize> {
+        let mut ages: BTreeMap<&Path, usize> = BTreeMap::new();
         for bind in self.binds.iter().filter(|bind| bind.may_be_of_project) {
             let is_named = paths.contains(bind.path.as_path()) || host_paths.contains(&bind.path);
             if !is_named && !bind.path.starts_with(&directory.path) {
-                let age = unexplained.entry(&bind.path).or_insert(bind.age);
+                let age = ages.entry(&bind.path).or_insert(bind.age);
                 *age = bind.age.min(*age);
             }
         }
-        let relative: Vec<PathBuf> = paths.iter().map(|path| directory.relative(path)).collect();
-        let mut candidates = BTreeSet::new();
-        for path in &relative {
-            candidates.extend(unexplained.keys().filter_map(|bound| directory_of(bound, path)));
-        }
-        let explanatory_power = |candidate: &&PathBuf| {
-            let places = relative.iter().map(|path| normalize(&candidate.join(path)));
-            let ages: Vec<usize> = places
-                .filter_map(|place| unexplained.get(place.as_path()).copied())
-                .collect();
-            (ages.iter().min().copied().map(Reverse), ages.len())
-        };
-        // The last maximum wins, so this prefers a directory to those below it.
-        self.earlier_directory = candidates.iter().rev().max_by_key(explanatory_power).cloned();
+        ages
     }
 
-    /// Finds the latest bind that `holds` the path, in this checkout or in the earlier one.
+    /// Finds the latest bind that has the data of a project's path, in this checkout or in the earlier one. `holds`
+    /// says whether a bind has the data of a path on its node.
     pub(crate) fn holder(
         &self,
         directory: &Directory,
         path: &Path,
         holds: fn(&Path, &HeldBind) -> bool,
     ) -> Option<Holder<'_>> {
-        let earlier = self
-            .earlier_directory
-            .as_ref()
-            .map(|earlier| normalize(&earlier.join(directory.relative(path))));
-        let mut found = Vec::new();
-        for place in [path.to_owned()].into_iter().chain(earlier) {
-            let candidates = self
-                .binds
-                .iter()
-                .filter(|bind| bind.may_be_of_project || bind.path == place);
-            found.extend(candidates.filter(|bind| holds(&place, bind)).map(|bind| Holder {
-                place: place.clone(),
-                bind,
-            }));
+        let mut places = vec![path.to_owned()];
+        if let Some(earlier) = &self.earlier_directory {
+            places.push(normalize(&earlier.join(directory.relative(path))));
         }
-        found
+        let mut holders = Vec::new();
+        for place in places {
+            for bind in &self.binds {
+                let is_candidate = bind.may_be_of_project || bind.path == place;
+                if is_candidate && holds(&place, bind) {
+                    holders.push(Holder {
+                        place: place.clone(),
+                        bind,
+                    });
+                }
+            }
+        }
+        // Among binds of the same age, one of exactly that path wins.
+        holders
             .into_iter()
             .min_by_key(|holder| (holder.bind.age, holder.bind.path != holder.place))
     }
 
-    /// Returns the spelling that a service has for the path, because another would replace its tasks.
+    /// Returns the path as a deployed service spells it, because another spelling would replace the service's tasks.
     pub(crate) fn spelling(&self, path: &Path) -> String {
         let held = self.binds.iter().find(|bind| bind.path == path);
         held.map_or_else(|| path.display().to_string(), |bind| bind.source.clone())
     }
 }
 
-/// Returns the project directory in which the `relative` path would be `bound`.
+/// How well a directory explains some binds. A greater score is better, and the fields compare in their order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Score {
+    /// The age of the latest bind that it explains.
+    latest: Option<Reverse<usize>>,
+    /// The number of binds that it explains.
+    count: usize,
+}
+
+impl Score {
+    fn of(directory: &Path, relative_paths: &[PathBuf], bind_ages: &BTreeMap<&Path, usize>) -> Self {
+        let mut ages = Vec::new();
+        for relative in relative_paths {
+            let place = normalize(&directory.join(relative));
+            ages.extend(bind_ages.get(place.as_path()).copied());
+        }
+        Self {
+            latest: ages.iter().copied().min().map(Reverse),
+            count: ages.len(),
+        }
+    }
+}
+
+/// Returns the project directory in which the `relative` path would be the absolute path `bound`.
 fn directory_of(bound: &Path, relative: &Path) -> Option<PathBuf> {
     let tail: PathBuf = relative
         .components()
@@ -175,15 +220,19 @@ fn directory_of(bound: &Path, relative: &Path) -> Option<PathBuf> {
         .filter(|part| *part == Component::ParentDir)
         .map(|_| "_")
         .collect();
-    Some(bound.ancestors().nth(tail.iter().count())?.join(unknown))
+    let above_tail = bound.ancestors().nth(tail.iter().count())?;
+    Some(above_tail.join(unknown))
 }
 
-/// A service with a home has `shoal.home.paths-on` if it binds the project's paths.
+/// Returns whether a deployed service's bind may be a path of some checkout.
 fn may_be_of_project(spec: &ServiceSpec, path: &Path) -> bool {
     let is_known_host_path = found_paths(spec).iter().any(|found| found == path);
-    !is_known_host_path && (spec.labels.contains_key(HOME_PATHS_ON) || !has_home(spec))
+    // A service with a home has the label `shoal.home.paths-on` if it binds any of the project's paths.
+    let may_bind_project = spec.labels.contains_key(HOME_PATHS_ON) || !has_home(spec);
+    may_bind_project && !is_known_host_path
 }
 
+/// Returns the node that has a deployed service's bind mounts, if one node has them.
 fn node_of(service: &Service, swarm: &SwarmFacts) -> Option<String> {
     if refuses_home(&service.spec) {
         return None;
@@ -200,7 +249,7 @@ fn last_node(tasks: &[Task], service: &str) -> Option<String> {
             .status
             .container_status
             .as_ref()
-            .is_some_and(|it| !it.container_id.is_empty());
+            .is_some_and(|container| !container.container_id.is_empty());
         task.service_id == service && has_container && task.status.state != TaskState::Rejected
     };
     tasks

@@ -1,7 +1,10 @@
-//! Tells the kinds of a host's paths apart, and finds the node that has a service's host paths.
+//! Finds the node that has a service's host paths, which are the sources of its bind mounts outside the project.
+//!
+//! The client asks all nodes about each host path that is new to the stack. A *holder* is a node that has the path. If
+//! the answers leave it open which node has the service's data, the release is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use shoal_api::types::{NodeHostPaths, ServiceSpec};
 use shoal_values::refusal::Refusal;
@@ -13,7 +16,7 @@ use crate::path_kinds::{is_socket_or_device, is_system_path, may_hold_data};
 use crate::spec::{binds, is_spread, node_constraints, refuses_home, source_path};
 use crate::uses::Uses;
 
-/// The node that has some of a service's host paths.
+/// A node, and those of a service's host paths that tie the service to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Location {
     pub(crate) node: String,
@@ -43,7 +46,12 @@ pub(crate) fn new_host_paths<'a>(input: Input<'a>, uses: &Uses<'_>, held: &HeldB
             .flat_map(binds)
             .map(source_path)
             .collect();
-        for mount in binds(spec).filter(|mount| uses.path_of(mount).is_none() && !mount.source.contains("{{")) {
+        for mount in binds(spec) {
+            let is_project_path = uses.path_of(mount).is_some();
+            let is_template = mount.source.contains("{{");
+            if is_project_path || is_template {
+                continue;
+            }
             let path = source_path(mount);
             let is_recorded = held.iter().any(|bind| bind.is_writable && path.starts_with(&bind.path));
             let is_ordinary = !is_system_path(&path) && !is_socket_or_device(&path, input.disk);
@@ -104,27 +112,26 @@ pub(crate) fn lacking_services(input: Input<'_>, mounts: &[NewHostPath<'_>]) -> 
 
 /// Fails for each path in which the stack has written data on the client's node, and that is gone.
 pub(crate) fn check_present(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Vec<Refusal> {
-    let client = &input.swarm.client_node;
-    let is_held_here = |path: &Path| {
-        held.iter()
-            .any(|it| it.path == path && it.is_writable && it.node == *client)
-    };
-    let paths: BTreeSet<&PathBuf> = uses.host_paths.iter().collect();
-    let is_gone = |path: &&PathBuf| {
-        may_hold_data(path, input.disk) && is_held_here(path) && input.disk.find(path) == Found::Nothing
-    };
-    if client.is_none() || input.intent.uses_checkout {
+    let client_node = &input.swarm.client_node;
+    if client_node.is_none() || input.intent.uses_checkout {
         return Vec::new();
     }
-    paths
-        .into_iter()
-        .filter(is_gone)
-        .map(|path| refuse_vanished(path))
-        .collect()
+    let mut refusals = Vec::new();
+    let paths: BTreeSet<&PathBuf> = uses.host_paths.iter().collect();
+    for path in paths {
+        let was_written_here = held
+            .iter()
+            .any(|bind| bind.path == *path && bind.is_writable && bind.node == *client_node);
+        if was_written_here && may_hold_data(path, input.disk) && input.disk.find(path) == Found::Nothing {
+            refusals.push(refuse_vanished(path));
+        }
+    }
+    refusals
 }
 
 impl NewHostPath<'_> {
-    /// Returns `None` if the path does not limit the choice. `chosen` is the node that the service needs for other data.
+    /// Returns the node that the service must run on for this path, or `None` if the path does not limit the choice.
+    /// `chosen` is the node that the service already needs for other data.
     fn find_node(&self, input: Input<'_>, chosen: Option<&str>) -> Result<Option<String>, Refusal> {
         let answers = &input.swarm.host_paths;
         // The user has said where the service runs.
@@ -132,28 +139,30 @@ impl NewHostPath<'_> {
             return Ok(None);
         }
         let holders = self.holders(answers);
-        let has = |node: &&str| holders.iter().any(|holder| holder.node_id == *node);
         if holders.is_empty() {
-            return self.check_silent_nodes(input, chosen).map(|()| None);
+            self.check_silent_nodes(input, chosen)?;
+            return Ok(None);
         }
+        let is_holder = |node: &str| holders.iter().any(|holder| holder.node_id == node);
         if let Some(node) = chosen {
-            return if has(&node) {
-                Ok(None)
-            } else {
-                self.refuse_unless_empty(input, &holders, Some(node))
-            };
+            if !is_holder(node) {
+                self.refuse_unless_empty(input, &holders, chosen)?;
+            }
+            return Ok(None);
         }
         if self.is_shared_by_all(answers) {
             return Ok(None);
         }
-        match holders[..] {
-            [only] => Ok(Some(only.node_id.clone())),
-            // As in Compose, the path means that of the client's own machine. The service prefers that node anyway.
-            _ if input.swarm.usable_client_node().as_ref().is_some_and(has) => Ok(None),
-            // A task that only reads is rejected by a node without the path, and tries another.
-            _ if !self.is_writable => Ok(None),
-            _ => self.refuse_unless_empty(input, &holders, None),
+        if let [only] = holders[..] {
+            return Ok(Some(only.node_id.clone()));
         }
+        // Several nodes have the path. As in Compose, that of the client's own machine is meant, and the service prefers
+        // that node anyway. A task that only reads is rejected by a node without the path, and tries another.
+        let is_on_client_node = input.swarm.usable_client_node().is_some_and(is_holder);
+        if self.is_writable && !is_on_client_node {
+            self.refuse_unless_empty(input, &holders, None)?;
+        }
+        Ok(None)
     }
 
     /// Returns the nodes that have data at the path, or else those that have an empty directory.
@@ -172,46 +181,52 @@ impl NewHostPath<'_> {
         node.paths.get(&self.key()).is_some_and(|found| !found.is_empty)
     }
 
+    /// Returns whether all nodes that answered see the same directory, as on a network file system.
     fn is_shared_by_all(&self, answers: &[NodeHostPaths]) -> bool {
         let answered: Vec<_> = answers.iter().filter(|node| node.error.is_empty()).collect();
         let found: Vec<_> = answered.iter().map(|node| node.paths.get(&self.key())).collect();
-        // Hosts that were cloned from one image report the same identity for their own directories, so the rest counts too.
-        found.len() > 1 && found.iter().all(|it| *it == found[0])
+        // The whole answers are compared, because hosts that were cloned from one image report the same identity for
+        // their own directories.
+        found.len() > 1 && found.iter().all(|answer| *answer == found[0])
     }
 
+    /// Returns the path as the nodes' answers spell it.
     fn key(&self) -> String {
         self.path.display().to_string()
     }
 
-    /// A new directory on another node would hide the data of a node that has not answered.
+    /// Fails if the path may be on a node that has not answered. A new directory on another node would hide that data.
     fn check_silent_nodes(&self, input: Input<'_>, chosen: Option<&str>) -> Result<(), Refusal> {
-        let has_place = chosen.is_some() || input.swarm.usable_client_node().is_some();
-        let silent = input.swarm.host_paths.iter().find(|node| !node.error.is_empty());
-        match silent {
-            Some(node) if self.is_writable && !has_place && may_hold_data(&self.path, input.disk) => Err(Refusal::new(
-                format!(
-                    "{} mounts {}, which may be on {}: {}",
-                    self.spec.name,
-                    self.key(),
-                    node.hostname,
-                    node.error
-                ),
-                "run the command again when that node is back, or choose a node with a constraint such as \
-                 node.hostname==NAME under deploy.placement.constraints",
-            )),
-            Some(_) | None => Ok(()),
+        let Some(silent) = input.swarm.host_paths.iter().find(|node| !node.error.is_empty()) else {
+            return Ok(());
+        };
+        let is_node_known = chosen.is_some() || input.swarm.usable_client_node().is_some();
+        if is_node_known || !self.is_writable || !may_hold_data(&self.path, input.disk) {
+            return Ok(());
         }
+        Err(Refusal::new(
+            format!(
+                "{} mounts {}, which may be on {}: {}",
+                self.spec.name,
+                self.key(),
+                silent.hostname,
+                silent.error
+            ),
+            "run the command again when that node is back, or choose a node with a constraint such as \
+             node.hostname==NAME under deploy.placement.constraints",
+        ))
     }
 
+    /// Fails if the `holders` have data at the path, which the service might start without.
     fn refuse_unless_empty(
         &self,
         input: Input<'_>,
         holders: &[&NodeHostPaths],
         chosen: Option<&str>,
-    ) -> Result<Option<String>, Refusal> {
+    ) -> Result<(), Refusal> {
         let has_data = holders.iter().any(|node| self.has_data_on(node)) && may_hold_data(&self.path, input.disk);
         if !has_data {
-            return Ok(None);
+            return Ok(());
         }
         let hosts: Vec<&str> = holders.iter().map(|node| node.hostname.as_str()).collect();
         let mut problem = format!(
@@ -221,7 +236,9 @@ impl NewHostPath<'_> {
             hosts.join(" and on ")
         );
         let chosen = chosen.map(|node| input.swarm.hostname(node));
-        problem.extend(chosen.map(|home| format!(", but its other data is on {home}")));
+        if let Some(home) = chosen {
+            problem += &format!(", but its other data is on {home}");
+        }
         let fix = format!(
             "choose the node with a constraint such as node.hostname=={} under deploy.placement.constraints, and copy the \
              data there if you need it",

@@ -21,7 +21,7 @@ pub enum Recreate {
     /// If their definitions or images have changed.
     #[default]
     Changed,
-    /// These even if nothing has changed.
+    /// `--force-recreate`: the named services get new containers even if nothing has changed.
     Forced(Names),
     /// `--no-recreate`: a service that exists keeps its definition, apart from its scale, and is only started.
     Never,
@@ -64,7 +64,7 @@ pub struct Intent {
     pub recreate: Recreate,
     pub builds: Builds,
     pub image_updates: ImageUpdates,
-    /// These get new containers with new anonymous volumes. The old volumes stay on their nodes.
+    /// The services that get new containers with new anonymous volumes. The old volumes stay on their nodes.
     pub renewed: Names,
     /// `--scale`: the number of replicas, by a service's full name.
     pub scale: BTreeMap<String, u64>,

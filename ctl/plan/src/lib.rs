@@ -6,6 +6,13 @@
 //!
 //! Invariant: a path names one directory, whichever services mount it. Data that the swarm holds for a path stays where
 //! it is, unless the user says otherwise.
+//!
+//! The modules use these terms:
+//!
+//! - A *checkout* is a project's directory on one machine. Several checkouts may deploy the same stack.
+//! - A *project path* is the source of a bind mount that belongs to the checkout. Any other source is a *host path*.
+//! - A *copy* is a volume that stands in for project paths. Its *record* says which files were last sent to it.
+//! - A service's *home* is the node that has its state, and on which the managers keep it.
 
 mod anonymous;
 mod copies;
@@ -29,6 +36,7 @@ mod path_kinds;
 mod paths;
 mod plan;
 mod ports;
+mod questions;
 mod secret_files;
 pub mod select;
 mod sent_label;
@@ -45,8 +53,9 @@ pub use intent::{Builds, ImageUpdates, Intent, Meaning, Names, Recreate};
 pub use life_cycle::{keep_mode, let_complete};
 pub use old_swarm::{check_old_swarm, forbid_creation};
 pub use other_stacks::{OtherCopies, OtherCopy, UnreachableCopy};
-pub use plan::{Plan, Questions};
+pub use plan::Plan;
 pub use ports::describe_homes;
+pub use questions::Questions;
 pub use secret_files::{EditedSecret, SecretName, protected_secrets, unedited_secrets};
 pub use sent_paths::{Deployment, Unsent, differs_from_deployed};
 pub use sent_record::{FileRecord, MountedPath, RECORD_PATH, Reconciled, SentRecord, Version};

@@ -50,11 +50,13 @@ impl Intent {
 /// The value of `shoal.compose.container`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ContainerIdentity {
+    /// See [`definition_digest`].
     definition: String,
     generation: u64,
 }
 
 impl ContainerIdentity {
+    /// Returns `None` for a service with a swarm's life cycle, which lacks the label.
     pub(crate) fn of(spec: &ServiceSpec) -> Option<Self> {
         let (definition, generation) = container(spec)?.labels.get(COMPOSE_CONTAINER)?.split_once('-')?;
         Some(Self {
@@ -76,22 +78,32 @@ pub(crate) fn keeps_definition(input: Input<'_>, service: &str) -> bool {
 
 /// Returns whether a container of the service has ended, and nothing is about to replace it.
 pub(crate) fn has_exited(service: &Service, swarm: &SwarmFacts) -> bool {
-    let mut newest: BTreeMap<(u64, &str), &Task> = BTreeMap::new();
-    for task in swarm.tasks.iter().filter(|task| task.service_id == service.id) {
-        let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
-        let known = newest.entry((task.slot, node)).or_insert(task);
-        if task.created_at > known.created_at {
-            *known = task;
-        }
-    }
-    let has_ended_itself = |task: &&Task| {
+    let has_ended_itself = |task: &Task| {
         let has_ended = matches!(
             task.status.state,
             TaskState::Complete | TaskState::Failed | TaskState::Rejected
         );
         has_ended && task.desired_state != TaskState::Remove
     };
-    !is_stopped(&service.spec) && newest.values().any(has_ended_itself)
+    !is_stopped(&service.spec) && newest_tasks(service, swarm).any(has_ended_itself)
+}
+
+/// Returns the newest task of each slot, or of each node for a global service, whose tasks have no slots.
+fn newest_tasks<'a>(service: &Service, swarm: &'a SwarmFacts) -> impl Iterator<Item = &'a Task> {
+    let mut by_slot_and_node: BTreeMap<(u64, &str), &Task> = BTreeMap::new();
+    for task in swarm.tasks.iter().filter(|task| task.service_id == service.id) {
+        let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
+        let newest = by_slot_and_node.entry((task.slot, node)).or_insert(task);
+        if task.created_at > newest.created_at {
+            *newest = task;
+        }
+    }
+    by_slot_and_node.into_values()
+}
+
+/// Returns whether `--force-recreate` applies to the service.
+fn is_forced(intent: &Intent, service: &str) -> bool {
+    matches!(&intent.recreate, Recreate::Forced(names) if names.contains(service))
 }
 
 fn is_stopped(spec: &ServiceSpec) -> bool {
@@ -125,21 +137,9 @@ pub fn keep_mode(spec: &mut ServiceSpec, written: &StackService, deployed: &Serv
 /// Sets the life cycle of a service of the files. `spec` has its image and variables, but still the files' mounts.
 pub(crate) fn define(spec: &mut ServiceSpec, written: &StackService, input: Input<'_>) {
     let deployed = input.swarm.deployed(&spec.name);
-    let earlier = deployed.and_then(ContainerIdentity::of);
-    let definition = definition_digest(spec, written);
-    let is_forced = matches!(&input.intent.recreate, Recreate::Forced(names) if names.contains(&spec.name));
-    let is_recreated = is_forced || input.intent.renewed.contains(&spec.name);
-    let kept = earlier
-        .clone()
-        .filter(|earlier| earlier.definition == definition && !is_recreated);
-    let identity = match (kept, input.intent.meaning) {
-        // `shoal up` leaves a container of Compose alone until it has a reason to replace it.
-        (Some(kept), _) => kept,
-        (None, Meaning::Compose) if input.swarm.is_current() => ContainerIdentity {
-            definition,
-            generation: earlier.map_or(0, |it| it.generation.wrapping_add(1)),
-        },
-        (None, meaning) => return let_complete(spec, written, deployed, meaning),
+    let Some(identity) = next_identity(spec, written, input) else {
+        let_complete(spec, written, deployed, input.intent.meaning);
+        return;
     };
     let labels = &mut container_mut(spec).labels;
     labels.insert(
@@ -155,24 +155,44 @@ pub(crate) fn define(spec: &mut ServiceSpec, written: &StackService, input: Inpu
     stop_first(spec, written);
 }
 
+/// Returns the identity of the service's container after the release, or `None` if it gets a swarm's life cycle.
+fn next_identity(spec: &ServiceSpec, written: &StackService, input: Input<'_>) -> Option<ContainerIdentity> {
+    let earlier = input.swarm.deployed(&spec.name).and_then(ContainerIdentity::of);
+    let definition = definition_digest(spec, written);
+    let must_recreate = is_forced(input.intent, &spec.name) || input.intent.renewed.contains(&spec.name);
+    let is_unchanged = earlier.as_ref().is_some_and(|earlier| earlier.definition == definition);
+    // Even `shoal up` leaves a container of Compose alone until it has a reason to replace it.
+    if is_unchanged && !must_recreate {
+        return earlier;
+    }
+    if input.intent.meaning == Meaning::Swarm || !input.swarm.is_current() {
+        return None;
+    }
+    let generation = earlier.map_or(0, |earlier| earlier.generation.wrapping_add(1));
+    Some(ContainerIdentity { definition, generation })
+}
+
 /// Warns if a container that Compose would keep gets a home, which may be another node than the one with its files.
 pub(crate) fn warn_of_move(spec: &ServiceSpec, swarm: &SwarmFacts) -> Option<String> {
     let deployed = swarm.deployed(&spec.name)?;
     let is_kept = ContainerIdentity::of(spec)? == ContainerIdentity::of(deployed)?;
     let gets_home = has_home(spec) && !has_home(deployed);
-    (is_kept && gets_home && swarm.nodes.len() > 1).then(|| {
-        format!(
-            "WARNING: {} now shares a path with a service that writes to it; if it must change nodes for that, its \
-             files outside volumes stay behind",
-            spec.name
-        )
-    })
+    let may_move = is_kept && gets_home && swarm.nodes.len() > 1;
+    if !may_move {
+        return None;
+    }
+    Some(format!(
+        "WARNING: {} now shares a path with a service that writes to it; if it must change nodes for that, its \
+         files outside volumes stay behind",
+        spec.name
+    ))
 }
 
-/// Covers all that Compose would recreate the container for. The contents of mounted files are not part of that.
+/// Returns a digest of all settings whose change makes Compose recreate the container. The contents of mounted files
+/// are not among them.
 fn definition_digest(spec: &ServiceSpec, written: &StackService) -> String {
     let mut task = spec.task_template.clone();
-    // Its policy is then implied by a dependent's `depends_on`, and would change with the active profiles.
+    // Without `restart`, the policy follows from a dependent's `depends_on`, and would change with the active profiles.
     if written.lacks_restart {
         task.restart_policy = None;
     }
@@ -183,22 +203,24 @@ fn definition_digest(spec: &ServiceSpec, written: &StackService) -> String {
     for mount in mounts.filter(|mount| is_bind(mount)) {
         mount.source = source_path(mount).display().to_string();
     }
-    // They follow from the image, but not every way of pinning it reports the same ones.
+    // The platforms follow from the image, but not every way of pinning it reports the same ones.
     task.placement.get_or_insert_default().platforms.clear();
     short_digest(&serde_json::json!([task, spec.endpoint_spec]).to_string())
 }
 
-/// Lets a service without `restart` stay stopped after it succeeds, if it came from `shoal compose`. `shoal up` restarts
-/// its own.
+/// Lets a service without `restart` stay stopped after it succeeds, if it came from `shoal compose`. A service that
+/// came from `shoal up` is restarted.
 pub fn let_complete(spec: &mut ServiceSpec, written: &StackService, deployed: Option<&ServiceSpec>, meaning: Meaning) {
-    let may_complete = match deployed.map(|deployed| (deployed, &deployed.task_template.restart_policy)) {
-        Some((deployed, Some(policy))) => {
-            let is_of_compose = meaning == Meaning::Compose || ContainerIdentity::of(deployed).is_some();
-            is_of_compose || policy.condition == RestartCondition::OnFailure
-        }
-        // A change would replace the tasks.
-        Some((_, None)) => false,
+    let may_complete = match deployed {
         None => meaning == Meaning::Compose,
+        Some(deployed) => match &deployed.task_template.restart_policy {
+            Some(policy) => {
+                let is_of_compose = meaning == Meaning::Compose || ContainerIdentity::of(deployed).is_some();
+                is_of_compose || policy.condition == RestartCondition::OnFailure
+            }
+            // Adding a policy would replace the tasks.
+            None => false,
+        },
     };
     if written.lacks_restart && may_complete {
         spec.task_template
@@ -214,7 +236,8 @@ fn restart_on(condition: RestartCondition) -> RestartPolicy {
     }
 }
 
-/// Compose stops a container before it starts the next. A route is Shoal's own feature, and is served without a gap.
+/// Makes an update stop a container before it starts the next, as Compose does. A service with a route is exempt,
+/// because routes are Shoal's own feature and are served without a gap.
 fn stop_first(spec: &mut ServiceSpec, written: &StackService) {
     let has_route = [ROUTE, CANARY].iter().any(|label| spec.labels.contains_key(*label));
     if !has_route {
@@ -237,11 +260,12 @@ pub(crate) fn start(spec: &mut ServiceSpec, input: Input<'_>) -> bool {
         }
         return false;
     }
-    let is_forced = matches!(&input.intent.recreate, Recreate::Forced(names) if names.contains(&spec.name));
+
     // Compose starts every container that has exited, including one that runs a single command.
     let has_compose_life_cycle = input.intent.meaning == Meaning::Compose && ContainerIdentity::of(spec).is_some();
     let is_down = has_exited(deployed, input.swarm) || is_stopped(&deployed.spec);
-    is_forced || (has_compose_life_cycle && is_down)
+    let starts_again = has_compose_life_cycle && is_down;
+    starts_again || is_forced(input.intent, &spec.name)
 }
 
 /// Restarts the selected services whose `depends_on` asks for that when a dependency is recreated. Returns a note for each
@@ -257,13 +281,11 @@ pub(crate) fn restart_dependents(request: &mut ReleaseRequest, input: Input<'_>)
         }
     }
     let mut notes = Vec::new();
-    for written in input
-        .stack
-        .services
-        .iter()
-        .filter(|service| input.is_selected(&service.spec.name))
-    {
+    for written in &input.stack.services {
         let name = &written.spec.name;
+        if !input.is_selected(name) {
+            continue;
+        }
         if input.intent.meaning != Meaning::Compose && !written.restarts_with.is_empty() {
             notes.push(format!(
                 "Ignoring `restart` in the depends_on of {name}, which only `shoal compose` applies"

@@ -1,4 +1,7 @@
 //! Replaces the bind mounts of a project's paths with what was decided for them.
+//!
+//! A path stays a bind mount, becomes a part of a volume, or is sent with the release as an image, a config or a
+//! secret. This module also decides whether a node may create the missing source of a bind mount.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +20,9 @@ use crate::homes::can_run_on_client_node;
 use crate::path_kinds::{is_socket_or_device, is_system_path, may_hold_data};
 use crate::paths::{Decisions, Storage, has_state};
 use crate::sent_label::{SentPath, SentPaths};
-use crate::spec::{binds, container_mut, has_home, is_bind, is_spread, source_path, targets};
+use crate::spec::{
+    binds, container_mut, creates_source, has_home, is_bind, is_spread, source_path, target_path, targets,
+};
 use crate::transfers::{Images, InlineFile, Transfers};
 use crate::uses::Uses;
 
@@ -33,8 +38,9 @@ pub(crate) struct Mounter<'a> {
 /// What became of a service's paths.
 #[derive(Debug, Default)]
 pub(crate) struct Mounted {
-    /// The node that has those that are bind mounts.
+    /// The node that has the paths that stay bind mounts.
     pub(crate) node: Option<String>,
+    /// The paths that are sent with the release.
     pub(crate) immutable: SentPaths,
 }
 
@@ -49,13 +55,10 @@ impl Mounter<'_> {
         let container = container_mut(spec);
         let mut mounted = Mounted::default();
         for mount in std::mem::take(&mut container.mounts) {
-            match self
-                .uses
-                .path_of(&mount)
-                .filter(|_| is_bind(&mount) && is_chosen(&mount))
-            {
-                Some(path) => self.add(container, mount, path, &mut mounted),
-                None => container.mounts.push(mount),
+            let is_rewritten = is_bind(&mount) && is_chosen(&mount);
+            match self.uses.path_of(&mount) {
+                Some(path) if is_rewritten => self.add(container, mount, path, &mut mounted),
+                Some(_) | None => container.mounts.push(mount),
             }
         }
         for (path, mount) in nested {
@@ -64,10 +67,13 @@ impl Mounter<'_> {
         mounted
     }
 
+    /// Gives the container the mount, config or secret that takes the place of a bind mount of the project's `path`.
     fn add(&self, container: &mut ContainerSpec, bind: Mount, path: &Path, mounted: &mut Mounted) {
         match self.decisions.get(path) {
             Some(Storage::Bind { source, node, .. }) => {
-                mounted.node = mounted.node.take().or(node.clone());
+                if mounted.node.is_none() {
+                    mounted.node.clone_from(node);
+                }
                 container.mounts.push(Mount {
                     source: source.clone(),
                     ..bind
@@ -111,7 +117,9 @@ impl Mounter<'_> {
             .fills
             .get(&volume.name)
             .or(volume.fill_image(self.input.swarm));
-        labels.extend(image.map(|image| (FILL_FROM.to_owned(), image.clone())));
+        if let Some(image) = image {
+            labels.insert(FILL_FROM.to_owned(), image.clone());
+        }
         Mount {
             kind: Some(MountType::Volume),
             source: volume.name.clone(),
@@ -130,32 +138,35 @@ impl Mounter<'_> {
     /// Returns mounts of the paths that are below a mounted directory but live apart from it. Without them, a service
     /// that backs up `./data` would not see what a database writes to `./data/db`.
     fn nested_state(&self, spec: &ServiceSpec, is_chosen: &dyn Fn(&Mount) -> bool) -> Vec<(&PathBuf, Mount)> {
-        let mut taken = targets(spec);
+        let mut taken_targets = targets(spec);
         let mut nested = Vec::new();
-        for mount in binds(spec).filter(|mount| is_chosen(mount)) {
-            let Some((source, outer)) = self.uses.path_of(mount).and_then(|it| self.decisions.get_key_value(it)) else {
+        for outer_mount in binds(spec).filter(|mount| is_chosen(mount)) {
+            let Some(outer_path) = self.uses.path_of(outer_mount) else {
                 continue;
             };
-            let target = normalize(Path::new(&mount.target));
-            for (path, inner) in self
-                .decisions
-                .iter()
-                .filter(|(path, inner)| has_state(path, inner, self.uses))
-            {
-                let Ok(below) = path.strip_prefix(source) else { continue };
-                let place = target.join(below);
-                let is_covered = taken
-                    .iter()
-                    .any(|it| *it != target && it.starts_with(&target) && place.starts_with(it));
-                if !shows(outer, inner) && !is_covered {
-                    nested.push((
-                        path,
-                        Mount {
-                            target: place.display().to_string(),
-                            ..mount.clone()
-                        },
-                    ));
-                    taken.push(place);
+            let Some(outer_storage) = self.decisions.get(outer_path) else {
+                continue;
+            };
+            let outer_target = target_path(outer_mount);
+            for (path, storage) in self.decisions {
+                let Ok(below) = path.strip_prefix(outer_path) else {
+                    continue;
+                };
+                if !has_state(path, storage, self.uses) || shows(outer_storage, storage) {
+                    continue;
+                }
+                let target = outer_target.join(below);
+                let has_other_mount = taken_targets.iter().any(|taken| {
+                    let is_below_outer = *taken != outer_target && taken.starts_with(&outer_target);
+                    is_below_outer && target.starts_with(taken)
+                });
+                if !has_other_mount {
+                    let mount = Mount {
+                        target: target.display().to_string(),
+                        ..outer_mount.clone()
+                    };
+                    nested.push((path, mount));
+                    taken_targets.push(target);
                 }
             }
         }
@@ -164,39 +175,46 @@ impl Mounter<'_> {
 
     /// Lets a node create a missing source only if that node is the service's home, and the path has never held data.
     pub(crate) fn allow_creation(&self, spec: &mut ServiceSpec, held: &HeldBinds) {
-        let Input { swarm, disk, .. } = self.input;
+        let swarm = self.input.swarm;
         let deployed = swarm.deployed(&spec.name);
         let has_home = has_home(spec);
-        let runs_here = can_run_on_client_node(spec, swarm);
-        set_creation(spec, &|mount, is_requested| {
-            // A change of the option would replace the tasks.
-            if let Some(known) = deployed
-                .into_iter()
-                .flat_map(binds)
-                .find(|known| known.source == mount.source)
-            {
-                return has_home
-                    && known
-                        .bind_options
-                        .as_ref()
-                        .is_some_and(|options| options.create_mountpoint);
-            }
-            let path = source_path(mount);
-            if !is_requested || !has_home || is_system_path(&path) || is_socket_or_device(&path, disk) {
+        let runs_on_client_node = can_run_on_client_node(spec, swarm);
+        set_creation(spec, &|mount| {
+            if !has_home {
                 return false;
             }
-            let is_source = |it: &Storage| matches!(it, Storage::Bind { source, .. } if *source == mount.source);
-            let is_of_project = self.decisions.values().any(is_source);
-            if !may_hold_data(&path, disk) && !is_of_project {
-                return true;
+            let mut deployed_binds = deployed.into_iter().flat_map(binds);
+            match deployed_binds.find(|deployed| deployed.source == mount.source) {
+                // A change of the option would replace the tasks.
+                Some(deployed) => creates_source(deployed),
+                None => creates_source(mount) && self.may_create(mount, held, runs_on_client_node),
             }
-            let had_data = held
-                .iter()
-                .any(|bind| bind.node.is_some() && bind.path.starts_with(&path));
-            let exists = runs_here && disk.find(&path) != Found::Nothing;
-            let is_wanted_empty = self.input.intent.uses_checkout && runs_here;
-            !exists && (!had_data || is_wanted_empty)
         });
+    }
+
+    /// Returns whether an empty directory at the source of a new bind mount would hide no data.
+    fn may_create(&self, mount: &Mount, held: &HeldBinds, runs_on_client_node: bool) -> bool {
+        let disk = self.input.disk;
+        let path = source_path(mount);
+        if is_system_path(&path) || is_socket_or_device(&path, disk) {
+            return false;
+        }
+        let is_of_project = self
+            .decisions
+            .values()
+            .any(|storage| matches!(storage, Storage::Bind { source, .. } if *source == mount.source));
+        if !may_hold_data(&path, disk) && !is_of_project {
+            return true;
+        }
+        let exists = runs_on_client_node && disk.find(&path) != Found::Nothing;
+        if exists {
+            return false;
+        }
+        let had_data = held
+            .iter()
+            .any(|bind| bind.node.is_some() && bind.path.starts_with(&path));
+        let is_wanted_empty = self.input.intent.uses_checkout && runs_on_client_node;
+        !had_data || is_wanted_empty
     }
 }
 
@@ -212,6 +230,7 @@ fn shows(outer: &Storage, inner: &Storage) -> bool {
     }
 }
 
+/// Gives the container a small file at `target`, as a secret or a config.
 fn refer_to_file(container: &mut ContainerSpec, file: &InlineFile, target: &str) {
     let target = Some(FileTarget {
         name: normalize(Path::new(target)).display().to_string(),
@@ -235,16 +254,21 @@ fn refer_to_file(container: &mut ContainerSpec, file: &InlineFile, target: &str)
     }
 }
 
-/// Sets whether nodes create each missing bind source. `creates` also gets what the file asks for.
-pub(crate) fn set_creation(spec: &mut ServiceSpec, creates: &dyn Fn(&Mount, bool) -> bool) {
+/// Sets for each bind mount whether a node creates its source if that is missing.
+pub(crate) fn set_creation(spec: &mut ServiceSpec, creates: &dyn Fn(&Mount) -> bool) {
     let mounts = spec
         .task_template
         .container_spec
         .iter_mut()
         .flat_map(|container| &mut container.mounts);
     for mount in mounts.filter(|mount| is_bind(mount)) {
-        let mut options = mount.bind_options.take().unwrap_or_default();
-        options.create_mountpoint = creates(mount, options.create_mountpoint);
-        mount.bind_options = (options != BindOptions::default()).then_some(options);
+        let create_mountpoint = creates(mount);
+        let options = BindOptions {
+            create_mountpoint,
+            ..mount.bind_options.take().unwrap_or_default()
+        };
+        if options != BindOptions::default() {
+            mount.bind_options = Some(options);
+        }
     }
 }

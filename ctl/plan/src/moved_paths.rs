@@ -13,9 +13,10 @@ use crate::facts::{Found, Input};
 use crate::transfers::CopyUpdate;
 use crate::uses::Uses;
 
-/// Checks one path that the stack has no data for yet. `volumes` may be the stack's copies.
+/// Refuses a path that the stack has no data for yet, if a path in one of its copies, `volumes`, has vanished from the
+/// checkout.
 pub(crate) fn check(input: Input<'_>, uses: &Uses<'_>, volumes: &[CopyVolume], new: &Path) -> Option<Refusal> {
-    // The result of a rename exists.
+    // A path that does not exist cannot be the result of a rename.
     if input.intent.uses_checkout || input.disk.find(new) == Found::Nothing {
         return None;
     }
@@ -57,10 +58,11 @@ pub(crate) fn check_restored(input: Input<'_>, update: &CopyUpdate) -> Option<Re
         writable.any(|mount| volume.mounted_path(mount) == path)
     };
     // After `down`, no service shows what was mounted. A path is then new only if a command has succeeded without it.
-    let is_first_command = record.reconciled.iter().all(|it| it.recovered_at != recovered_at);
+    let is_first_command = record.reconciled.iter().all(|entry| entry.recovered_at != recovered_at);
     let has_files = |path: &Path| !matches!(input.disk.find(path), Found::Nothing | Found::EmptyDirectory);
     let (lacking, _) = update.paths.iter().find(|(path, mounted)| {
-        let may_have_been_mounted = is_deployed(path) || (is_first_command && mounted.is_written && has_files(path));
+        let may_have_earlier_data = is_first_command && mounted.is_written && has_files(path);
+        let may_have_been_mounted = is_deployed(path) || may_have_earlier_data;
         may_have_been_mounted && !is_recorded(path)
     })?;
     Some(Refusal::new(
@@ -81,7 +83,7 @@ fn vanished_path(input: Input<'_>, uses: &Uses<'_>, volume: &CopyVolume) -> Opti
         let sent = record.files.get(inner).and_then(|file| file.sent.as_ref());
         let was_in_checkout = sent.is_some_and(|sent| !sent.checkout.is_empty());
         let is_gone = input.disk.find(&path) == Found::Nothing || input.disk.resolve(&path) != path;
-        let is_mounted = uses.all.iter().any(|it| overlap(&it.path, &path));
+        let is_mounted = uses.all.iter().any(|used| overlap(&used.path, &path));
         if mounted.is_written && was_in_checkout && is_gone && !is_mounted {
             return Some(path);
         }

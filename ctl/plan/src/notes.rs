@@ -1,4 +1,4 @@
-//! Tells the user what becomes of each path.
+//! Words the lines that tell the user where each path of the project lives, and why.
 
 use std::path::Path;
 
@@ -10,6 +10,7 @@ use crate::uses::Uses;
 /// The start of a line that is printed even with `--quiet`.
 pub(crate) const WARNING: &str = "WARNING: ";
 
+/// Returns the line that says where a path of the project lives.
 pub(crate) fn describe(input: Input<'_>, uses: &Uses<'_>, path: &Path, storage: &Storage) -> String {
     let swarm = input.swarm;
     let name = Directory::of(input.stack).relative(path).display().to_string();
@@ -56,6 +57,7 @@ pub(crate) fn describe(input: Input<'_>, uses: &Uses<'_>, path: &Path, storage: 
     }
 }
 
+/// Returns the warning for a path to which only a one-off task writes.
 pub(crate) fn describe_output(relative: &Path) -> String {
     let name = relative.display();
     format!("{WARNING}the command writes to the swarm's copy of {name}; `shoal compose fetch {name}` brings it here")

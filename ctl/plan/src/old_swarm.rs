@@ -1,4 +1,5 @@
-//! Checks a project for a swarm in which some node predates homes. Such a swarm gets the mounts as they are written.
+//! Checks a project for a swarm in which some node is too old to keep a service with its data. Such a swarm gets the
+//! mounts as they are written.
 
 use std::path::Path;
 
@@ -9,7 +10,7 @@ use shoal_values::refusal::Refusal;
 
 use crate::facts::{HOMES_VERSION, SwarmFacts};
 use crate::mounts::set_creation;
-use crate::spec::{binds, mounts, node_constraints};
+use crate::spec::{binds, container, mounts, node_constraints};
 
 /// Returns the warnings to print.
 ///
@@ -21,7 +22,8 @@ pub fn check_old_swarm(stack: &Stack, swarm: &SwarmFacts) -> Result<Vec<String>,
     let mut refusals = Vec::new();
     for StackService { spec, .. } in &stack.services {
         // A service that has these features would lose its data without them.
-        if let Some(feature) = new_feature(spec).or_else(|| new_feature(swarm.deployed(&spec.name)?)) {
+        let deployed_feature = swarm.deployed(&spec.name).and_then(new_feature);
+        if let Some(feature) = new_feature(spec).or(deployed_feature) {
             let problem = format!(
                 "service {} has {feature}, which needs format version {HOMES_VERSION}",
                 spec.name
@@ -42,36 +44,37 @@ pub fn check_old_swarm(stack: &Stack, swarm: &SwarmFacts) -> Result<Vec<String>,
 
 /// Keeps nodes from creating missing bind sources. Without a home, each would create its own empty directory.
 pub fn forbid_creation(spec: &mut ServiceSpec) {
-    set_creation(spec, &|_, _| false);
+    set_creation(spec, &|_| false);
 }
 
 /// Names something in the spec that an older node would ignore.
 fn new_feature(spec: &ServiceSpec) -> Option<String> {
-    let of_container = spec
-        .task_template
-        .container_spec
-        .iter()
-        .map(|container| &container.labels);
-    let of_volumes = mounts(spec).filter_map(|mount| Some(&mount.volume_options.as_ref()?.labels));
-    let keys = [&spec.labels]
-        .into_iter()
-        .chain(of_container)
-        .chain(of_volumes)
-        .flat_map(|labels| labels.keys());
     // Static addresses are dropped with a warning instead.
-    let mut rows = keys
-        .filter(|key| *key != label::VIRTUAL_IPS)
-        .filter_map(|key| label::find(key));
-    if let Some(row) = rows.find(|row| row.manager_format.max(row.worker_format) >= HOMES_VERSION) {
-        let is_namespace = row.key == label::NAMESPACES;
-        return Some(format!(
-            "{}the label {}",
-            if is_namespace { "a shared namespace, by " } else { "" },
-            row.key
-        ));
+    let keys = label_keys(spec).into_iter().filter(|key| *key != label::VIRTUAL_IPS);
+    for row in keys.filter_map(|key| label::find(key)) {
+        let needed_version = row.manager_format.max(row.worker_format);
+        if needed_version < HOMES_VERSION {
+            continue;
+        }
+        if row.key == label::NAMESPACES {
+            return Some(format!("a shared namespace, by the label {}", row.key));
+        }
+        return Some(format!("the label {}", row.key));
     }
     let mount = mounts(spec).find(|mount| mount.kind == Some(MountType::Image))?;
     Some(format!("an image mount at {}", mount.target))
+}
+
+/// Returns the keys of the labels of a service, its container and its volumes.
+fn label_keys(spec: &ServiceSpec) -> Vec<&String> {
+    let mut keys: Vec<&String> = spec.labels.keys().collect();
+    if let Some(container) = container(spec) {
+        keys.extend(container.labels.keys());
+    }
+    for options in mounts(spec).filter_map(|mount| mount.volume_options.as_ref()) {
+        keys.extend(options.labels.keys());
+    }
+    keys
 }
 
 /// The project's files are only on this machine. Mounting them is refused unless the task may well run here.

@@ -57,19 +57,7 @@ pub(crate) fn check_unreachable(input: Input<'_>, copy: &UnreachableCopy) -> Res
 
 /// Checks one path that this stack has no copy of yet. Returns a warning, if there is one.
 pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Result<Option<String>, Refusal> {
-    let origins: Vec<String> = path
-        .ancestors()
-        .filter_map(|base| origin_below(input, base, path))
-        .collect();
-    let is_same = |origin: &String| origins.iter().any(|own| overlap(own.as_ref(), origin.as_ref()));
-    let has_written = |other: &&OtherCopy| {
-        other
-            .record
-            .paths
-            .values()
-            .any(|it| it.is_written && it.origins.iter().any(is_same))
-    };
-    let Some(OtherCopy { stack: other, .. }) = others.iter().find(has_written) else {
+    let Some(OtherCopy { stack: other, .. }) = find_written_copy(input, path, others) else {
         return Ok(None);
     };
     if input.intent.uses_checkout {
@@ -98,4 +86,18 @@ pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Resu
              project; to start a separate copy from the files here, add --use-checkout"
         ),
     ))
+}
+
+/// Finds a copy that was made from the local path, and to which services could write.
+fn find_written_copy<'a>(input: Input<'_>, path: &Path, copies: &'a [OtherCopy]) -> Option<&'a OtherCopy> {
+    // The other project's directory is unknown, so its record may name the path relative to any directory above it.
+    let own_origins: Vec<String> = path
+        .ancestors()
+        .filter_map(|base| origin_below(input, base, path))
+        .collect();
+    let is_own_origin = |origin: &String| own_origins.iter().any(|own| overlap(Path::new(own), Path::new(origin)));
+    copies.iter().find(|copy| {
+        let mut written = copy.record.paths.values().filter(|mounted| mounted.is_written);
+        written.any(|mounted| mounted.origins.iter().any(is_own_origin))
+    })
 }

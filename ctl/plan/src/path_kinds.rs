@@ -5,18 +5,44 @@ use std::path::Path;
 use crate::facts::{Disk, Found};
 
 /// Paths that every host has, with what is below them. A service that mounts one wants that of the host it runs on.
-const SYSTEM_PATHS: &str = "/proc /sys /boot /lib/modules /usr/lib/modules /usr/src /etc/localtime /etc/timezone \
-    /usr/share/zoneinfo /etc/machine-id /etc/hostname /etc/hosts /etc/resolv.conf /etc/os-release /etc/passwd /etc/group \
-    /etc/ssl/certs /etc/ca-certificates /usr/share/ca-certificates /etc/pki/ca-trust /usr/share/fonts /run/udev \
-    /dev/null /dev/zero /dev/random /dev/urandom /dev/log /dev/kmsg";
+const SYSTEM_PATHS: &[&str] = &[
+    "/proc",
+    "/sys",
+    "/boot",
+    "/lib/modules",
+    "/usr/lib/modules",
+    "/usr/src",
+    "/etc/localtime",
+    "/etc/timezone",
+    "/usr/share/zoneinfo",
+    "/etc/machine-id",
+    "/etc/hostname",
+    "/etc/hosts",
+    "/etc/resolv.conf",
+    "/etc/os-release",
+    "/etc/passwd",
+    "/etc/group",
+    "/etc/ssl/certs",
+    "/etc/ca-certificates",
+    "/usr/share/ca-certificates",
+    "/etc/pki/ca-trust",
+    "/usr/share/fonts",
+    "/run/udev",
+    "/dev/null",
+    "/dev/zero",
+    "/dev/random",
+    "/dev/urandom",
+    "/dev/log",
+    "/dev/kmsg",
+];
 
 pub(crate) fn is_system_path(path: &Path) -> bool {
     path == Path::new("/")
         || path == Path::new("/dev/shm")
-        || SYSTEM_PATHS.split(' ').any(|system| path.starts_with(system))
+        || SYSTEM_PATHS.iter().any(|system| path.starts_with(system))
 }
 
-/// Judges by the name too, because the path may exist only on the nodes.
+/// Returns whether the path is a socket or a device. Its name counts too, because it may exist only on the nodes.
 pub(crate) fn is_socket_or_device(path: &Path, disk: &dyn Disk) -> bool {
     let is_device = path.starts_with("/dev") && !path.starts_with("/dev/shm");
     let is_named_as_socket = path
@@ -25,12 +51,12 @@ pub(crate) fn is_socket_or_device(path: &Path, disk: &dyn Disk) -> bool {
     is_device || is_named_as_socket || disk.find(path) == Found::Socket
 }
 
-/// Returns whether the path's loss would be one of data. A reboot empties the directories for temporary files.
+/// Returns whether losing the path could lose data. Temporary directories do not count, because a reboot empties them.
 pub(crate) fn may_hold_data(path: &Path, disk: &dyn Disk) -> bool {
     let is_in_temporary = ["/run", "/var/run", "/tmp", "/dev/shm"]
         .into_iter()
         .any(|base| path.starts_with(base));
-    // Desktops mount removable disks there.
+    // Desktops mount removable disks under /run/media.
     let is_temporary = is_in_temporary && !path.starts_with("/run/media");
     !is_system_path(path) && !is_socket_or_device(path, disk) && !is_temporary
 }

@@ -3,6 +3,9 @@
 //! A path that the swarm already has data for stays where it is. Otherwise, a path in the project's directory that no
 //! service can write to becomes an immutable copy. Any other is the real path if the client runs on a node, and a part of
 //! the stack's copy if it runs elsewhere.
+//!
+//! An *immutable copy* is sent with each release. The *stack's copy* is a volume that gets the checkout's edits. A bind
+//! or a volume is *held* if an earlier release has left data in it.
 
 mod checkouts;
 mod placement;
@@ -10,6 +13,7 @@ mod placement;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use shoal_api::types::ServiceSpec;
 use shoal_values::refusal::Refusal;
 
 use self::checkouts::Verdict;
@@ -57,17 +61,13 @@ pub(crate) enum BindReason {
     Unsendable(String),
 }
 
-/// By path, so a directory comes before what it contains.
+/// Where each path lives. The order of the keys puts a directory before what it contains.
 pub(crate) type Decisions = BTreeMap<PathBuf, Storage>;
 
 /// Decides for every path. A problem with a path is a refusal only if the command mounts that path.
 pub(crate) fn decide(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Result<Decisions, Vec<Refusal>> {
     let directory = Directory::of(input.stack);
-    let mut deployed_as_immutable = BTreeSet::new();
-    for service in input.swarm.deployed_services() {
-        let sent = sent_paths(input, &service.spec).into_values();
-        deployed_as_immutable.extend(sent.map(|sent| normalize(&directory.path.join(sent.path))));
-    }
+    let deployed_as_immutable = deployed_as_immutable(input, &directory);
     let mut decider = Decider {
         input,
         uses,
@@ -81,23 +81,47 @@ pub(crate) fn decide(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Res
     for path in uses.paths() {
         match decider.choose(path) {
             Ok(Storage::Immutable { reason, .. }) => immutable.push((path, reason)),
-            Ok(storage) => decider.decisions.extend([(path.to_owned(), storage)]),
+            Ok(storage) => {
+                decider.decisions.insert(path.to_owned(), storage);
+            }
             Err(refusal) => problems.push((path, refusal)),
         }
     }
-    // These come last, because they leave out the paths below them that live elsewhere.
+    // The immutable paths come last, because they leave out the paths below them that live elsewhere.
     for (path, reason) in immutable {
         match decider.complete_immutable(path, reason) {
-            Ok(storage) => decider.decisions.extend([(path.to_owned(), storage)]),
+            Ok(storage) => {
+                decider.decisions.insert(path.to_owned(), storage);
+            }
             Err(refusal) => problems.push((path, refusal)),
         }
     }
-    problems.retain(|(path, _)| uses.all.iter().any(|it| it.is_released && path.starts_with(&it.path)));
-    if problems.is_empty() {
+    let mut refusals = Vec::new();
+    for (path, refusal) in problems {
+        let is_mounted = uses
+            .all
+            .iter()
+            .any(|used| used.is_released && path.starts_with(&used.path));
+        if is_mounted {
+            refusals.push(refusal);
+        }
+    }
+    if refusals.is_empty() {
         Ok(decider.decisions)
     } else {
-        Err(problems.into_iter().map(|(_, it)| it).collect())
+        Err(refusals)
     }
+}
+
+/// Returns the paths of which the deployed services have immutable copies.
+fn deployed_as_immutable(input: Input<'_>, directory: &Directory) -> BTreeSet<PathBuf> {
+    let mut paths = BTreeSet::new();
+    for service in input.swarm.deployed_services() {
+        for sent in sent_paths(input, &service.spec).into_values() {
+            paths.insert(normalize(&directory.path.join(sent.path)));
+        }
+    }
+    paths
 }
 
 /// Returns whether the path has data of services, which a directory above it must show too.
@@ -109,12 +133,14 @@ pub(crate) fn has_state(path: &Path, storage: &Storage, uses: &Uses<'_>) -> bool
     }
 }
 
+/// Chooses the storage of one path after another, each directory before the paths in it.
 struct Decider<'a> {
     input: Input<'a>,
     uses: &'a Uses<'a>,
     held: &'a HeldBinds,
     directory: Directory,
     deployed_as_immutable: BTreeSet<PathBuf>,
+    /// The decisions so far.
     decisions: Decisions,
 }
 
@@ -127,6 +153,8 @@ impl Decider<'_> {
         }
     }
 
+    /// Chooses for a path that a service can write to. Existing data decides first, then the storage of a directory
+    /// above the path, and then where its services can run.
     fn choose_for_written(&self, path: &Path) -> Result<Storage, Refusal> {
         let copy = self.held_copy(path);
         // A bind that only a home's record remembers is older than the copy.
@@ -142,21 +170,8 @@ impl Decider<'_> {
             self.check_is_only_copy(path, &copy)?;
             return Ok(Storage::Copy(copy));
         }
-        match path.ancestors().find_map(|parent| self.decisions.get_key_value(parent)) {
-            Some((
-                parent,
-                Storage::Bind {
-                    source,
-                    node,
-                    reason: BindReason::Kept,
-                },
-            )) => {
-                let place = Path::new(source).join(path.strip_prefix(parent).unwrap_or(path));
-                return Ok(self.kept_bind(&normalize(&place), node.clone()));
-            }
-            Some((_, Storage::Bind { .. })) => return self.bind_here(path),
-            Some((_, Storage::Copy(volume))) => return Ok(Storage::Copy(volume.clone())),
-            Some((_, Storage::Immutable { .. })) | None => {}
+        if let Some(storage) = self.storage_from_parent(path)? {
+            return Ok(storage);
         }
         let placement = self.placement(path);
         if placement.fits_client_node() {
@@ -169,21 +184,38 @@ impl Decider<'_> {
         self.new_copy(path)
     }
 
+    /// Returns the storage that a path shares with the nearest directory above it that has been decided, if any.
+    fn storage_from_parent(&self, path: &Path) -> Result<Option<Storage>, Refusal> {
+        let Some((parent, storage)) = path.ancestors().find_map(|parent| self.decisions.get_key_value(parent)) else {
+            return Ok(None);
+        };
+        match storage {
+            Storage::Bind { source, node, reason } if *reason == BindReason::Kept => {
+                let below_parent = path.strip_prefix(parent).unwrap_or(path);
+                let place = normalize(&Path::new(source).join(below_parent));
+                Ok(Some(self.kept_bind(&place, node.clone())))
+            }
+            Storage::Bind { .. } => self.bind_here(path).map(Some),
+            Storage::Copy(volume) => Ok(Some(Storage::Copy(volume.clone()))),
+            Storage::Immutable { .. } => Ok(None),
+        }
+    }
+
+    /// Chooses for a path that no service can write to as a whole.
     fn choose_for_read_only(&self, path: &Path) -> Result<Storage, Refusal> {
         // What services wrote earlier is still the path's data, unless the user has since released it as immutable.
-        let is_settled = self.deployed_as_immutable.contains(path);
-        if let Some(holder) = self
-            .held
-            .holder(&self.directory, path, |place, bind| place == bind.path)
-            && !is_settled
+        let was_made_immutable = self.deployed_as_immutable.contains(path);
+        if !was_made_immutable
+            && let Some(holder) = self.exact_bind(path)
             && checkouts::judge_read_only(self.input, path, &holder) == Verdict::EarlierPlace
         {
             return Ok(self.kept_bind(&holder.place, holder.bind.node.clone()));
         }
-        if let Some(copy) = self.held_copy(path)
-            && (!is_settled || copy.record(self.input.swarm).is_some())
-        {
-            return Ok(Storage::Copy(copy));
+        if let Some(copy) = self.held_copy(path) {
+            let has_record = copy.record(self.input.swarm).is_some();
+            if has_record || !was_made_immutable {
+                return Ok(Storage::Copy(copy));
+            }
         }
         let is_inside = path.starts_with(&self.directory.path);
         if is_inside && !self.uses.is_partly_written(path) {
@@ -201,6 +233,8 @@ impl Decider<'_> {
         }
     }
 
+    /// Leaves out of an immutable path what lives elsewhere. A path that cannot be sent stays a bind mount, if its
+    /// services can run on the client's node.
     fn complete_immutable(&self, path: &Path, reason: ImmutableReason) -> Result<Storage, Refusal> {
         self.check_exists(path)?;
         let left_out = self.state_below(path);
@@ -222,21 +256,30 @@ impl Decider<'_> {
         client.is_some() && self.held.iter().any(|bind| bind.path == path && is_here(bind))
     }
 
-    fn state_below(&self, path: &Path) -> Vec<PathBuf> {
-        let below = self.decisions.iter().filter(|(other, _)| other.starts_with(path));
-        below
-            .filter(|(other, storage)| has_state(other, storage, self.uses))
-            .map(|(other, _)| other.clone())
+    /// Returns the decided paths at or below `directory` that have data of services.
+    fn state_below(&self, directory: &Path) -> Vec<PathBuf> {
+        self.decisions
+            .iter()
+            .filter(|(path, storage)| path.starts_with(directory) && has_state(path, storage, self.uses))
+            .map(|(path, _)| path.clone())
             .collect()
     }
 
+    /// Finds an earlier release's bind of exactly this path.
+    fn exact_bind(&self, path: &Path) -> Option<Holder<'_>> {
+        self.held
+            .holder(&self.directory, path, |place, bind| place == bind.path)
+    }
+
+    /// Finds an earlier release's bind through which services could write to the path, or to a part of it.
     fn written_bind(&self, path: &Path) -> Option<Holder<'_>> {
         self.held.holder(&self.directory, path, |place, bind| {
             bind.is_writable && overlap(place, &bind.path)
         })
     }
 
-    /// A client from before format version 17 does not know the stack's copy, and makes another volume for the path.
+    /// Fails if two volumes have data for the path. That happens when a client from before format version 17, which
+    /// does not know the stack's copy, makes another volume for it.
     fn check_is_only_copy(&self, path: &Path, copy: &CopyVolume) -> Result<(), Refusal> {
         let is_written_in = |other: &CopyVolume| {
             let mounted = other
@@ -267,27 +310,35 @@ impl Decider<'_> {
         let mut candidates = path
             .ancestors()
             .flat_map(|root| CopyVolume::named_after(&self.directory, root));
-        candidates
-            .find(|copy| copy.exists_in(swarm) && copy.holds(path, swarm) && (!is_file || copy.can_hold_file(path)))
+        candidates.find(|copy| {
+            let fits_kind = !is_file || copy.can_hold_file(path);
+            copy.exists_in(swarm) && copy.holds(path, swarm) && fits_kind
+        })
     }
 
     /// Returns whether something below the path lives where the path itself cannot: in another volume, or in a bind that
     /// is not this checkout's.
     fn has_part_elsewhere(&self, path: &Path) -> bool {
-        self.uses.at_or_below(path).filter(|it| it.path != path).any(|part| {
-            let is_kept =
-                |holder| checkouts::judge_written(self.input, &part.path, &holder) == Ok(Verdict::EarlierPlace);
-            self.held_copy(&part.path).is_some() || self.written_bind(&part.path).is_some_and(is_kept)
-        })
+        let mut parts = self.uses.at_or_below(path).filter(|part| part.path != path);
+        parts.any(|part| self.held_copy(&part.path).is_some() || self.stays_in_earlier_bind(&part.path))
     }
 
+    fn stays_in_earlier_bind(&self, path: &Path) -> bool {
+        let Some(holder) = self.written_bind(path) else {
+            return false;
+        };
+        checkouts::judge_written(self.input, path, &holder) == Ok(Verdict::EarlierPlace)
+    }
+
+    /// Returns the services that mount the path or something below it.
     fn placement(&self, path: &Path) -> Placement<'_> {
         Placement::new(
             self.input.swarm,
-            self.uses.at_or_below(path).filter_map(|it| it.spec).collect(),
+            self.uses.at_or_below(path).filter_map(|used| used.spec).collect(),
         )
     }
 
+    /// Puts the path into the volume that the stack's paths share, or into one of its own if it cannot join them.
     fn new_copy(&self, path: &Path) -> Result<Storage, Refusal> {
         self.check_exists(path)?;
         let held_parts = self
@@ -299,19 +350,24 @@ impl Decider<'_> {
             return Err(self.unsendable(path, &obstacle));
         }
         let shared = CopyVolume::new(&self.directory, &self.directory.path);
-        let is_in_shared = |path: &Path| matches!(self.decisions.get(path), Some(Storage::Copy(it)) if *it == shared);
-        let members = self
-            .uses
-            .all
-            .iter()
-            .filter(|it| is_in_shared(&it.path))
-            .filter_map(|it| it.spec);
-        let can_join = path.starts_with(&shared.root) && self.placement(path).can_join(&shared, members.collect());
-        Ok(Storage::Copy(if can_join {
-            shared
-        } else {
-            CopyVolume::new(&self.directory, path)
-        }))
+        let is_in_project = path.starts_with(&shared.root);
+        if is_in_project && self.placement(path).can_join(&shared, self.users_of(&shared)) {
+            return Ok(Storage::Copy(shared));
+        }
+        Ok(Storage::Copy(CopyVolume::new(&self.directory, path)))
+    }
+
+    /// Returns the services that mount a path which has already been put into the volume.
+    fn users_of(&self, volume: &CopyVolume) -> Vec<&ServiceSpec> {
+        let mut specs = Vec::new();
+        for used in &self.uses.all {
+            if let Some(Storage::Copy(chosen)) = self.decisions.get(&used.path)
+                && chosen == volume
+            {
+                specs.extend(used.spec);
+            }
+        }
+        specs
     }
 
     fn bind_here(&self, path: &Path) -> Result<Storage, Refusal> {
@@ -333,7 +389,7 @@ impl Decider<'_> {
 
     /// Fails if the path is missing and must not be created.
     fn check_exists(&self, path: &Path) -> Result<(), Refusal> {
-        let may_create = self.uses.at_or_below(path).any(|it| it.may_create);
+        let may_create = self.uses.at_or_below(path).any(|used| used.may_create);
         if self.input.disk.find(path) == Found::Nothing && !may_create {
             return Err(Refusal::new(
                 format!("bind source path does not exist: {}", path.display()),

@@ -11,6 +11,7 @@ use crate::facts::SwarmFacts;
 /// The ports of a service that the summary names. A range may have thousands.
 const NAMED_PORTS_MAX: usize = 4;
 
+/// Returns the service's ports that are published on one address, and not on all.
 pub(crate) fn bound_ports(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfig> {
     spec.endpoint_spec
         .iter()
@@ -18,7 +19,7 @@ pub(crate) fn bound_ports(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfi
         .filter(|port| !port.host_ip.is_empty())
 }
 
-/// Every node has it, and only that node reaches it.
+/// Returns whether the port is published on a loopback address, which says nothing about the node.
 fn is_loopback(port: &PortConfig) -> bool {
     port.host_ip
         .parse::<IpAddr>()

@@ -39,14 +39,11 @@ impl SecretName {
             .secrets
             .iter()
             .map(|secret| Self::Secret(secret.secret_name.clone()));
-        secrets
-            .chain(
-                container
-                    .configs
-                    .iter()
-                    .map(|config| Self::Config(config.config_name.clone())),
-            )
-            .collect()
+        let configs = container
+            .configs
+            .iter()
+            .map(|config| Self::Config(config.config_name.clone()));
+        secrets.chain(configs).collect()
     }
 
     fn label_key(&self) -> String {
@@ -71,6 +68,7 @@ impl SecretName {
         Some(normalize(file))
     }
 
+    /// Returns the file from which a deployed service's secret or config was read, according to its label.
     fn recorded_file(&self, deployed: &ServiceSpec) -> Option<SentPath> {
         read_label(deployed)?.remove(&self.label_key())
     }
@@ -79,7 +77,11 @@ impl SecretName {
     fn own_file(&self, input: Input<'_>, deployed: &ServiceSpec) -> Option<SentPath> {
         let sent = self.recorded_file(deployed)?;
         let is_declared = Some(sent.local_path(input)) == self.declared_file(input.stack);
-        (is_declared && sent.is_from_this_checkout(input)).then_some(sent)
+        if is_declared && sent.is_from_this_checkout(input) {
+            Some(sent)
+        } else {
+            None
+        }
     }
 }
 
@@ -113,6 +115,7 @@ pub(crate) fn after_edits(input: Input<'_>, deployed: &ServiceSpec) -> SentPaths
     entries
 }
 
+/// Returns the secrets and configs of a deployed service whose files this checkout has edited.
 pub(crate) fn edited(input: Input<'_>, deployed: &ServiceSpec) -> Vec<EditedSecret> {
     let mut edited = Vec::new();
     for name in SecretName::used_by(deployed) {
@@ -145,12 +148,14 @@ pub fn protected_secrets(input: Input<'_>, prunes: bool) -> BTreeMap<SecretName,
         let is_orphan = !is_active && !stack.inactive_services.contains(&deployed.name);
         let is_redefined = is_active && input.is_selected(&deployed.name) && !keeps_definition(input, &deployed.name);
         let gets_edits = read_label(deployed).is_some() || stack.binds.iter().any(|bind| bind.service == deployed.name);
-        for name in SecretName::used_by(deployed)
-            .into_iter()
-            .filter(|name| name.source(stack).is_some())
-        {
+        for name in SecretName::used_by(deployed) {
+            let is_declared = name.source(stack).is_some();
+            if !is_declared {
+                continue;
+            }
             let own_file = name.own_file(input, deployed);
             let is_own_file = own_file.is_some();
+            // A one-off task sends only its own edits. A release may also change what it removes or redefines.
             let may_change = if intent.one_off.is_some() {
                 own_file.is_some_and(|sent| is_edited(input, &sent))
             } else if is_orphan {
@@ -176,9 +181,8 @@ pub fn unedited_secrets(input: Input<'_>) -> BTreeSet<SecretName> {
     }
     for deployed in input.swarm.deployed_services().map(|service| &service.spec) {
         for name in SecretName::used_by(deployed) {
-            if name
-                .own_file(input, deployed)
-                .is_some_and(|sent| !is_edited(input, &sent))
+            if let Some(sent) = name.own_file(input, deployed)
+                && !is_edited(input, &sent)
             {
                 unedited.insert(name);
             }
@@ -187,13 +191,15 @@ pub fn unedited_secrets(input: Input<'_>) -> BTreeSet<SecretName> {
     unedited
 }
 
-/// Another checkout may have a developer's password. A file that was deleted after its release changes nothing.
+/// Returns whether the checkout that sent a file has changed it since. Another checkout's file does not count, because
+/// it may have a developer's password. Nor does a file that has been deleted.
 fn is_edited(input: Input<'_>, sent: &SentPath) -> bool {
     sent.is_from_this_checkout(input)
         && input.disk.find(&sent.local_path(input)).is_file()
         && *sent != describe(input, &sent.path)
 }
 
+/// Returns the label's entry for a file as it is now.
 fn describe(input: Input<'_>, relative: &Path) -> SentPath {
     let file = input.disk.resolve(&normalize(&input.stack.directory.join(relative)));
     SentPath::new(input, relative, input.disk.fingerprint(&file))

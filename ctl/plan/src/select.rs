@@ -60,6 +60,7 @@ pub fn dependencies(stack: &str, spec: &ServiceSpec) -> Vec<String> {
     names
 }
 
+/// Returns the full name of the service in an entry `NAME[:CONDITION]` of the label `shoal.depends-on`.
 fn dependency(stack: &str, entry: &str) -> String {
     format!("{stack}_{}", key(stack, entry.split(':').next().unwrap_or(entry)))
 }
@@ -76,6 +77,7 @@ pub fn extend(names: &mut Names, needs: &dyn Fn(&str) -> Vec<String>) {
     }
 }
 
+/// Adds the services that these depend on in the files, directly or not.
 pub fn add_dependencies(stack: &Stack, names: &mut Names) {
     extend(names, &|name| {
         find(stack, name)
@@ -91,21 +93,27 @@ fn find<'a>(stack: &'a Stack, name: &str) -> Option<&'a StackService> {
 /// Returns the stack with only these services and those that their builds use. All others become inactive.
 pub fn part(stack: &Stack, names: &Names) -> Stack {
     let mut needed = names.clone();
-    extend(&mut needed, &|name| {
-        let contexts = find(stack, name)
-            .into_iter()
-            .flat_map(|it| &it.build)
-            .flat_map(|it| &it.additional_contexts);
-        contexts
-            .filter_map(|entry| Some(service_name(&stack.name, entry.split_once("=service:")?.1)))
-            .collect()
-    });
+    extend(&mut needed, &|name| build_dependencies(stack, name));
     let mut part = stack.clone();
     let all = stack.services.iter().map(|service| service.spec.name.clone());
     part.inactive_services.extend(all.filter(|name| !names.contains(name)));
     part.services.retain(|service| needed.contains(&service.spec.name));
     remove_unused_data(&mut part);
     part
+}
+
+/// Returns the services whose images a service's build uses as contexts, as `NAME=service:KEY`.
+fn build_dependencies(stack: &Stack, name: &str) -> Vec<String> {
+    let Some(build) = find(stack, name).and_then(|service| service.build.as_ref()) else {
+        return Vec::new();
+    };
+    let mut names = Vec::new();
+    for context in &build.additional_contexts {
+        if let Some((_, key)) = context.split_once("=service:") {
+            names.push(service_name(&stack.name, key));
+        }
+    }
+    names
 }
 
 /// Lets the services start without the dependencies that are neither deployed nor released with them.
@@ -117,11 +125,9 @@ pub fn drop_absent_dependencies(part: &mut Stack, whole: &Stack, deployed: &[Ser
     };
     for StackService { spec, .. } in &mut part.services {
         let mut entries = label::entries(&spec.labels, DEPENDS_ON);
-        if entries
-            .extract_if(.., |entry| is_absent(&dependency(&part.name, entry)))
-            .count()
-            == 0
-        {
+        let count_before = entries.len();
+        entries.retain(|entry| !is_absent(&dependency(&part.name, entry)));
+        if entries.len() == count_before {
             continue;
         }
         let rest = entries.join(",");

@@ -10,18 +10,18 @@ use shoal_syntax::label::{CHECKOUT, SENT_PATHS};
 use crate::directory::{normalize, short_digest};
 use crate::facts::Input;
 
-/// A value of the label `shoal.sent-paths`.
+/// A value of the label `shoal.sent-paths`: a local path whose content was sent with a release.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SentPath {
     /// As a file would write it, such as `./conf`.
     pub(crate) path: PathBuf,
-    /// Proves that this checkout has sent the path.
+    /// A digest of the path and the checkout's identity, which only the checkout that sent the path can derive.
     pub(crate) key: String,
     /// See [`crate::Disk::fingerprint`]. It is empty if the service has no label.
     pub(crate) fingerprint: String,
 }
 
-/// By the mount's target.
+/// The content of the label `shoal.sent-paths`, by each mount's target.
 pub(crate) type SentPaths = BTreeMap<String, SentPath>;
 
 impl SentPath {
@@ -42,6 +42,7 @@ impl SentPath {
     }
 }
 
+/// Returns `None` if the service lacks the label. A malformed label counts as empty.
 pub(crate) fn read_label(spec: &ServiceSpec) -> Option<SentPaths> {
     spec.labels
         .get(SENT_PATHS)
@@ -63,7 +64,8 @@ pub(crate) fn checkout(input: Input<'_>) -> String {
     short_digest(&identity(input))
 }
 
-/// In Compose, a container keeps the paths of the directory from which it was created.
+/// Returns whether this checkout has released the service, or the service does not say which one has. In Compose, a
+/// container keeps the paths of the directory from which it was created.
 pub(crate) fn is_from_this_checkout(input: Input<'_>, spec: &ServiceSpec) -> bool {
     spec.labels
         .get(CHECKOUT)
@@ -74,7 +76,7 @@ fn key_of(input: Input<'_>, relative: &Path) -> String {
     short_digest(&format!("{}\0{}", identity(input), relative.display()))
 }
 
-/// It is not stored anywhere, only digests of it.
+/// Returns the identity of the checkout's directory. The swarm stores only digests of it.
 fn identity(input: Input<'_>) -> String {
     input
         .disk

@@ -2,6 +2,9 @@
 //!
 //! Compose shows an edit to every container at once, even to one whose definition has since changed in the files. A
 //! service therefore has a label with the paths of its immutable copies, from which its bind mounts can be restored.
+//!
+//! An *immutable copy* is the config, secret or image that carries a read-only path of the project. A service is
+//! *refreshed* by turning those back into bind mounts, and planning them again with the present files.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,6 +24,7 @@ use crate::spec::{self, container, container_mut};
 #[derive(Debug)]
 pub(crate) struct Refreshed {
     pub(crate) spec: ServiceSpec,
+    /// The immutable copies that the deployed service has.
     pub(crate) sent: SentPaths,
 }
 
@@ -37,14 +41,15 @@ impl Refreshed {
         let writable_name = Directory::of(input.stack).inline_name(path, true);
         let deployed = input.swarm.deployed(&self.spec.name).and_then(container);
         let was_writable = deployed.is_some_and(|container| {
-            container
+            let is_config = container
                 .configs
                 .iter()
-                .any(|config| config.config_name == writable_name)
-                || container
-                    .secrets
-                    .iter()
-                    .any(|secret| secret.secret_name == writable_name)
+                .any(|config| config.config_name == writable_name);
+            let is_secret = container
+                .secrets
+                .iter()
+                .any(|secret| secret.secret_name == writable_name);
+            is_config || is_secret
         });
         has_copy && !was_writable
     }
@@ -119,18 +124,25 @@ impl Deployment {
 /// Returns whether a spec differs from the deployed one in more than the contents of its configs and secrets.
 #[must_use]
 pub fn differs_from_deployed(spec: &ServiceSpec, swarm: &SwarmFacts) -> bool {
-    let comparable = |spec: &ServiceSpec| {
-        let mut spec = spec.clone();
-        let container = container_mut(&mut spec);
-        container.configs.iter_mut().for_each(|config| config.config_id.clear());
-        container.secrets.iter_mut().for_each(|secret| secret.secret_id.clear());
-        container.configs.sort_by_key(|config| format!("{config:?}"));
-        container.secrets.sort_by_key(|secret| format!("{secret:?}"));
-        spec
-    };
     swarm
         .deployed(&spec.name)
         .is_none_or(|deployed| comparable(deployed) != comparable(spec))
+}
+
+/// Returns the spec with its configs and secrets in a fixed order, and without their IDs, which change with their
+/// content.
+fn comparable(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    let container = container_mut(&mut spec);
+    for config in &mut container.configs {
+        config.config_id.clear();
+    }
+    for secret in &mut container.secrets {
+        secret.secret_id.clear();
+    }
+    container.configs.sort_by_key(|config| format!("{config:?}"));
+    container.secrets.sort_by_key(|secret| format!("{secret:?}"));
+    spec
 }
 
 fn is_edited(input: Input<'_>, sent: &SentPath) -> bool {
@@ -144,11 +156,12 @@ fn refreshed_services(input: Input<'_>) -> Vec<Refreshed> {
         let name = &service.spec.name;
         let is_started = input.is_selected(name) || input.intent.started.contains(name);
         let is_redefined = input.is_selected(name) && !keeps_definition(input, name);
-        // New files would run its command again.
         let is_job = service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some();
-        let would_run_again = (is_job || has_exited(service, input.swarm)) && !is_started;
+        let is_done = is_job || has_exited(service, input.swarm);
+        // New files would run the command of such a service again.
+        let would_run_again = is_done && !is_started;
         let sees_edits = input.intent.meaning == Meaning::Compose && !is_redefined && !would_run_again;
-        // `shoal up` does not record which paths it has sent. These files may name others, such as those of a test.
+        // `shoal up` does not record which paths it has sent. The present files may name others, such as a test's.
         let has_known_paths = read_label(&service.spec).is_some() || is_started;
         if sees_edits && has_known_paths && is_from_this_checkout(input, &service.spec) {
             let sent = sent_paths(input, &service.spec);
@@ -162,22 +175,30 @@ fn refreshed_services(input: Input<'_>) -> Vec<Refreshed> {
 
 /// Returns the paths of a deployed service's immutable copies. Without the label, the files tell.
 pub(crate) fn sent_paths(input: Input<'_>, deployed: &ServiceSpec) -> SentPaths {
-    let directory = Directory::of(input.stack);
-    let mut sent: SentPaths = match read_label(deployed) {
-        Some(sent) => sent,
-        None => {
-            let binds = input.stack.binds.iter().filter(|bind| bind.service == deployed.name);
-            let path = |source| SentPath {
-                path: directory.relative(&normalize(source)),
-                ..SentPath::default()
-            };
-            binds.map(|bind| (bind.target.clone(), path(&bind.source))).collect()
-        }
-    };
+    let mut sent = read_label(deployed).unwrap_or_else(|| declared_paths(input, &deployed.name));
     sent.retain(|target, sent| has_immutable_copy(deployed, target) && may_send(input, sent));
     sent
 }
 
+/// Returns the paths that the files mount in a service, without keys and fingerprints.
+fn declared_paths(input: Input<'_>, service: &str) -> SentPaths {
+    let directory = Directory::of(input.stack);
+    let mut paths = SentPaths::new();
+    for bind in input.stack.binds.iter().filter(|bind| bind.service == service) {
+        let path = directory.relative(&normalize(&bind.source));
+        paths.insert(
+            bind.target.clone(),
+            SentPath {
+                path,
+                ..SentPath::default()
+            },
+        );
+    }
+    paths
+}
+
+/// Returns whether a path from a service's label may be read and sent.
+///
 /// Whoever may update a service can write its labels, and must not choose which of this user's files are sent. A path
 /// therefore counts only if the files mount it, or if the service has the key that only this checkout can derive for it.
 fn may_send(input: Input<'_>, sent: &SentPath) -> bool {
@@ -186,6 +207,7 @@ fn may_send(input: Input<'_>, sent: &SentPath) -> bool {
     is_declared || sent.is_from_this_checkout(input)
 }
 
+/// Returns whether the service has an image of project files, a config or a secret at the target.
 fn has_immutable_copy(spec: &ServiceSpec, target: &str) -> bool {
     let Some(container) = container(spec) else { return false };
     let has_image = container
@@ -211,6 +233,7 @@ fn is_at(file: Option<&FileTarget>, target: &str) -> bool {
     file.is_some_and(|file| Path::new(&file.name) == normalize(Path::new(target)))
 }
 
+/// Turns the immutable copies of a deployed service back into the bind mounts that they were made from.
 fn restore_binds(input: Input<'_>, service: &Service, sent: SentPaths) -> Refreshed {
     let mut spec = service.spec.clone();
     let container = container_mut(&mut spec);

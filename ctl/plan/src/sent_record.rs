@@ -13,7 +13,7 @@ use crate::limits::FETCHING_CHECKOUTS_MAX;
 /// The record's path in the volume.
 pub const RECORD_PATH: &str = ".shoal-sent.json";
 
-/// All keys are paths in the volume.
+/// What checkouts have sent to a copy, and fetched from it. The keys of its maps are paths in the volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SentRecord {
@@ -29,7 +29,7 @@ pub struct SentRecord {
     pub reconciled: Vec<Reconciled>,
 }
 
-/// A checkout that has no changes in a path from before a restore or a failover.
+/// Says that a checkout has no changes left in a path from before a restore or a failover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reconciled {
     pub recovered_at: Timestamp,
@@ -37,6 +37,7 @@ pub struct Reconciled {
     pub path: String,
 }
 
+/// A path of the copy that services have mounted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MountedPath {
@@ -65,12 +66,14 @@ pub struct FileRecord {
 }
 
 impl FileRecord {
-    /// Returns whether the checkout has probably had a version that another has fetched.
+    /// Returns whether the checkout has probably had a version that another has fetched. Once two checkouts have had
+    /// it, the file is taken to be under version control, and so in all of them.
     pub(crate) fn was_also_in(&self, checkout: &String) -> bool {
         self.also_in.len() > 1 || self.also_in.contains(checkout)
     }
 
-    /// Records that a checkout has sent the file in this state.
+    /// Marks the versions that differ from what a checkout has just `sent` as superseded, and clears that mark on the
+    /// others.
     pub(crate) fn supersede(&mut self, sent: &FileState) {
         for version in self.sent.iter_mut().chain(self.own.values_mut().flatten()) {
             version.is_superseded = !version.state.has_same_content(sent);
@@ -105,7 +108,8 @@ impl Version {
 }
 
 impl SentRecord {
-    /// Makes room for a checkout's own versions.
+    /// Enters the checkout as the latest fetcher, and drops the own versions of all but the last
+    /// [`FETCHING_CHECKOUTS_MAX`] fetchers.
     pub(crate) fn add_fetcher(&mut self, checkout: &str) {
         self.fetchers.retain(|known| known != checkout);
         self.fetchers.push(checkout.to_owned());
@@ -125,6 +129,7 @@ impl SentRecord {
             .any(|known| known == checkout)
     }
 
+    /// Drops the entries of files that have no version left.
     pub(crate) fn drop_empty_files(&mut self) {
         self.files.retain(|_, file| file.sent.is_some() || !file.own.is_empty());
     }

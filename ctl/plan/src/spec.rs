@@ -47,6 +47,14 @@ pub(crate) fn is_bind(mount: &Mount) -> bool {
     mount.kind == Some(MountType::Bind)
 }
 
+/// Returns whether a bind mount lets its node create a missing source.
+pub(crate) fn creates_source(mount: &Mount) -> bool {
+    mount
+        .bind_options
+        .as_ref()
+        .is_some_and(|options| options.create_mountpoint)
+}
+
 /// Returns the normalized source of a bind mount.
 pub(crate) fn source_path(mount: &Mount) -> PathBuf {
     normalize(Path::new(&mount.source))
@@ -68,6 +76,7 @@ pub(crate) fn volume_device(mount: &Mount) -> Option<&String> {
         .get("device")
 }
 
+/// Returns whether the managers keep the service on one node, its home.
 pub(crate) fn has_home(spec: &ServiceSpec) -> bool {
     spec.labels.get(HOME).is_some_and(|value| value == "true")
 }
@@ -87,7 +96,8 @@ pub(crate) fn most_tasks(spec: &ServiceSpec) -> Option<u64> {
     }
 }
 
-/// Returns whether the service's tasks cannot all run on one node, and the file does not demand that either.
+/// Returns whether the service needs several nodes: it is global, or its replicas do not fit on one node and it has no
+/// home.
 pub(crate) fn is_spread(spec: &ServiceSpec) -> bool {
     let Some(replicas) = most_tasks(spec) else { return true };
     let per_node = spec
@@ -114,7 +124,7 @@ pub(crate) fn node_constraints(spec: &ServiceSpec) -> Vec<&String> {
         .collect()
 }
 
-/// Returns the host paths for which an earlier release has chosen the service's node.
+/// Returns the host paths for which an earlier release has chosen the service's node, as its label records them.
 pub(crate) fn found_paths(spec: &ServiceSpec) -> Vec<PathBuf> {
     spec.labels
         .get(HOST_PATHS)

@@ -1,4 +1,8 @@
 //! Lists what must be created or sent before a release, so that its services find their paths.
+//!
+//! A path that no service writes to is *immutable*. It travels with the release: a small file as a config or a secret,
+//! and anything else as an image. Any other path is bound on the client's node, or lives in a *copy*: a volume that a
+//! node *fills* once from an image, and that gets the checkout's edits afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,14 +22,20 @@ use crate::sent_record::MountedPath;
 use crate::spec::{is_spread, mounts, refuses_home};
 use crate::uses::Uses;
 
+// Bits of a file's mode.
+const OTHERS_READ: u32 = 0o004;
+const SETUID_SETGID_STICKY: u32 = 0o7000;
+
 /// The work that precedes a release.
 #[derive(Debug, Default)]
 pub struct Transfers {
     /// The missing directories to create on the client's node.
     pub directories: Vec<PathBuf>,
-    /// By path.
+    /// The small immutable files, by their local paths.
     pub inline_files: BTreeMap<PathBuf, InlineFile>,
+    /// The other immutable paths.
     pub trees: Vec<ImmutableTree>,
+    /// The volumes that get this checkout's edits.
     pub copies: Vec<CopyUpdate>,
 }
 
@@ -51,7 +61,7 @@ impl InlineFile {
     /// The API shows a config's content, so a file that others may not read is a secret.
     #[must_use]
     pub fn is_secret(&self) -> bool {
-        self.info.mode & 0o004 == 0
+        self.info.mode & OTHERS_READ == 0
     }
 }
 
@@ -66,6 +76,7 @@ pub struct ImmutableTree {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyUpdate {
     pub volume: CopyVolume,
+    /// The mounted paths, by their local names.
     pub paths: BTreeMap<PathBuf, MountedPath>,
     /// Those of the paths that only get edits, because no released service mounts them.
     pub unreleased: BTreeSet<PathBuf>,
@@ -87,7 +98,7 @@ impl CopyUpdate {
             .swarm
             .services
             .iter()
-            .filter(|it| mounts(&it.spec).any(|mount| mount.source == volume.name));
+            .filter(|service| mounts(&service.spec).any(|mount| mount.source == volume.name));
         Self {
             volume: volume.clone(),
             paths,
@@ -103,25 +114,27 @@ impl CopyUpdate {
     /// Returns the running services that can write to the paths.
     #[must_use]
     pub fn running_writers<'a>(&self, swarm: &'a SwarmFacts) -> Vec<&'a str> {
-        let writes = |mount: &Mount| {
-            let is_of_volume = mount.source == self.volume.name && !mount.read_only;
-            is_of_volume
-                && self
-                    .paths
-                    .keys()
-                    .any(|path| overlap(path, &self.volume.mounted_path(mount)))
-        };
-        let runs = |id: &str| {
-            swarm
+        let mut writers = Vec::new();
+        for service in &swarm.services {
+            let can_write = mounts(&service.spec).any(|mount| self.is_written_through(mount));
+            let has_live_task = swarm
                 .tasks
                 .iter()
-                .any(|it| it.service_id == id && it.status.state <= TaskState::Running)
-        };
-        let writers = swarm
-            .services
-            .iter()
-            .filter(|service| mounts(&service.spec).any(writes) && runs(&service.id));
-        writers.map(|service| service.spec.name.as_str()).collect()
+                .any(|task| task.service_id == service.id && task.status.state <= TaskState::Running);
+            if can_write && has_live_task {
+                writers.push(service.spec.name.as_str());
+            }
+        }
+        writers
+    }
+
+    /// Returns whether a mount lets its service write to one of the paths.
+    fn is_written_through(&self, mount: &Mount) -> bool {
+        if mount.source != self.volume.name || mount.read_only {
+            return false;
+        }
+        let mounted = self.volume.mounted_path(mount);
+        self.paths.keys().any(|path| overlap(path, &mounted))
     }
 
     /// Returns the paths that are not below another.
@@ -134,45 +147,53 @@ impl CopyUpdate {
 
 impl Transfers {
     pub(crate) fn new(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions) -> Self {
-        let directory = Directory::of(input.stack);
         let mut transfers = Self::default();
         let mut volumes = BTreeSet::new();
         for (path, storage) in decisions {
+            let is_needed = is_needed(path, storage, uses);
             match storage {
-                Storage::Copy(volume) => drop(volumes.insert(volume)),
-                _ if !is_needed(path, storage, uses) => {}
-                Storage::Bind {
-                    reason: BindReason::Here,
-                    ..
-                } if input.disk.find(path) == Found::Nothing => {
-                    transfers.directories.push(path.clone());
+                // A copy may get edits even if no released service mounts it.
+                Storage::Copy(volume) => {
+                    volumes.insert(volume);
                 }
-                Storage::Bind { .. } => {}
+                Storage::Bind { reason, .. } => {
+                    if is_needed && *reason == BindReason::Here && input.disk.find(path) == Found::Nothing {
+                        transfers.directories.push(path.clone());
+                    }
+                }
                 Storage::Immutable { left_out, .. } => {
-                    let is_writable = uses.all.iter().any(|it| it.is_writable && it.path == *path);
-                    let name = directory.inline_name(path, is_writable);
-                    match input.disk.file(path).map(|info| InlineFile { name, info }) {
-                        Some(file) if transfers.can_inline(&file) => {
-                            drop(transfers.inline_files.insert(path.clone(), file))
-                        }
-                        _ => transfers.trees.push(ImmutableTree {
-                            root: path.clone(),
-                            left_out: left_out.clone(),
-                        }),
+                    if is_needed {
+                        transfers.add_immutable(input, uses, path, left_out);
                     }
                 }
             }
         }
-        transfers.copies = volumes
-            .into_iter()
-            .filter_map(|volume| copy_update(input, uses, decisions, volume))
-            .collect();
+        for volume in volumes {
+            transfers.copies.extend(copy_update(input, uses, decisions, volume));
+        }
         transfers
+    }
+
+    /// Sends a path within the release if it is a small file, and otherwise as an image.
+    fn add_immutable(&mut self, input: Input<'_>, uses: &Uses<'_>, path: &Path, left_out: &[PathBuf]) {
+        if let Some(info) = input.disk.file(path) {
+            let is_writable = uses.all.iter().any(|used| used.is_writable && used.path == path);
+            let name = Directory::of(input.stack).inline_name(path, is_writable);
+            let file = InlineFile { name, info };
+            if self.can_inline(&file) {
+                self.inline_files.insert(path.to_owned(), file);
+                return;
+            }
+        }
+        self.trees.push(ImmutableTree {
+            root: path.to_owned(),
+            left_out: left_out.to_vec(),
+        });
     }
 
     fn can_inline(&self, InlineFile { name, info }: &InlineFile) -> bool {
         // A config cannot be empty, and has only permission bits.
-        let fits_config = (1..=INLINE_FILE_BYTES_MAX).contains(&info.size) && info.mode & 0o7000 == 0;
+        let fits_config = (1..=INLINE_FILE_BYTES_MAX).contains(&info.size) && info.mode & SETUID_SETGID_STICKY == 0;
         let bytes: u64 = self.inline_files.values().map(|file| file.info.size).sum();
         let has_room = bytes + info.size <= INLINE_FILES_BYTES_MAX && self.inline_files.len() < INLINE_FILES_MAX;
         fits_config && has_room && name.len() <= SECRET_OR_CONFIG_NAME_LENGTH_MAX
@@ -181,51 +202,67 @@ impl Transfers {
 
 /// Returns whether a released service mounts the path, by itself or as state below a directory that it mounts.
 pub(crate) fn is_needed(path: &Path, storage: &Storage, uses: &Uses<'_>) -> bool {
-    let mut released = uses.all.iter().filter(|it| it.is_released);
-    released.any(|it| it.path == path || (path.starts_with(&it.path) && has_state(path, storage, uses)))
+    let mut released = uses.all.iter().filter(|used| used.is_released);
+    if has_state(path, storage, uses) {
+        released.any(|used| path.starts_with(&used.path))
+    } else {
+        released.any(|used| used.path == path)
+    }
 }
 
+/// Returns the paths of one volume that this command sends or compares, or `None` if there are none.
 fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume: &CopyVolume) -> Option<CopyUpdate> {
-    let swarm = input.swarm;
-    let is_in_volume = |storage: &Storage| matches!(storage, Storage::Copy(other) if other == volume);
-    let own = || decisions.iter().filter(|(_, storage)| is_in_volume(storage));
-    let is_released = own().any(|(path, storage)| is_needed(path, storage, uses));
-    let needs_fill = is_released && may_be_missing(input, uses, volume);
-    // Compose shows an edit to every container at once. `shoal up SERVICE` leaves the other services as they are.
-    let covers_deployed = |path: &Path| {
-        needs_fill || (input.intent.meaning == Meaning::Compose && !is_of_other_checkout(input, volume, path))
-    };
-    let deployed: Vec<PathBuf> = volume
-        .deployed_mounts(swarm)
-        .map(|mount| volume.mounted_path(mount))
-        .collect();
-    let mut paths = BTreeMap::new();
-    for (path, storage) in own() {
-        if is_needed(path, storage, uses) || (deployed.contains(path) && covers_deployed(path)) {
-            paths.insert(
-                path.clone(),
-                MountedPath {
-                    is_written: uses.is_written(path),
-                    origins: origin(input, path).into_iter().collect(),
-                },
-            );
+    let mut released = BTreeSet::new();
+    let mut unreleased = BTreeSet::new();
+    let mut state_elsewhere = Vec::new();
+    for (path, storage) in decisions {
+        let is_in_volume = matches!(storage, Storage::Copy(chosen) if chosen == volume);
+        if is_in_volume && is_needed(path, storage, uses) {
+            released.insert(path.clone());
+        } else if is_in_volume {
+            unreleased.insert(path.clone());
+        } else if has_state(path, storage, uses) {
+            state_elsewhere.push(path.clone());
         }
     }
-    let elsewhere = decisions
-        .iter()
-        .filter(|(path, storage)| !is_in_volume(storage) && has_state(path, storage, uses));
-    let mut left_out: Vec<PathBuf> = elsewhere.map(|(path, _)| path.clone()).collect();
-    left_out.retain(|other| paths.keys().any(|path| other.starts_with(path)));
-    let unreleased = own()
-        .filter(|(path, storage)| !is_needed(path, storage, uses))
-        .map(|(path, _)| path.clone())
-        .collect();
-    (!paths.is_empty()).then(|| CopyUpdate {
+    let needs_fill = !released.is_empty() && may_be_missing(input, uses, volume);
+
+    // A new volume must also have the paths that only the deployed services mount.
+    let mut included = released;
+    for path in &unreleased {
+        let is_deployed = volume
+            .deployed_mounts(input.swarm)
+            .any(|mount| volume.mounted_path(mount) == *path);
+        if is_deployed && (needs_fill || gets_edits_without_release(input, volume, path)) {
+            included.insert(path.clone());
+        }
+    }
+    if included.is_empty() {
+        return None;
+    }
+
+    let mut left_out = state_elsewhere;
+    left_out.retain(|elsewhere| included.iter().any(|path| elsewhere.starts_with(path)));
+    let mut paths = BTreeMap::new();
+    for path in included {
+        let mounted = MountedPath {
+            is_written: uses.is_written(&path),
+            origins: origin(input, &path).into_iter().collect(),
+        };
+        paths.insert(path, mounted);
+    }
+    Some(CopyUpdate {
         unreleased,
         left_out,
         needs_fill,
         ..CopyUpdate::new(input, volume, paths)
     })
+}
+
+/// Returns whether a path gets this checkout's edits, although the command releases no service that mounts it. Compose
+/// shows an edit to every container at once, but `shoal up SERVICE` leaves the other services as they are.
+fn gets_edits_without_release(input: Input<'_>, volume: &CopyVolume, path: &Path) -> bool {
+    input.intent.meaning == Meaning::Compose && !is_of_other_checkout(input, volume, path)
 }
 
 /// Returns whether another checkout was the last to send the path. In Compose, its containers would not see this one's.
@@ -245,9 +282,10 @@ fn may_be_missing(input: Input<'_>, uses: &Uses<'_>, volume: &CopyVolume) -> boo
         // The nodes cannot be asked, and a record does not prove that its node has created the volume.
         return lacks_image;
     }
-    let mut users = uses.at_or_below(&volume.root).filter_map(|it| it.spec);
+    let mut users = uses.at_or_below(&volume.root).filter_map(|used| used.spec);
     let is_on_several_nodes = users.any(|spec| is_spread(spec) || refuses_home(spec)) && swarm.nodes.len() > 1;
-    volume.on_nodes(swarm).next().is_none() || (lacks_image && is_on_several_nodes)
+    let is_on_no_node = volume.on_nodes(swarm).next().is_none();
+    is_on_no_node || (lacks_image && is_on_several_nodes)
 }
 
 /// Names a local path by a directory above it that exists, so that the name survives a rename of that directory.
@@ -255,12 +293,9 @@ fn origin(input: Input<'_>, path: &Path) -> Option<String> {
     origin_below(input, Directory::of(input.stack).base_of(path), path)
 }
 
+/// Names a local path as `IDENTITY/REST`: a digest of the identity of the directory `base`, and the path below it.
 pub(crate) fn origin_below(input: Input<'_>, base: &Path, path: &Path) -> Option<String> {
     let identity = short_digest(&input.disk.identity(base)?);
-    Some(
-        Path::new(&identity)
-            .join(path.strip_prefix(base).ok()?)
-            .display()
-            .to_string(),
-    )
+    let rest = path.strip_prefix(base).ok()?;
+    Some(Path::new(&identity).join(rest).display().to_string())
 }

@@ -15,7 +15,7 @@ use crate::held_binds::HeldBinds;
 use crate::life_cycle::keeps_definition;
 use crate::path_kinds::is_system_path;
 use crate::sent_paths::Refreshed;
-use crate::spec::{binds, mounts, source_path, volume_device};
+use crate::spec::{binds, creates_source, mounts, source_path, volume_device};
 
 /// One mount of a project's path.
 #[derive(Debug)]
@@ -56,10 +56,7 @@ impl<'a> Candidate<'a> {
         Self {
             source: Path::new(&mount.source),
             is_writable: !mount.read_only,
-            may_create: mount
-                .bind_options
-                .as_ref()
-                .is_some_and(|options| options.create_mountpoint),
+            may_create: creates_source(mount),
             spec: Some(spec),
             is_released,
         }
@@ -67,60 +64,48 @@ impl<'a> Candidate<'a> {
 }
 
 impl<'a> Uses<'a> {
+    /// Sorts the bind mounts of the files and of the `refreshed` services into project paths and host paths.
     pub(crate) fn collect(input: Input<'a>, held: &HeldBinds, refreshed: &'a [Refreshed]) -> Self {
         let defined: Vec<&ServiceSpec> = input.stack.services.iter().map(|service| &service.spec).collect();
         let candidates = candidates(input, &defined, refreshed);
         let resolver = Resolver::new(input, held);
-        let relative: Vec<PathBuf> = candidates
+        let relative_sources: Vec<PathBuf> = candidates
             .iter()
-            .filter(|it| resolver.is_relative(it.source))
-            .map(|it| normalize(it.source))
+            .filter(|candidate| resolver.is_relative(candidate.source))
+            .map(|candidate| normalize(candidate.source))
             .collect();
+        // Only on a node can a write to a host path change the checkout.
+        let is_client_on_node = input.swarm.client_node.is_some();
         let mut uses = Self::default();
-        for Candidate {
-            source,
-            is_writable,
-            may_create,
-            spec,
-            is_released,
-        } in candidates
-        {
-            let spelled = normalize(source);
-            let resolved = resolver.resolve(&spelled);
-            let is_below_relative = relative.iter().any(|path| spelled.starts_with(path));
-            let is_of_project = resolver.is_inside(&resolved) || is_below_relative;
-            if !is_of_project || !resolver.may_be_of_project(source) {
-                if is_writable && input.swarm.client_node.is_some() {
-                    uses.add_writer(&resolver, &spelled);
-                }
-                uses.host_paths.push(spelled);
-                continue;
-            }
-            if is_writable {
+        for candidate in candidates {
+            let spelled = normalize(candidate.source);
+            let project_path = resolver.project_path(candidate.source, &relative_sources);
+            let can_reach_checkout = project_path.is_some() || is_client_on_node;
+            if candidate.is_writable && can_reach_checkout {
                 uses.add_writer(&resolver, &spelled);
             }
-            let path = if resolver.is_held_as_spelled(&spelled) {
-                spelled.clone()
-            } else {
-                resolved
+            let Some(path) = project_path else {
+                uses.host_paths.push(spelled);
+                continue;
             };
             uses.paths.insert(spelled, path.clone());
             uses.all.push(PathUse {
                 path,
-                is_writable,
-                may_create,
-                spec,
-                is_released,
+                is_writable: candidate.is_writable,
+                may_create: candidate.may_create,
+                spec: candidate.spec,
+                is_released: candidate.is_released,
             });
         }
-        if input.swarm.client_node.is_some() {
-            other_writers(input, &defined)
-                .iter()
-                .for_each(|path| uses.add_writer(&resolver, path));
+        if is_client_on_node {
+            for path in other_writers(input, &defined) {
+                uses.add_writer(&resolver, &path);
+            }
         }
         uses
     }
 
+    /// Records that a service can write to the path. A system path outside the project, such as `/`, does not count.
     fn add_writer(&mut self, resolver: &Resolver<'_>, path: &Path) {
         if !is_system_path(path) || resolver.is_inside(path) {
             self.written.extend([path.to_owned(), resolver.resolve(path)]);
@@ -134,7 +119,7 @@ impl<'a> Uses<'a> {
 
     /// Returns each path once, a directory before what it contains.
     pub(crate) fn paths(&self) -> BTreeSet<&Path> {
-        self.all.iter().map(|it| it.path.as_path()).collect()
+        self.all.iter().map(|used| used.path.as_path()).collect()
     }
 
     /// Returns whether a service can write to all of the path.
@@ -149,17 +134,18 @@ impl<'a> Uses<'a> {
 
     /// Returns the mounts of the path and of what is below it.
     pub(crate) fn at_or_below(&self, path: &Path) -> impl Iterator<Item = &PathUse<'a>> {
-        self.all.iter().filter(move |it| it.path.starts_with(path))
+        self.all.iter().filter(move |used| used.path.starts_with(path))
     }
 }
 
+/// Returns the bind mounts of the `defined` services, of the `refreshed` ones, and of those in inactive profiles.
 fn candidates<'a>(input: Input<'a>, defined: &[&'a ServiceSpec], refreshed: &'a [Refreshed]) -> Vec<Candidate<'a>> {
     // A mount that the files have made writable stays read-only until its service is released. Moving the path to a
     // volume before that could move the service away from its container's files.
     let stays_read_only = |service: &str, target: &str, source: &Path| {
         refreshed
             .iter()
-            .any(|it| it.spec.name == service && it.is_read_only(input, target, &normalize(source)))
+            .any(|deployed| deployed.spec.name == service && deployed.is_read_only(input, target, &normalize(source)))
     };
     let mut found = Vec::new();
     for spec in defined {
@@ -197,23 +183,13 @@ fn other_writers(input: Input<'_>, defined: &[&ServiceSpec]) -> Vec<PathBuf> {
         .filter(|spec| !input.is_selected(&spec.name) || keeps_definition(input, &spec.name))
         .collect();
     let mut written = input.swarm.written_by_others.clone();
-    written.extend(
-        staying
-            .iter()
-            .flat_map(|spec| binds(spec))
-            .filter(|mount| !mount.read_only)
-            .map(source_path),
-    );
-    let writable = staying
-        .iter()
-        .chain(defined)
-        .flat_map(|spec| mounts(spec))
-        .filter(|mount| !mount.read_only);
-    written.extend(
-        writable
-            .filter_map(volume_device)
-            .map(|device| normalize(Path::new(device))),
-    );
+    for spec in &staying {
+        written.extend(binds(spec).filter(|mount| !mount.read_only).map(source_path));
+    }
+    for spec in staying.iter().chain(defined) {
+        let devices = mounts(spec).filter(|mount| !mount.read_only).filter_map(volume_device);
+        written.extend(devices.map(|device| normalize(Path::new(device))));
+    }
     written.retain(|path| path.is_absolute());
     written
 }
@@ -239,7 +215,25 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// A path that was written as a relative one still begins with the project's directory, even if it leaves it.
+    /// Returns the project's path that a mount's source names, or `None` for a host path. `relative_sources` are the
+    /// paths that the files write as relative ones.
+    fn project_path(&self, source: &Path, relative_sources: &[PathBuf]) -> Option<PathBuf> {
+        let spelled = normalize(source);
+        let resolved = self.resolve(&spelled);
+        let is_below_relative = relative_sources.iter().any(|relative| spelled.starts_with(relative));
+        let is_of_project = self.is_inside(&resolved) || is_below_relative;
+        if !is_of_project || !self.may_be_of_project(source) {
+            return None;
+        }
+        if self.is_held_as_spelled(&spelled) {
+            Some(spelled)
+        } else {
+            Some(resolved)
+        }
+    }
+
+    /// Returns whether a file has written the source as a relative path. Until it is normalized, such a source begins
+    /// with the project's directory, even if it then leaves it.
     fn is_relative(&self, source: &Path) -> bool {
         source.starts_with(&self.input.stack.directory) && self.may_be_of_project(source)
     }
@@ -266,7 +260,8 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// Earlier releases did not follow symlinks, and their data must be found under the name that it has.
+    /// Returns whether the swarm has data under this spelling of a path. Earlier releases did not follow symlinks, and
+    /// their data must be found under the name that it has.
     fn is_held_as_spelled(&self, spelled: &Path) -> bool {
         let relative = self.directory.relative(spelled);
         let tail: PathBuf = relative
@@ -274,9 +269,8 @@ impl<'a> Resolver<'a> {
             .filter(|part| matches!(part, Component::Normal(_)))
             .collect();
         let is_bound = self.is_inside(spelled) && self.held.iter().any(|bind| bind.path.ends_with(&tail));
-        is_bound
-            || CopyVolume::named_after(&self.directory, spelled)
-                .iter()
-                .any(|copy| copy.exists_in(self.input.swarm))
+        let volumes = CopyVolume::named_after(&self.directory, spelled);
+        let is_copied = volumes.iter().any(|volume| volume.exists_in(self.input.swarm));
+        is_bound || is_copied
     }
 }

@@ -95,7 +95,7 @@ fn removed(down: &Down) -> String {
     let services = down.services(&deployed, &needs);
     services
         .iter()
-        .map(|it| it.spec.name.trim_start_matches("shop_"))
+        .map(|service| service.spec.name.trim_start_matches("shop_"))
         .collect::<Vec<_>>()
         .join(" ")
 }

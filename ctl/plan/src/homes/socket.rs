@@ -20,6 +20,7 @@ pub(crate) struct SocketGroup {
 }
 
 impl SocketGroup {
+    /// Puts all services that can follow the reader into its group, under `shoal compose`. Warns of any others.
     pub(crate) fn new(input: Input<'_>) -> Self {
         let swarm = input.swarm;
         let specs = || input.stack.services.iter().map(|service| &service.spec);
@@ -32,6 +33,7 @@ impl SocketGroup {
             .map(|spec| spec.name.clone())
             .collect();
         let homes: BTreeSet<&str> = members.iter().filter_map(|name| swarm.home_of(name)).collect();
+        // Services that already have their state on different nodes cannot be brought together.
         let is_possible = input.intent.meaning == Meaning::Compose && swarm.is_current() && homes.len() <= 1;
         if !is_possible {
             members.clear();
@@ -39,16 +41,18 @@ impl SocketGroup {
         let others = specs().filter(|spec| spec.name != reader.name && !members.contains(&spec.name));
         let others: Vec<&str> = others.map(|spec| spec.name.as_str()).collect();
         let may_be_apart = !others.is_empty() && swarm.nodes.len() > 1 && input.is_selected(&reader.name);
-        let warning = may_be_apart.then(|| {
-            format!(
+        let mut warning = None;
+        if may_be_apart {
+            warning = Some(format!(
                 "WARNING: {} reads Docker's socket, which lists only the containers of its own node, and {} may run on others",
                 reader.name,
                 others.join(", ")
-            )
-        });
+            ));
+        }
         Self { members, warning }
     }
 
+    /// Gives a member a home in the group, whose services the managers keep on one node.
     pub(crate) fn set_labels(&self, spec: &mut ServiceSpec) {
         if self.members.contains(&spec.name) {
             spec.labels.insert(HOME.to_owned(), "true".to_owned());
@@ -61,10 +65,11 @@ fn reads_socket(spec: &ServiceSpec) -> bool {
     binds(spec).any(|mount| {
         source_path(mount)
             .file_name()
-            .is_some_and(|it| it == "docker.sock" || it == "shoal.sock")
+            .is_some_and(|name| name == "docker.sock" || name == "shoal.sock")
     })
 }
 
+/// Returns whether the service is free to run on whichever one node the group has.
 fn can_follow(spec: &ServiceSpec) -> bool {
     !is_spread(spec) && !refuses_home(spec) && node_constraints(spec).is_empty()
 }

@@ -1,4 +1,7 @@
 //! Chooses between this checkout's path and the place on a node at which an earlier release mounted it.
+//!
+//! A [`Holder`] describes that earlier mount. Its place is in another directory if the project was moved, or if each
+//! deploy uses a fresh checkout.
 
 use std::path::Path;
 
@@ -9,6 +12,7 @@ use crate::facts::{Found, Input};
 use crate::held_binds::{Holder, refuse_vanished};
 use crate::intent::Meaning;
 
+/// Which of the two directories the services mount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     ThisCheckout,
@@ -29,9 +33,9 @@ pub(super) fn judge_written(input: Input<'_>, path: &Path, holder: &Holder<'_>) 
         return Ok(Verdict::ThisCheckout);
     }
     let here = input.disk.find(path);
+    // If only a directory above the path was mounted, the path may be new, and may well be missing.
+    let had_data = holder.bind.path.starts_with(&holder.place);
     if is_same_directory(input, path, holder) {
-        // A new directory below one that has data may well be missing.
-        let had_data = holder.bind.path.starts_with(&holder.place);
         return if had_data && here == Found::Nothing {
             Err(refuse_vanished(path))
         } else {
@@ -43,9 +47,7 @@ pub(super) fn judge_written(input: Input<'_>, path: &Path, holder: &Holder<'_>) 
         return Ok(Verdict::EarlierPlace);
     }
     match input.disk.find(&holder.place) {
-        Found::Nothing if here == Found::Nothing && holder.bind.path.starts_with(&holder.place) => {
-            Err(refuse_vanished(&holder.place))
-        }
+        Found::Nothing if had_data && here == Found::Nothing => Err(refuse_vanished(&holder.place)),
         // The project was moved, or has stored nothing yet.
         Found::Nothing | Found::EmptyDirectory => Ok(Verdict::ThisCheckout),
         Found::HiddenFiles | Found::Directory | Found::TextFile | Found::OtherFile | Found::Socket => {
@@ -62,8 +64,8 @@ pub(super) fn judge_read_only(input: Input<'_>, path: &Path, holder: &Holder<'_>
         let is_other_checkout = !is_same_directory(input, path, holder);
         is_other_checkout && is_lacking && input.intent.meaning == Meaning::Swarm && !input.intent.uses_checkout
     } else {
-        let Holder { bind, .. } = holder;
-        bind.is_writable || bind.is_left_on_node || is_lacking || input.disk.obstacle(path, &[]).is_some()
+        let belongs_to_node = holder.bind.is_writable || holder.bind.is_left_on_node;
+        belongs_to_node || is_lacking || input.disk.obstacle(path, &[]).is_some()
     };
     if stays {
         Verdict::EarlierPlace
@@ -73,15 +75,18 @@ pub(super) fn judge_read_only(input: Input<'_>, path: &Path, holder: &Holder<'_>
 }
 
 fn is_on_client_node(input: Input<'_>, holder: &Holder<'_>) -> bool {
-    let client = &input.swarm.client_node;
-    client.is_some() && (holder.bind.node.is_none() || holder.bind.node == *client)
+    let Some(client_node) = &input.swarm.client_node else {
+        return false;
+    };
+    holder.bind.node.as_ref().is_none_or(|node| node == client_node)
 }
 
-/// Two checkouts may link to one data directory.
+/// Compares the two places with their symlinks followed, because two checkouts may link to one data directory.
 fn is_same_directory(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> bool {
     input.disk.resolve(path) == input.disk.resolve(&holder.place)
 }
 
+/// Refuses to choose between this checkout's path and an earlier checkout's that has data.
 fn two_places(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> Refusal {
     let stack = &input.stack.name;
     let earlier = holder.place.display();
@@ -112,7 +117,7 @@ fn other_node(input: Input<'_>, holder: &Holder<'_>) -> Refusal {
     let volume = swarm
         .volumes
         .iter()
-        .find(|it| it.node_id == node && it.current && is_of_stack(&it.service));
+        .find(|volume| volume.node_id == node && volume.current && is_of_stack(&volume.service));
     let fix = match volume {
         Some(volume) => format!(
             "the volume {} is there too; to change nodes with both, list the path in the label {SNAPSHOT_BINDS}, set \

@@ -20,21 +20,23 @@ impl<'a> Placement<'a> {
         Self { swarm, specs }
     }
 
-    /// Returns whether all of their tasks can see the client's files.
+    /// Returns whether all tasks of these services can see the client's files.
     pub(super) fn fits_client_node(&self) -> bool {
         self.swarm.client_node.is_some() && self.specs.iter().all(|spec| can_run_on_client_node(spec, self.swarm))
     }
 
-    /// Returns whether they can use one volume that gets edits.
+    /// Returns whether these services can use one volume that gets the checkout's edits.
     pub(super) fn can_share_copy(&self) -> bool {
         let mut constraints = self.constraints();
         constraints.retain(|list| !list.is_empty());
         let needs_several_nodes = self.specs.iter().any(|spec| is_spread(spec) || refuses_home(spec));
         let can_meet = !needs_several_nodes && self.homes().len() <= 1 && constraints.len() <= 1;
-        self.swarm.is_current() && (can_meet || self.swarm.nodes.len() == 1)
+        let fit_one_node = can_meet || self.swarm.nodes.len() == 1;
+        self.swarm.is_current() && fit_one_node
     }
 
-    /// Returns whether they can also run where a volume is, and with the services that use it.
+    /// Returns whether these services can also run where a volume is, and with the services that use it: the deployed
+    /// ones, and the `members` that this release adds.
     pub(super) fn can_join(mut self, volume: &CopyVolume, members: Vec<&'a ServiceSpec>) -> bool {
         let deployed = self.swarm.services.iter().map(|service| &service.spec);
         self.specs
@@ -43,10 +45,11 @@ impl<'a> Placement<'a> {
         let mut nodes = self.homes();
         nodes.extend(volume.nodes(self.swarm));
         // Only the managers can evaluate a constraint, and one that the others lack may rule their node out.
-        let is_node_acceptable = nodes.is_empty() || self.constraints().len() <= 1;
-        self.can_share_copy() && nodes.len() <= 1 && (is_node_acceptable || self.swarm.nodes.len() == 1)
+        let is_node_acceptable = nodes.is_empty() || self.constraints().len() <= 1 || self.swarm.nodes.len() == 1;
+        self.can_share_copy() && nodes.len() <= 1 && is_node_acceptable
     }
 
+    /// Returns the nodes on which these services already have their state.
     fn homes(&self) -> BTreeSet<&'a str> {
         self.specs
             .iter()
@@ -54,6 +57,7 @@ impl<'a> Placement<'a> {
             .collect()
     }
 
+    /// Returns the distinct lists of placement constraints that these services have.
     fn constraints(&self) -> BTreeSet<Vec<&'a String>> {
         self.specs.iter().map(|spec| node_constraints(spec)).collect()
     }

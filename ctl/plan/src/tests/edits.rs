@@ -14,7 +14,7 @@ type Files = BTreeMap<String, String>;
 /// Reads a list such as `a=1 b=2`.
 fn files(text: &str) -> Files {
     text.split(' ')
-        .filter_map(|it| it.split_once('='))
+        .filter_map(|entry| entry.split_once('='))
         .map(|(name, content)| (name.into(), content.into()))
         .collect()
 }

@@ -46,7 +46,7 @@ impl Disk for FakeDisk {
             .entries
             .keys()
             .filter(|known| known.ends_with("big") && known.starts_with(path));
-        big.any(|big| !left_out.iter().any(|it| big.starts_with(it)))
+        big.any(|big| !left_out.iter().any(|skipped| big.starts_with(skipped)))
             .then(|| "too big".to_owned())
     }
 
@@ -59,6 +59,7 @@ impl Disk for FakeDisk {
     }
 }
 
+/// A swarm and a client's disk, which each planned release changes as the real ones would be changed.
 pub(super) struct World {
     pub(super) name: &'static str,
     pub(super) directory: &'static str,
@@ -149,13 +150,13 @@ impl World {
                 self.request
                     .services
                     .iter()
-                    .map(|it| describe(&it.spec))
+                    .map(|service| describe(&service.spec))
                     .collect::<Vec<_>>()
                     .join("; ")
             }
             Err(refusals) => refusals
                 .iter()
-                .map(|it| it.problem.as_str())
+                .map(|refusal| refusal.problem.as_str())
                 .collect::<Vec<_>>()
                 .join("; "),
         }
@@ -188,8 +189,8 @@ impl World {
         images.fills.extend(
             copies
                 .iter()
-                .filter(|it| it.needs_fill)
-                .map(|it| (it.volume.name.clone(), "fill".to_owned())),
+                .filter(|update| update.needs_fill)
+                .map(|update| (update.volume.name.clone(), "fill".to_owned())),
         );
         let selected = stack
             .services
@@ -216,7 +217,9 @@ impl World {
         self.disk
             .entries
             .extend(directories.into_iter().map(|path| (path, Found::EmptyDirectory)));
-        copies.iter().for_each(|update| self.update_copy(stack, update));
+        for update in &copies {
+            self.update_copy(stack, update);
+        }
         Ok(())
     }
 
@@ -278,15 +281,20 @@ impl World {
 
     pub(super) fn record_home(&mut self, spec: &ServiceSpec, node: &str) {
         let mut paths: Vec<String> = binds(spec)
-            .filter(|it| !it.read_only)
-            .map(|it| it.source.clone())
+            .filter(|mount| !mount.read_only)
+            .map(|mount| mount.source.clone())
             .collect();
         let mut home = Home {
             service: spec.name.clone(),
             node_id: node.to_owned(),
             ..Home::default()
         };
-        if let Some(earlier) = self.swarm.homes.extract_if(.., |it| it.service == spec.name).next() {
+        if let Some(earlier) = self
+            .swarm
+            .homes
+            .extract_if(.., |known| known.service == spec.name)
+            .next()
+        {
             paths.extend(earlier.paths);
             home.node_id = earlier.node_id;
         }
