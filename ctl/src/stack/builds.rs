@@ -1,4 +1,7 @@
 //! Builds a stack's images on the manager, in the order in which they need each other.
+//!
+//! Services with the same `build` key share one job. The jobs run in rounds: each round has those that use no image
+//! which another job has yet to build.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
@@ -23,35 +26,32 @@ use crate::limits::SPEC_BYTES_MAX;
 /// One build, for all the services that describe it in the same way.
 struct Job {
     build: Build,
+    /// The names and tags of the image. The first is that of the first service.
     names: Vec<String>,
-    /// The images that it may use.
+    /// The images that the build may use.
     inputs: BTreeSet<String>,
 }
 
-/// Builds the images on the manager. A dry run only names them.
+impl Job {
+    /// Returns whether the job may use one of the `unbuilt` images, other than its own.
+    fn waits_for(&self, unbuilt: &[String]) -> bool {
+        unbuilt
+            .iter()
+            .any(|name| self.inputs.contains(name) && !self.names.contains(name))
+    }
+}
+
+/// Builds the images on the manager, and returns their pins. A dry run only names them.
 pub(super) async fn build(client: &Client, stack: &Stack, is_dry_run: bool, quiet: bool) -> Result<Pins, Error> {
     let mut jobs = jobs(stack)?;
-    let mut pins = Pins::new();
     if is_dry_run {
-        for Job { build, names, .. } in jobs {
-            print_line(&format!(
-                "Would build {} from {}; a changed image also updates its services",
-                names.join(", "),
-                build.context
-            ))?;
-            pins.extend(names.into_iter().map(|image| (image.clone(), Pin::unbuilt(image))));
-        }
-        return Ok(pins);
+        return announce(jobs);
     }
+    let mut pins = Pins::new();
     let screen = RefCell::new(Screen::new(quiet));
     while !jobs.is_empty() {
         let unbuilt: Vec<String> = jobs.iter().flat_map(|job| job.names.clone()).collect();
-        let is_due = |job: &mut Job| {
-            unbuilt
-                .iter()
-                .all(|name| job.names.contains(name) || !job.inputs.contains(name))
-        };
-        let due: Vec<Job> = jobs.extract_if(.., is_due).collect();
+        let due: Vec<Job> = jobs.extract_if(.., |job| !job.waits_for(&unbuilt)).collect();
         if due.is_empty() {
             return Err(Error::usage(
                 format!("the builds of {} use each other's images", unbuilt.join(", ")),
@@ -69,6 +69,23 @@ pub(super) async fn build(client: &Client, stack: &Stack, is_dry_run: bool, quie
     Ok(pins)
 }
 
+/// Prints what a dry run would build, and returns placeholders for the images.
+fn announce(jobs: Vec<Job>) -> Result<Pins, Error> {
+    let mut pins = Pins::new();
+    for Job { build, names, .. } in jobs {
+        print_line(&format!(
+            "Would build {} from {}; a changed image also updates its services",
+            names.join(", "),
+            build.context
+        ))?;
+        for name in names {
+            pins.insert(name.clone(), Pin::unbuilt(name));
+        }
+    }
+    Ok(pins)
+}
+
+/// Returns one job for each distinct build of the stack's services.
 fn jobs(stack: &Stack) -> Result<Vec<Job>, Error> {
     let mut jobs: Vec<Job> = Vec::new();
     for service in &stack.services {
@@ -76,32 +93,19 @@ fn jobs(stack: &Stack) -> Result<Vec<Job>, Error> {
             continue;
         };
         build.args = with_values(&build.args, &stack.variables);
-        for entry in &mut build.additional_contexts {
-            if let Some((key, other)) = entry.split_once("=service:") {
-                let found = stack
-                    .services
-                    .iter()
-                    .find(|it| it.spec.name == service_name(&stack.name, other));
-                let missing = || {
-                    Error::usage(
-                        format!("the build context {entry} names no active service"),
-                        "correct the name",
-                    )
-                };
-                *entry = format!("{key}=docker-image://{}", image(&found.ok_or_else(missing)?.spec));
-            }
-        }
-        let mut names = vec![with_tag(image(&service.spec))];
-        names.extend(build.tags.drain(..).map(|tag| with_tag(&tag)));
-        if jobs
-            .iter()
-            .any(|job| job.build != build && job.names.contains(&names[0]))
-        {
+        resolve_service_contexts(&mut build, stack)?;
+        let name = with_tag(image(&service.spec));
+        // The tags are not part of the build, so that builds which differ only in them are equal.
+        let tags = std::mem::take(&mut build.tags);
+        let is_built_differently = jobs.iter().any(|job| job.build != build && job.names.contains(&name));
+        if is_built_differently {
             return Err(Error::usage(
-                format!("two services build {} in different ways", names[0]),
+                format!("two services build {name} in different ways"),
                 "give each its own image name",
             ));
         }
+        let mut names = vec![name];
+        names.extend(tags.iter().map(|tag| with_tag(tag)));
         match jobs.iter_mut().find(|job| job.build == build) {
             Some(same) => {
                 names.retain(|name| !same.names.contains(name));
@@ -117,37 +121,64 @@ fn jobs(stack: &Stack) -> Result<Vec<Job>, Error> {
     Ok(jobs)
 }
 
-fn inputs(build: &Build) -> Result<BTreeSet<String>, Error> {
-    let mut dockerfile = build.dockerfile_inline.clone().unwrap_or_default();
-    let context = Path::new(&build.context);
-    if dockerfile.is_empty() && context.is_absolute() {
-        let default = if context.join("dockerfile").exists() {
-            "dockerfile"
-        } else {
-            "Dockerfile"
+/// Replaces each additional context `NAME=service:KEY` with the image of that service.
+fn resolve_service_contexts(build: &mut Build, stack: &Stack) -> Result<(), Error> {
+    for entry in &mut build.additional_contexts {
+        let Some((context_name, key)) = entry.split_once("=service:") else {
+            continue;
         };
-        let path = build
-            .dockerfile
-            .as_ref()
-            .map_or_else(|| context.join(default), PathBuf::from);
-        dockerfile = shoal_syntax::text::decode_lossy(&input::read(&path, SPEC_BYTES_MAX)?);
+        let wanted = service_name(&stack.name, key);
+        let Some(service) = stack.services.iter().find(|service| service.spec.name == wanted) else {
+            return Err(Error::usage(
+                format!("the build context {entry} names no active service"),
+                "correct the name",
+            ));
+        };
+        *entry = format!("{context_name}=docker-image://{}", image(&service.spec));
     }
-    let words: Vec<&str> = dockerfile
-        .split(|it: char| it.is_whitespace() || it == '=' || it == ',')
-        .filter(|word| !word.is_empty())
-        .collect();
-    let named = words
-        .windows(2)
-        .filter(|pair| pair[0].trim_start_matches('-').eq_ignore_ascii_case("from"))
-        .map(|pair| pair[1]);
-    let given = build
-        .args
-        .iter()
-        .chain(&build.additional_contexts)
-        .filter_map(|entry| Some(entry.split_once('=')?.1.trim_start_matches("docker-image://")));
-    Ok(named.chain(given).map(with_tag).collect())
+    Ok(())
 }
 
+/// Returns the names that may be images which a build uses: the word after each `FROM` or `--from` in its Dockerfile,
+/// and the values of its arguments and contexts. The result only orders the builds, so it may have other words too.
+fn inputs(build: &Build) -> Result<BTreeSet<String>, Error> {
+    let dockerfile = read_dockerfile(build)?;
+    let words: Vec<&str> = dockerfile
+        .split(|character: char| character.is_whitespace() || matches!(character, '=' | ','))
+        .filter(|word| !word.is_empty())
+        .collect();
+    let mut images = BTreeSet::new();
+    for (word, next_word) in words.iter().zip(words.iter().skip(1)) {
+        if word.trim_start_matches('-').eq_ignore_ascii_case("from") {
+            images.insert(with_tag(next_word));
+        }
+    }
+    for entry in build.args.iter().chain(&build.additional_contexts) {
+        if let Some((_, value)) = entry.split_once('=') {
+            images.insert(with_tag(value.trim_start_matches("docker-image://")));
+        }
+    }
+    Ok(images)
+}
+
+/// Returns the text of the build's Dockerfile. It is empty if the file is in a remote context.
+fn read_dockerfile(build: &Build) -> Result<String, Error> {
+    let inline = build.dockerfile_inline.clone().unwrap_or_default();
+    let context = Path::new(&build.context);
+    let is_remote = !context.is_absolute();
+    if !inline.is_empty() || is_remote {
+        return Ok(inline);
+    }
+    let path = match &build.dockerfile {
+        Some(path) => PathBuf::from(path),
+        None if context.join("dockerfile").exists() => context.join("dockerfile"),
+        None => context.join("Dockerfile"),
+    };
+    Ok(shoal_syntax::text::decode_lossy(&input::read(&path, SPEC_BYTES_MAX)?))
+}
+
+/// Builds one image, and returns a pin for each of its names. If the build fails, it prints the last lines of the
+/// output, unless the user has seen them.
 async fn run(client: &Client, stack: &Stack, job: &Job, screen: &RefCell<Screen>, quiet: bool) -> Result<Pins, Error> {
     let secrets = job
         .build
@@ -165,9 +196,13 @@ async fn run(client: &Client, stack: &Stack, job: &Job, screen: &RefCell<Screen>
         screen.borrow_mut().show(&Line::new(&title, line))
     };
     let built = build_for_stack(client, &job.build, &job.names, secrets, &mut show).await;
-    if built.is_err() && (quiet || is_terminal() || Screen::is_silenced()) {
+    // A terminal shows only the latest line, in place.
+    let was_output_hidden = quiet || is_terminal() || Screen::is_silenced();
+    if built.is_err() && was_output_hidden {
         screen.borrow_mut().close();
-        tail.iter().for_each(|line| note(&format!("{title}: {line}")));
+        for line in &tail {
+            note(&format!("{title}: {line}"));
+        }
     }
     let id = built?;
     let found: ImageInspect = client

@@ -1,4 +1,9 @@
 //! Pins every image of a stack's release to a digest.
+//!
+//! A *pin* is an image's name with its digest, so that all nodes run the same image. It comes from a build, from the
+//! manager's own copy, from the deployed service, or from a lookup in the registry. [`ImageFlags::pin_present`]
+//! collects the pins that need no registry. [`ImageFlags::pin`] looks up the rest, and writes all of them into the
+//! release.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +18,14 @@ use shoal_compose::{IMAGE_LABEL, Pull, Stack, StackService};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_plan::Names;
+use shoal_syntax::hex;
 use shoal_syntax::label::PRE_START;
 
 use super::members::StackObjects;
 use crate::limits::CONCURRENT_LOOKUPS_MAX;
+
+/// The length of the digest in the label of a service with `pre_start` steps.
+const PRE_START_DIGEST_BYTES: usize = 8;
 
 #[derive(Args, Debug, Default)]
 pub(super) struct ImageFlags {
@@ -59,13 +68,14 @@ pub(super) struct Pin {
     volumes: Option<Vec<String>>,
 }
 
-/// By name and tag.
+/// The pins of a release, by each image's name and tag.
 pub(super) type Pins = BTreeMap<String, Pin>;
 
 /// The `VOLUME` paths of each service's image, by the service's name. Those that are unknown have no entry.
 pub(super) type ImageVolumes = BTreeMap<String, Vec<String>>;
 
 impl Pin {
+    /// Returns the image that a service's spec names, with its platforms.
     fn of(spec: &ServiceSpec) -> Self {
         Self {
             image: image(spec).to_owned(),
@@ -111,8 +121,10 @@ impl ImageFlags {
         self.pull.unwrap_or(service.pull) == Pull::Always
     }
 
-    /// Looks each image up once, unless it is among the `pins` of those that were built. The `kept` services keep their
-    /// deployed images.
+    /// Pins the images of the request's services and of their `pre_start` steps. Each image is looked up once, unless
+    /// `pins` has it already. The `kept` services keep their deployed images.
+    ///
+    /// With `with_volumes`, it also finds out the images' `VOLUME` paths.
     pub(super) async fn pin(
         &self,
         client: &Client,
@@ -122,103 +134,74 @@ impl ImageFlags {
         kept: &Names,
         with_volumes: bool,
     ) -> Result<ImageVolumes, Error> {
-        let unchanged = |spec: &ServiceSpec| {
-            known
-                .service(&spec.name)
-                .filter(|known| known.spec.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL))
-        };
-        let built: BTreeSet<String> = pins.keys().cloned().collect();
-        let is_resolved = |spec: &ServiceSpec| {
-            let may_have_changed = unchanged(spec).is_none() || built.contains(&with_tag(image(spec)));
-            !kept.contains(&spec.name) && (self.resolve_image == Resolve::Always || may_have_changed)
-        };
-        let of_services = request
-            .services
-            .iter()
-            .filter(|it| is_resolved(&it.spec))
-            .map(|it| image(&it.spec));
-        let of_steps = request
-            .services
-            .iter()
-            .flat_map(|it| &it.pre_start)
-            .map(|step| step.image.as_str());
-        let names: BTreeSet<String> = of_services
-            .chain(of_steps)
-            .filter(|name| !name.is_empty())
-            .map(with_tag)
-            .collect();
+        let updated = self.services_to_update(request, known, &pins, kept);
+        let mut names = image_names(request, &updated);
+        names.retain(|name| !pins.contains_key(name));
+        pins.extend(self.look_up(client, &names, with_volumes).await?);
+
+        let mut image_volumes = ImageVolumes::new();
+        for service in &mut request.services {
+            let spec = &mut service.spec;
+            let name = with_tag(image(spec));
+            let deployed = deployed_with_same_image(known, spec);
+            let mut volumes = None;
+            if let Some(pin) = choose_pin(&name, &pins, deployed, updated.contains(&spec.name)) {
+                spec.task_template.container_spec.get_or_insert_default().image = pin.image;
+                spec.task_template.placement.get_or_insert_default().platforms = pin.platforms;
+                volumes = pin.volumes;
+            }
+            if with_volumes && volumes.is_none() {
+                let is_new_image = deployed.is_none();
+                volumes = self.local_volumes(client, spec, is_new_image).await;
+            }
+            if let Some(paths) = volumes {
+                image_volumes.insert(spec.name.clone(), paths);
+            }
+            if self.with_registry_auth {
+                let registry = registry_auth::registry_of(&name);
+                service.registry_auth = Some(registry_auth::for_registry(client, registry)?);
+            }
+            pin_pre_start(service, &pins);
+        }
+        Ok(image_volumes)
+    }
+
+    /// Returns the services that get the newest version of their image. The others keep the deployed version.
+    fn services_to_update(&self, request: &ReleaseRequest, known: &StackObjects, pins: &Pins, kept: &Names) -> Names {
+        let mut updated = Names::new();
+        for ReleaseService { spec, .. } in &request.services {
+            let is_new_image = deployed_with_same_image(known, spec).is_none();
+            let has_pin = pins.contains_key(&with_tag(image(spec)));
+            let wants_newest = self.resolve_image == Resolve::Always || is_new_image || has_pin;
+            if wants_newest && !kept.contains(&spec.name) {
+                updated.insert(spec.name.clone());
+            }
+        }
+        updated
+    }
+
+    /// Asks for the current digests of the images, several at once.
+    async fn look_up(&self, client: &Client, names: &BTreeSet<String>, with_volumes: bool) -> Result<Pins, Error> {
         let lookup = Lookup {
             skips_registry: self.resolve_image == Resolve::Never,
             sends_credentials: self.with_registry_auth,
             wants_volumes: with_volumes,
         };
-        let lookups = names.difference(&built).map(async |name| {
+        let lookups = names.iter().map(async |name| {
+            // `pin_image` works on a service's spec.
             let mut spec = ServiceSpec::default();
-            spec.task_template
-                .container_spec
-                .get_or_insert_default()
-                .image
-                .clone_from(name);
+            spec.task_template.container_spec.get_or_insert_default().image = name.clone();
             let volumes = pin_image(client, lookup, &mut spec).await?;
-            Ok::<_, Error>((
-                name.clone(),
-                Pin {
-                    volumes,
-                    ..Pin::of(&spec)
-                },
-            ))
-        });
-        pins.extend(
-            stream::iter(lookups)
-                .buffer_unordered(CONCURRENT_LOOKUPS_MAX)
-                .try_collect::<Pins>()
-                .await?,
-        );
-        let mut image_volumes = ImageVolumes::new();
-        for ReleaseService {
-            spec,
-            pre_start,
-            registry_auth: auth,
-        } in &mut request.services
-        {
-            let name = with_tag(image(spec));
-            let pin = match (pins.get(&name), unchanged(spec)) {
-                (Some(found), _) if is_resolved(spec) && found.image.contains('@') => Some(found.clone()),
-                // Without the digest that the service has, every task would be replaced.
-                (_, Some(existing)) if !name.contains('@') => Some(Pin::of(&existing.spec)),
-                (found, _) => found.cloned(),
-            };
-            if let Some(Pin {
-                image,
-                platforms,
+            let pin = Pin {
                 volumes,
-            }) = pin
-            {
-                image_volumes.extend(volumes.map(|paths| (spec.name.clone(), paths)));
-                spec.task_template.container_spec.get_or_insert_default().image = image;
-                spec.task_template.placement.get_or_insert_default().platforms = platforms;
-            }
-            if with_volumes && !image_volumes.contains_key(&spec.name) {
-                let paths = self.local_volumes(client, spec, unchanged(spec).is_none()).await;
-                image_volumes.extend(paths.map(|paths| (spec.name.clone(), paths)));
-            }
-            if self.with_registry_auth {
-                *auth = Some(registry_auth::for_registry(client, registry_auth::registry_of(&name))?);
-            }
-            for step in pre_start.iter_mut() {
-                if let Some(pin) = pins.get(&with_tag(&step.image)) {
-                    step.image.clone_from(&pin.image);
-                }
-            }
-            if !pre_start.is_empty() {
-                let digest = Sha256::digest(serde_json::json!(pre_start).to_string());
-                spec.labels.insert(
-                    PRE_START.to_owned(),
-                    digest[..8].iter().map(|byte| format!("{byte:02x}")).collect(),
-                );
-            }
-        }
-        Ok(image_volumes)
+                ..Pin::of(&spec)
+            };
+            Ok::<_, Error>((name.clone(), pin))
+        });
+        stream::iter(lookups)
+            .buffer_unordered(CONCURRENT_LOOKUPS_MAX)
+            .try_collect()
+            .await
     }
 
     /// Fails if a container would be stopped for an image that its registry denies having. Compose pulls first.
@@ -233,7 +216,7 @@ impl ImageFlags {
             let is_replacement = known
                 .service(&spec.name)
                 .is_some_and(|deployed| image(&deployed.spec) != name);
-            if !is_replacement || name.contains('@') || self.resolve_image == Resolve::Never {
+            if !is_replacement || has_digest(name) || self.resolve_image == Resolve::Never {
                 continue;
             }
             let call = client
@@ -259,7 +242,7 @@ impl ImageFlags {
             .get(format!("/images/{name}/json"), "inspect the image")
             .fetch::<ImageInspect>()
             .await;
-        // A lookup that has failed has its own warning.
+        // In the other modes, the failed lookup has already printed a warning.
         if found.is_err() && is_new && self.resolve_image == Resolve::Never {
             note(&format!(
                 "WARNING: the volumes of image {name} are unknown, so an update of {} may lose their data: mount a named \
@@ -278,43 +261,116 @@ impl ImageFlags {
         known: &StackObjects,
         pins: &mut Pins,
     ) -> Result<(), Error> {
-        for StackService {
-            spec, pre_start, pull, ..
-        } in &stack.services
-        {
-            let flag = if *pull == Pull::Built {
-                Some(Pull::Built)
-            } else {
-                self.pull
-            };
-            if matches!(flag.unwrap_or(*pull), Pull::Unset | Pull::Always | Pull::Build) {
+        for service in &stack.services {
+            let policy = self.enforced_policy(service).unwrap_or(service.pull);
+            if matches!(policy, Pull::Unset | Pull::Always | Pull::Build) {
                 continue;
             }
-            let deployed = known.service(&spec.name).map(|service| &service.spec);
-            let deployed = deployed.filter(|deployed| deployed.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL));
-            let steps = pre_start
-                .iter()
-                .filter(|step| !step.image.is_empty())
-                .map(|step| (step.image.as_str(), None));
-            for (name, deployed) in steps.chain([(image(spec), deployed)]) {
-                let name = with_tag(name);
-                if pins.contains_key(&name) {
-                    continue;
-                }
-                // Only the flag refuses an absent image, because earlier releases accepted any `pull_policy`.
-                let policy = if name == with_tag(image(spec)) { flag } else { self.pull };
-                if let Some(pin) = present(client, &name, deployed, policy.unwrap_or(Pull::Missing)).await? {
-                    pins.insert(name, pin);
-                } else if self.pull.is_none() && *pull == Pull::Never && !name.contains('@') {
-                    note(&format!(
-                        "WARNING: the manager has no image {name}, so {} pulls it despite pull_policy: to fail instead, add --pull never",
-                        spec.name
-                    ));
-                }
+            for step in service.pre_start.iter().filter(|step| !step.image.is_empty()) {
+                self.pin_if_present(client, service, &step.image, None, pins).await?;
             }
+            let deployed = deployed_with_same_image(known, &service.spec);
+            self.pin_if_present(client, service, image(&service.spec), deployed, pins)
+                .await?;
         }
         Ok(())
     }
+
+    /// Returns the policy under which a service's absent image may be an error. The file's `pull_policy` is not
+    /// enforced, because earlier releases accepted any.
+    fn enforced_policy(&self, service: &StackService) -> Option<Pull> {
+        if service.pull == Pull::Built {
+            Some(Pull::Built)
+        } else {
+            self.pull
+        }
+    }
+
+    /// Adds the pin of one image that `service` uses, if the manager has the image or the `deployed` service runs it.
+    async fn pin_if_present(
+        &self,
+        client: &Client,
+        service: &StackService,
+        name: &str,
+        deployed: Option<&ServiceSpec>,
+        pins: &mut Pins,
+    ) -> Result<(), Error> {
+        let name = with_tag(name);
+        if pins.contains_key(&name) {
+            return Ok(());
+        }
+        let is_service_image = name == with_tag(image(&service.spec));
+        let policy = if is_service_image {
+            self.enforced_policy(service)
+        } else {
+            self.pull
+        };
+        if let Some(pin) = present(client, &name, deployed, policy.unwrap_or(Pull::Missing)).await? {
+            pins.insert(name, pin);
+            return Ok(());
+        }
+        let only_file_forbids_pull = self.pull.is_none() && service.pull == Pull::Never;
+        if only_file_forbids_pull && !has_digest(&name) {
+            note(&format!(
+                "WARNING: the manager has no image {name}, so {} pulls it despite pull_policy: to fail instead, add --pull never",
+                service.spec.name
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the deployed spec of a service, if the files still name the image that it was deployed with.
+fn deployed_with_same_image<'a>(known: &'a StackObjects, spec: &ServiceSpec) -> Option<&'a ServiceSpec> {
+    let deployed = &known.service(&spec.name)?.spec;
+    if deployed.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL) {
+        Some(deployed)
+    } else {
+        None
+    }
+}
+
+/// Returns the images of the `updated` services, and those of all `pre_start` steps.
+fn image_names(request: &ReleaseRequest, updated: &Names) -> BTreeSet<String> {
+    let mut names = Vec::new();
+    for service in &request.services {
+        if updated.contains(&service.spec.name) {
+            names.push(image(&service.spec));
+        }
+        names.extend(service.pre_start.iter().map(|step| step.image.as_str()));
+    }
+    names
+        .into_iter()
+        .filter(|name| !name.is_empty())
+        .map(with_tag)
+        .collect()
+}
+
+/// Chooses between the new pin of the image `name`, and the version that the `deployed` service runs.
+fn choose_pin(name: &str, pins: &Pins, deployed: Option<&ServiceSpec>, is_updated: bool) -> Option<Pin> {
+    let new_pin = pins.get(name);
+    let has_new_digest = is_updated && new_pin.is_some_and(|pin| has_digest(&pin.image));
+    match deployed {
+        // Without the digest that the service has, every task would be replaced.
+        Some(deployed) if !has_new_digest && !has_digest(name) => Some(Pin::of(deployed)),
+        Some(_) | None => new_pin.cloned(),
+    }
+}
+
+/// Pins the images of a service's `pre_start` steps. The service gets a label with a digest of the steps, so that its
+/// spec changes when they do.
+fn pin_pre_start(service: &mut ReleaseService, pins: &Pins) {
+    if service.pre_start.is_empty() {
+        return;
+    }
+    for step in &mut service.pre_start {
+        if let Some(pin) = pins.get(&with_tag(&step.image)) {
+            step.image.clone_from(&pin.image);
+        }
+    }
+    let digest = Sha256::digest(serde_json::json!(service.pre_start).to_string());
+    let label = hex::encode(&digest[..PRE_START_DIGEST_BYTES]);
+    service.spec.labels.insert(PRE_START.to_owned(), label);
 }
 
 /// Returns the image that the manager has or that the service runs, or `None` if the registry decides.
@@ -324,36 +380,55 @@ async fn present(
     deployed: Option<&ServiceSpec>,
     policy: Pull,
 ) -> Result<Option<Pin>, Error> {
-    let found = match client
+    let inspection = client
         .get(format!("/images/{name}/json"), "inspect the image")
         .fetch::<ImageInspect>()
-        .await
-    {
-        Err(Error::Api { status: 404, .. }) => None,
+        .await;
+    let has_fallback = policy == Pull::Missing || deployed.is_some();
+    let on_manager = match inspection {
+        Ok(image) => image,
+        Err(Error::Api { status: 404, .. }) => return without_manager_copy(name, deployed, policy),
         // A user who may not build cannot read the manager's images.
-        Err(Error::Api { status: 403, .. }) if policy == Pull::Missing || deployed.is_some() => None,
-        found => Some(found?),
+        Err(Error::Api { status: 403, .. }) if has_fallback => return without_manager_copy(name, deployed, policy),
+        Err(error) => return Err(error),
     };
-    let digest = found
+    if has_digest(name) {
+        return Ok(None);
+    }
+    let registry_digest = on_manager
+        .repo_digests
         .iter()
-        .flat_map(|found| &found.repo_digests)
-        .find_map(|digest| digest.split_once('@'));
-    match (&found, digest, deployed) {
-        (Some(_), _, _) if name.contains('@') => Ok(None),
-        (Some(found), None, _) => Ok(Some(Pin::local(name, &found.id, found))),
+        .find_map(|reference| reference.split_once('@'));
+    let pin = match (registry_digest, deployed) {
+        // The image is in no registry, so only its ID can pin it.
+        (None, _) => Pin::local(name, &on_manager.id, &on_manager),
         // The manager's copy of a registry's image may be older than the service's.
-        (_, _, Some(spec)) => Ok(Some(Pin::of(spec))),
-        (Some(found), Some((_, digest)), None) => Ok(Some(Pin::local(name, digest, found))),
-        (None, _, None) if matches!(policy, Pull::Missing | Pull::Always) => Ok(None),
-        (None, _, None) if policy == Pull::Built => Err(Error::usage(
+        (Some(_), Some(deployed)) => Pin::of(deployed),
+        (Some((_, digest)), None) => Pin::local(name, digest, &on_manager),
+    };
+    Ok(Some(pin))
+}
+
+/// Decides about an image that the manager lacks. Fails if no service runs it, and the policy forbids a pull.
+fn without_manager_copy(name: &str, deployed: Option<&ServiceSpec>, policy: Pull) -> Result<Option<Pin>, Error> {
+    if let Some(deployed) = deployed {
+        return Ok(Some(Pin::of(deployed)));
+    }
+    match policy {
+        Pull::Missing | Pull::Always => Ok(None),
+        Pull::Built => Err(Error::usage(
             format!("the image {name} has not been built"),
             "run `shoal compose build`, or omit --no-build",
         )),
-        (None, _, None) => Err(Error::usage(
+        Pull::Never | Pull::Unset | Pull::Build => Err(Error::usage(
             format!("the manager has no image {name}, and it must never be pulled"),
             "run `shoal compose pull`, load the image, or add --pull always",
         )),
     }
+}
+
+fn has_digest(reference: &str) -> bool {
+    reference.contains('@')
 }
 
 pub(super) fn image(spec: &ServiceSpec) -> &str {
