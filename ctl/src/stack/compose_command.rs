@@ -129,24 +129,27 @@ impl ComposeArgs {
         matches!(self.command, ComposeCommand::Run(_))
     }
 
+    /// Applies the flags that come before the command. It refuses `--dry-run` for a command that would change something
+    /// anyway.
     fn apply_options(&self) -> Result<(), Error> {
         use ComposeCommand as Command;
         let has_dry_run = matches!(
             self.command,
             Command::Create(_) | Command::Down(_) | Command::Scale(_) | Command::Up(_)
         );
-        let only_reads = matches!(
-            self.command,
+        let only_reads = match &self.command {
+            Command::Config(args) => args.output.is_none(),
             Command::Events(_)
-                | Command::Images(_)
-                | Command::Logs(_)
-                | Command::Ls(_)
-                | Command::Port(_)
-                | Command::Ps(_)
-                | Command::Stats(_)
-                | Command::Top(_)
-                | Command::Volumes(_)
-        ) || matches!(&self.command, Command::Config(args) if args.output.is_none());
+            | Command::Images(_)
+            | Command::Logs(_)
+            | Command::Ls(_)
+            | Command::Port(_)
+            | Command::Ps(_)
+            | Command::Stats(_)
+            | Command::Top(_)
+            | Command::Volumes(_) => true,
+            _ => false,
+        };
         if self.options.dry_run && !has_dry_run && !only_reads {
             return Err(Error::usage(
                 "this command has no dry run",

@@ -111,7 +111,8 @@ pub(super) async fn logs(args: LogsArgs, project: &ProjectFlags, client: &Client
     let deployed = Deployed::fetch(client, project, &args.services).await?;
     let mut services = deployed.selected();
     if let Some(index) = &args.index {
-        let ([_], [service]) = (&args.services[..], &deployed.require()?.selected()[..]) else {
+        let selected = deployed.require()?.selected();
+        let ([_one_name], [service]) = (args.services.as_slice(), selected.as_slice()) else {
             return Err(Error::usage(
                 "--index requires one service to be selected",
                 "name one service",
@@ -120,20 +121,10 @@ pub(super) async fn logs(args: LogsArgs, project: &ProjectFlags, client: &Client
         return replica_logs(client, &project.name()?, service, index, &args).await;
     }
     if args.services.is_empty() {
-        services.retain(|service| {
-            service
-                .spec
-                .task_template
-                .log_driver
-                .as_ref()
-                .is_none_or(|it| it.name != "none")
-        });
-        services.retain(|service| {
-            deployed
-                .outline
-                .as_ref()
-                .is_none_or(|it| it.is_attached(&service.spec.name))
-        });
+        services.retain(has_logs);
+        if let Some(outline) = &deployed.outline {
+            services.retain(|service| outline.is_attached(&service.spec.name));
+        }
     }
     let at_once = if args.log.follow { services.len().max(1) } else { 1 };
     let streams = services
@@ -142,14 +133,21 @@ pub(super) async fn logs(args: LogsArgs, project: &ProjectFlags, client: &Client
     let mut outcomes = stream::iter(streams).buffer_unordered(at_once);
     let mut code = EXIT_SUCCESS;
     while let Some(outcome) = outcomes.next().await {
-        if let Err(error @ Error::Api { .. }) = &outcome {
-            note(error.report().trim_end());
-            code = EXIT_FAILED;
-        } else {
-            outcome?;
+        match outcome {
+            Ok(_) => {}
+            Err(error @ Error::Api { .. }) => {
+                note(error.report().trim_end());
+                code = EXIT_FAILED;
+            }
+            Err(error) => return Err(error),
         }
     }
     Ok(code)
+}
+
+fn has_logs(service: &Service) -> bool {
+    let driver = service.spec.task_template.log_driver.as_ref();
+    driver.is_none_or(|driver| driver.name != "none")
 }
 
 /// Prints the logs of a slot's tasks, oldest first. `--tail` counts in each, as it does for a service.
@@ -166,7 +164,7 @@ async fn replica_logs(
         .filter(|task| snapshot.index(service, task) == index)
         .collect();
     tasks.retain(|task| !container_id(task).is_empty());
-    tasks.sort_by_key(|left| left.created_at);
+    tasks.sort_by_key(|task| task.created_at);
     let Some(newest) = tasks.last() else {
         let message = format!("service {} has no container with the index {index}", args.services[0]);
         return Err(Error::usage(message, "`shoal compose ps --all` lists the replicas"));
@@ -200,13 +198,10 @@ pub(super) async fn exec(args: ExecArgs, project: &ProjectFlags, client: &Client
         workdir: process.workdir,
         ..ExecFlags::default()
     };
-    exec_in_task(
-        client,
-        &reference(client, project, &words[0], index).await?,
-        &flags,
-        &words[1..],
-    )
-    .await
+    let service = &words[0];
+    let command = &words[1..];
+    let task = reference(client, project, service, index).await?;
+    exec_in_task(client, &task, &flags, command).await
 }
 
 pub(super) async fn copy(args: CopyArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
@@ -223,7 +218,7 @@ pub(super) async fn copy(args: CopyArgs, project: &ProjectFlags, client: &Client
     .await
 }
 
-/// Returns the form in which the commands of services name a task.
+/// Returns `SERVICE` or `SERVICE.INDEX`, the form in which the commands of `shoal service` name a task.
 async fn reference(client: &Client, project: &ProjectFlags, key: &str, index: Option<String>) -> Result<String, Error> {
     let deployed = Deployed::fetch(client, project, &[key.to_owned()]).await?.require()?;
     Ok(deployed.names.into_iter().chain(index).collect::<Vec<_>>().join("."))

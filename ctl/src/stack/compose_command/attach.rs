@@ -71,11 +71,11 @@ enum Abort {
 
 /// The roles of the services, by their full names.
 pub(super) struct Services {
-    /// Their logs are printed.
+    /// The services whose logs are printed.
     attached: Names,
-    /// Their exits count.
+    /// The services whose exits are reported, and can end the session.
     watched: Names,
-    /// They are stopped at the end.
+    /// The services that are stopped at the end.
     named: Names,
     exit_code_from: Option<String>,
 }
@@ -112,6 +112,7 @@ impl AttachFlags {
         }
     }
 
+    /// Assigns the roles. `has_names` says that the command names services, and does not select all.
     pub(super) fn services(
         &self,
         selection: &Selection,
@@ -161,6 +162,7 @@ enum End {
     Interrupted,
 }
 
+/// One foreground `up`, from before its release until its containers have stopped.
 pub(super) struct Session<'a> {
     client: &'a Client,
     stack: &'a str,
@@ -172,7 +174,7 @@ pub(super) struct Session<'a> {
     earlier: BTreeSet<String>,
     /// The tasks whose logs have been opened.
     seen: BTreeSet<String>,
-    /// The tasks whose ends have been reported, or are none of this command's business.
+    /// The tasks whose ends have been reported, or that ended before this command followed them.
     settled: BTreeSet<String>,
     /// The exit code of the container that has aborted the session.
     abort_code: Option<u8>,
@@ -228,29 +230,32 @@ impl<'a> Session<'a> {
             outcome => outcome?,
         };
         if end != End::AllExited {
-            note(if end == End::Aborted {
+            let message = if end == End::Aborted {
                 "Aborting on container exit..."
             } else {
                 "Stopping; press Ctrl-C again to kill"
-            });
+            };
+            note(message);
             self.stop().await?;
         }
         self.logs.drain_all().await?;
-        let code = self.chosen_code.or(self.abort_code).unwrap_or(EXIT_SUCCESS);
-        Ok(if end == End::Interrupted && self.chosen_code.unwrap_or(0) == 0 {
-            EXIT_INTERRUPTED
-        } else {
-            code
-        })
+        let has_chosen_service_failed = self.chosen_code.is_some_and(|code| code != EXIT_SUCCESS);
+        if end == End::Interrupted && !has_chosen_service_failed {
+            return Ok(EXIT_INTERRUPTED);
+        }
+        Ok(self.chosen_code.or(self.abort_code).unwrap_or(EXIT_SUCCESS))
     }
 
+    /// Polls the tasks and prints their logs, until all have exited or one aborts the session.
     async fn follow(&mut self) -> Result<End, Error> {
         let mut follow = Follow::new(Operation::Project, Screen::Quiet)?;
-        let (client, stack) = (self.client, self.stack);
+        let client = self.client;
+        let stack = self.stack;
         let mut is_first = true;
         loop {
             let (services, snapshot) = self.logs.during(pin!(follow.fetch(|| poll(client, stack)))).await?;
-            if std::mem::take(&mut is_first) {
+            if is_first {
+                is_first = false;
                 self.begin(&services, &snapshot)?;
             }
             self.observe(&services, &snapshot).await?;
@@ -264,6 +269,7 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Sets aside the tasks that are already over, and announces the containers whose logs will be printed.
     fn begin(&mut self, services: &[Service], snapshot: &Snapshot) -> Result<(), Error> {
         // The release has replaced these, or they had ended before it.
         let is_over = |task: &&Task| has_ended(task) || task.desired_state >= TaskState::Shutdown;
@@ -277,11 +283,12 @@ impl<'a> Session<'a> {
         containers.retain(|container| self.services.attached.contains(&container.service.spec.name));
         let names: Vec<String> = containers
             .iter()
-            .map(|it| self.name(it.service, snapshot, &it.task))
+            .map(|container| self.name(container.service, snapshot, &container.task))
             .collect();
         self.logs.announce(&names)
     }
 
+    /// Returns a container's name as Compose prints it, such as `web-1`.
     fn name(&self, service: &Service, snapshot: &Snapshot, task: &Task) -> String {
         format!("{}-{}", service_key(self.stack, service), snapshot.index(service, task))
     }
@@ -294,11 +301,13 @@ impl<'a> Session<'a> {
         let mut ended = Vec::new();
         for service in services {
             let is_attached = self.services.attached.contains(&service.spec.name);
-            for task in snapshot
-                .tasks_of(service)
-                .filter(|task| !self.settled.contains(&task.id))
-            {
-                if is_attached && has_started(task) && self.seen.insert(task.id.clone()) {
+            let is_watched = self.services.watched.contains(&service.spec.name);
+            for task in snapshot.tasks_of(service) {
+                if self.settled.contains(&task.id) {
+                    continue;
+                }
+                if is_attached && has_started(task) && !self.seen.contains(&task.id) {
+                    self.seen.insert(task.id.clone());
                     let start = if self.earlier.contains(&task.id) {
                         Start::Now
                     } else {
@@ -307,12 +316,12 @@ impl<'a> Session<'a> {
                     self.logs.open(self.name(service, snapshot, task), task, start);
                 }
                 let has_run_or_failed = has_started(task) || exit_status(task) != 0;
-                if has_ended(task) && has_run_or_failed && self.services.watched.contains(&service.spec.name) {
+                if is_watched && has_ended(task) && has_run_or_failed {
                     ended.push((service, task));
                 }
             }
         }
-        ended.sort_by_key(|(_, left)| left.status.timestamp);
+        ended.sort_by_key(|(_, task)| task.status.timestamp);
         for (service, task) in ended {
             self.settled.insert(task.id.clone());
             self.report_exit(service, snapshot, task).await?;
@@ -362,7 +371,8 @@ impl<'a> Session<'a> {
 
     /// Stops the services while their logs go on. Another Ctrl-C kills them.
     async fn stop(&mut self) -> Result<(), Error> {
-        let (client, stack) = (self.client, self.stack);
+        let client = self.client;
+        let stack = self.stack;
         let mut services = stack_services(client, stack).await?;
         services.retain(|service| self.services.named.contains(&service.spec.name));
         let stop = pin!(end_services(

@@ -75,6 +75,21 @@ pub(super) struct ConfigArgs {
     names: Vec<String>,
 }
 
+impl ConfigArgs {
+    /// Returns the top-level section whose keys a flag asks for.
+    fn listed_section(&self) -> Option<&'static str> {
+        if self.services {
+            Some("services")
+        } else if self.volumes {
+            Some("volumes")
+        } else if self.networks {
+            Some("networks")
+        } else {
+            None
+        }
+    }
+}
+
 pub(super) fn config(args: &ConfigArgs, project: &ProjectFlags) -> Result<u8, Error> {
     let text = if args.environment {
         lines(
@@ -100,7 +115,9 @@ pub(super) fn config(args: &ConfigArgs, project: &ProjectFlags) -> Result<u8, Er
     Ok(EXIT_SUCCESS)
 }
 
+/// Returns the names of all profiles, one per line.
 fn profiles(project: &ProjectFlags) -> Result<String, Error> {
+    // Only this call fails if there are no files.
     project.find()?;
     let mut document = project
         .outline(&[], &["profiles"])?
@@ -112,6 +129,7 @@ fn profiles(project: &ProjectFlags) -> Result<String, Error> {
     Ok(lines(names.into_iter()))
 }
 
+/// Returns the selected services as `up` reads them, with their variables replaced.
 fn resolved(args: &ConfigArgs, project: &ProjectFlags) -> Result<String, Error> {
     let (name, mut files) = project.find()?;
     files.services.clone_from(&args.names);
@@ -135,19 +153,11 @@ fn resolved(args: &ConfigArgs, project: &ProjectFlags) -> Result<String, Error> 
     Ok(render(args, name, document)?.replace('$', "$$"))
 }
 
+/// Returns the document as YAML or JSON, or only the keys of the section that a flag asks for.
 fn render(args: &ConfigArgs, name: String, mut document: Value) -> Result<String, Error> {
-    let sections = [
-        (args.services, "services"),
-        (args.volumes, "volumes"),
-        (args.networks, "networks"),
-    ];
-    if let Some((_, section)) = sections.into_iter().find(|(is_wanted, _)| *is_wanted) {
-        return Ok(lines(
-            document[section]
-                .as_object()
-                .into_iter()
-                .flat_map(|it| it.keys().cloned()),
-        ));
+    if let Some(section) = args.listed_section() {
+        let entries = document[section].as_object().into_iter().flatten();
+        return Ok(lines(entries.map(|(key, _)| key.clone())));
     }
     if let Some(sections) = document.as_object_mut() {
         sections.shift_insert(0, "name".to_owned(), Value::String(name));

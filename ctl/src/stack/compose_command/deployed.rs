@@ -16,12 +16,13 @@ use crate::stack::outline::{Outline, SELECTING_KEYS};
 use crate::stack::project::ProjectFlags;
 use crate::stack::select;
 
+/// A stack's services in the swarm, and which of them a command is for.
 pub(super) struct Deployed {
     pub(super) stack: String,
     /// All services of the stack, without one-off jobs.
     pub(super) all: Vec<Service>,
     one_offs: Vec<Service>,
-    /// Those that the command is for. Some may be only in the files.
+    /// The full names of the services that the command is for. Some may be only in the files.
     pub(super) names: Names,
     /// The files, if they limit the command.
     pub(super) outline: Option<Outline>,
@@ -50,16 +51,17 @@ impl Deployed {
     pub(super) async fn fetch_stack(client: &Client, project: &ProjectFlags, keys: &[String]) -> Result<Self, Error> {
         let deployed = Self::unselected(client, project.name()?).await?;
         let mut known: Names = deployed.all.iter().map(|service| service.spec.name.clone()).collect();
-        if keys
+        let are_all_deployed = keys
             .iter()
-            .any(|key| !known.contains(&service_name(&deployed.stack, key)))
-        {
-            known.extend(project.outline(&[], &[])?.iter().flat_map(Outline::names));
+            .all(|key| known.contains(&service_name(&deployed.stack, key)));
+        if !are_all_deployed && let Some(outline) = project.outline(&[], &[])? {
+            known.extend(outline.names());
         }
         let names = select::resolve(&deployed.stack, keys, &known)?;
         Ok(Self { names, ..deployed })
     }
 
+    /// Fetches the stack's services, and selects none.
     async fn unselected(client: &Client, stack: String) -> Result<Self, Error> {
         let mut all = stack_services(client, &stack).await?;
         if all.is_empty() {
@@ -107,12 +109,13 @@ impl Deployed {
 
     /// Fails unless there are selected services, and all of them are deployed.
     pub(super) fn require(self) -> Result<Self, Error> {
-        let subject = match self.missing().next() {
-            Some(name) => Some(format!("service {}", select::key(&self.stack, name))),
-            None if self.names.is_empty() => Some(format!("project {}", self.stack)),
-            None => None,
-        };
-        subject.map_or(Ok(self), |subject| Err(not_deployed(&subject)))
+        if let Some(name) = self.missing().next() {
+            return Err(not_deployed(&format!("service {}", select::key(&self.stack, name))));
+        }
+        if self.names.is_empty() {
+            return Err(not_deployed(&format!("project {}", self.stack)));
+        }
+        Ok(self)
     }
 }
 

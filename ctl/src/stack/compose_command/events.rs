@@ -1,5 +1,5 @@
-//! `shoal compose events`: the events of the project's tasks, which the managers have for all nodes, as those of
-//! containers.
+//! `shoal compose events`: prints the events of the project's tasks as Compose's events of containers. The managers
+//! have the events of tasks for all nodes.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ pub(super) async fn events(args: EventsArgs, project: &ProjectFlags, client: &Cl
     while let Some(event) = stream.next::<EventMessage>().await? {
         let service = attribute(&event, "service");
         let is_asked_for = args.services.is_empty() || deployed.names.contains(service);
-        if let Some(action) = action(&event).filter(|_| is_asked_for) {
+        if is_asked_for && let Some(action) = action(&event) {
             print_event(client, &event, action, select::key(&deployed.stack, service), args.json).await?;
         }
     }
@@ -74,11 +74,14 @@ fn action(event: &EventMessage) -> Option<&'static str> {
     let is_up = |state: &str| matches!(state, "starting" | "running");
     let before = attribute(event, "state.old");
     let after = attribute(event, "state.new");
+    let has_started = is_up(after) && !is_up(before);
+    let was_stopped = after == "shutdown" && is_up(before);
+    let has_exited = matches!(after, "complete" | "failed");
     match event.action.as_str() {
         "create" => Some("create"),
         "remove" => Some("destroy"),
-        _ if is_up(after) && !is_up(before) => Some("start"),
-        _ if matches!(after, "complete" | "failed") || (after == "shutdown" && is_up(before)) => Some("die"),
+        _ if has_started => Some("start"),
+        _ if has_exited || was_stopped => Some("die"),
         _ => None,
     }
 }
@@ -94,12 +97,9 @@ async fn print_event(
     // A task that has no container, or is gone, is known by its own ID.
     let mut id = event.actor.id.clone();
     if let Ok(task) = client.get(format!("/tasks/{id}"), ACTION).fetch::<Task>().await {
-        attributes.extend(
-            task.spec
-                .container_spec
-                .as_ref()
-                .map(|spec| ("image", spec.image.clone())),
-        );
+        if let Some(container) = &task.spec.container_spec {
+            attributes.insert("image", container.image.clone());
+        }
         if action == "die" {
             attributes.insert("exitCode", exit_code(&task).to_string());
         }
@@ -110,7 +110,14 @@ async fn print_event(
     let time = OffsetDateTime::from_unix_timestamp_nanos(event.time_nano.into()).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     if as_json {
         let time = time.format(&Rfc3339).unwrap_or_default();
-        let object = json!({"action": action, "attributes": attributes, "id": id, "service": service, "time": time, "type": "container"});
+        let object = json!({
+            "action": action,
+            "attributes": attributes,
+            "id": id,
+            "service": service,
+            "time": time,
+            "type": "container",
+        });
         return print_line(&object.to_string());
     }
     let pairs: Vec<String> = attributes.iter().map(|(key, value)| format!("{key}={value}")).collect();

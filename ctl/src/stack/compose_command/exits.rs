@@ -66,17 +66,22 @@ pub(super) async fn wait(args: WaitArgs, project: &ProjectFlags, client: &Client
         }
     }
     if args.down_project {
-        let target = Target::Project {
-            named: Names::new(),
-            removes_orphans: true,
-        };
-        let down = Down {
-            stack: stack.clone(),
-            target,
-            files: None,
-            deletes: Deletes::default(),
-        };
-        Removal::plan(client, down).await?.apply(client, None).await?;
+        remove_project(client, stack).await?;
     }
     Ok(code)
+}
+
+/// Removes all services of the stack, and keeps its data.
+async fn remove_project(client: &Client, stack: &str) -> Result<(), Error> {
+    let target = Target::Project {
+        named: Names::new(),
+        removes_orphans: true,
+    };
+    let down = Down {
+        stack: stack.to_owned(),
+        target,
+        files: None,
+        deletes: Deletes::default(),
+    };
+    Removal::plan(client, down).await?.apply(client, None).await
 }

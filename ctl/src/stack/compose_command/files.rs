@@ -1,4 +1,7 @@
 //! `shoal compose fetch` and `replace`, which copy between a checkout and the swarm's copy of its paths.
+//!
+//! The copy is a volume on a node. `shoal_plan::edits` decides which files change. This module reads both sides, and
+//! applies that decision to the checkout or to the volume.
 
 // tidy: allow remove-tree: a staging directory has no mounts, and `shoal_fs::remove_tree` needs Linux
 
@@ -68,18 +71,23 @@ pub(super) async fn replace(args: PathArgs, project: &ProjectFlags, client: &Cli
 struct Copies<'a> {
     client: &'a Client,
     disk: LocalDisk,
-    /// Its `copies` are only those on the chosen node, and all have answered.
+    /// Its `copies` are only those on the node that `--node` names. Those that the updates need have all answered.
     swarm: SwarmFacts,
+    /// One for each volume that has a part of the path.
     updates: Vec<CopyUpdate>,
 }
 
 impl<'a> Copies<'a> {
+    /// Finds the volumes that hold a local path or parts of it. Fails if there is none, or if one cannot be read.
     async fn find(client: &'a Client, project: &ProjectFlags, path: &Path, node: Option<&str>) -> Result<Self, Error> {
-        let mut stack: Stack = edits::outline(project)?.map_or_else(|| project.load(&[], false), Ok)?;
+        let mut stack: Stack = match edits::outline(project)? {
+            Some(stack) => stack,
+            None => project.load(&[], false)?,
+        };
         let disk = LocalDisk::of(&stack);
         let source = stack.directory.join(path);
         let local = normalize(&source);
-        // The files may no longer mount the path.
+        // The files may no longer mount the path. A placeholder for a mount lets the planner find its volume anyway.
         stack.binds.push(DeclaredBind {
             service: String::new(),
             source,
@@ -87,17 +95,17 @@ impl<'a> Copies<'a> {
             is_writable: false,
         });
         let intent = edits::only_edits();
-        let (mut swarm, asked) =
-            facts::gather(client, &stack, &intent, stack_services(client, &stack.name).await?).await?;
+        let services = stack_services(client, &stack.name).await?;
+        let (mut swarm, asked) = facts::gather(client, &stack, &intent, services).await?;
         if !swarm.is_current() {
             return Err(Error::usage(
                 "some nodes are too old to read or edit a copy",
                 swarm.upgrade_advice(),
             ));
         }
-        let mut copies = std::mem::take(&mut swarm.copies);
-        copies.retain(|copy| node.is_none_or(|node| copy.node_id == node || swarm.hostname(&copy.node_id) == node));
-        swarm.copies = copies;
+        if let Some(node) = node {
+            keep_copies_on(&mut swarm, node);
+        }
         let input = Input {
             stack: &stack,
             intent: &intent,
@@ -115,17 +123,12 @@ impl<'a> Copies<'a> {
                     "stack {} has no copy of {}{}",
                     stack.name,
                     path.display(),
-                    node.map(|it| format!(" on {it}")).unwrap_or_default()
+                    node.map(|node| format!(" on {node}")).unwrap_or_default()
                 ),
                 "only paths that `up` has copied to a volume have one; `shoal compose cp` reads a container's files",
             ));
         }
-        let mut chosen = updates.iter().flat_map(|update| update.volume.on_nodes(&swarm));
-        if let Some((copy, error)) = chosen.find_map(|copy| Some((copy, copy.error.as_ref()?))) {
-            let problem = format!("the copy on {} cannot be read: {error}", swarm.hostname(&copy.node_id));
-            return Err(Error::usage(problem, "run the command again when that node is back"));
-        }
-        drop(chosen);
+        check_readable(&updates, &swarm)?;
         Ok(Self {
             client,
             disk,
@@ -138,6 +141,7 @@ impl<'a> Copies<'a> {
         update.volume.on_nodes(&self.swarm).collect()
     }
 
+    /// Lists the update's paths for a message.
     fn describe(&self, update: &CopyUpdate) -> String {
         let paths = update
             .outermost_paths()
@@ -154,9 +158,14 @@ impl<'a> Copies<'a> {
         let record = remote.record(copy, update, &local).await?;
         let found = remote.examine_all(update).await?;
         for path in update.outermost_paths().map(|path| update.volume.key(path)) {
-            if found.get(&path).is_some_and(|it| it.kind == FileKind::Directory) {
-                self.check_directory_can_be_replaced(update, local.contains_key(&path))?;
-            } else if record.paths.contains_key(&path) && found.contains_key(&path) && !local.contains_key(&path) {
+            let Some(in_copy) = found.get(&path) else {
+                continue;
+            };
+            let exists_here = local.contains_key(&path);
+            let is_mounted = record.paths.contains_key(&path);
+            if in_copy.kind == FileKind::Directory {
+                self.check_directory_can_be_replaced(update, exists_here)?;
+            } else if is_mounted && !exists_here {
                 return Err(Error::usage(
                     format!(
                         "this checkout lacks {}, so the swarm's file would be deleted",
@@ -166,13 +175,13 @@ impl<'a> Copies<'a> {
                 ));
             }
         }
-        let outcome = Comparison {
+        let comparison = Comparison {
             directory,
             update,
             record: &record,
             local: &local,
-        }
-        .replace(&found);
+        };
+        let outcome = comparison.replace(&found);
         let deleted = outcome.edits.iter().filter(|edit| edit.new.is_none()).count();
         let sent = outcome.edits.len() - deleted;
         remote
@@ -215,25 +224,7 @@ impl<'a> Copies<'a> {
             .disk
             .local_files(update, copy.record.as_ref().unwrap_or(&SentRecord::default()))?;
         let record = remote.record(copy, update, &local).await?;
-        let mut downloads = Vec::new();
-        let mut found = RemoteFiles::new();
-        for root in update.outermost_paths() {
-            let download = Download::new(root)?;
-            if remote
-                .download(&update.volume.key(root), &download.staging, DOWNLOAD)
-                .await?
-            {
-                found.extend(download.describe(update)?);
-            }
-            downloads.push(download);
-        }
-        // The downloaded files belong to this user. The record keeps their owners for `replace`.
-        for (path, in_copy) in remote.examine(found.keys().cloned().collect()).await? {
-            if let Some(state) = found.get_mut(&path) {
-                state.uid = in_copy.uid;
-                state.gid = in_copy.gid;
-            }
-        }
+        let (downloads, found) = download(remote, update).await?;
         let comparison = Comparison {
             directory,
             update,
@@ -243,6 +234,7 @@ impl<'a> Copies<'a> {
         let fetch = comparison.fetch(&found);
         set_aside(&comparison, &fetch.set_aside)?;
         apply(&fetch, update, &downloads)?;
+        // This removes the staging directories.
         drop(downloads);
         let now = self.disk.local_files(update, &record)?;
         remote
@@ -269,6 +261,48 @@ impl<'a> Copies<'a> {
             self.describe(update)
         ))
     }
+}
+
+/// Forgets the copies on all other nodes than the one with this ID or host name.
+fn keep_copies_on(swarm: &mut SwarmFacts, node: &str) {
+    let mut copies = std::mem::take(&mut swarm.copies);
+    copies.retain(|copy| copy.node_id == node || swarm.hostname(&copy.node_id) == node);
+    swarm.copies = copies;
+}
+
+/// Fails if a node that has one of the updates' volumes has not answered.
+fn check_readable(updates: &[CopyUpdate], swarm: &SwarmFacts) -> Result<(), Error> {
+    for copy in updates.iter().flat_map(|update| update.volume.on_nodes(swarm)) {
+        if let Some(error) = &copy.error {
+            let problem = format!("the copy on {} cannot be read: {error}", swarm.hostname(&copy.node_id));
+            return Err(Error::usage(problem, "run the command again when that node is back"));
+        }
+    }
+    Ok(())
+}
+
+/// Downloads the update's paths into staging directories. Also returns the state of the files that the copy has there.
+async fn download(remote: RemoteCopy<'_>, update: &CopyUpdate) -> Result<(Vec<Download>, RemoteFiles), Error> {
+    let mut downloads = Vec::new();
+    let mut found = RemoteFiles::new();
+    for root in update.outermost_paths() {
+        let download = Download::new(root)?;
+        let exists = remote
+            .download(&update.volume.key(root), &download.staging, DOWNLOAD)
+            .await?;
+        if exists {
+            found.extend(download.describe(update)?);
+        }
+        downloads.push(download);
+    }
+    // The downloaded files belong to this user. The record keeps their owners in the copy, for `replace`.
+    for (path, in_copy) in remote.examine(found.keys().cloned().collect()).await? {
+        if let Some(state) = found.get_mut(&path) {
+            state.uid = in_copy.uid;
+            state.gid = in_copy.gid;
+        }
+    }
+    Ok((downloads, found))
 }
 
 /// The swarm's version of one local path, in a temporary directory on the same file system.
@@ -299,6 +333,7 @@ impl Download {
         Some(staged)
     }
 
+    /// Returns the downloaded files, by their paths in the volume.
     fn describe(&self, update: &CopyUpdate) -> Result<RemoteFiles, Error> {
         let top = self.staging.join(DOWNLOAD);
         let staging = Directory {
@@ -360,6 +395,7 @@ fn set_aside(comparison: &Comparison<'_>, paths: &[String]) -> Result<(), Error>
     Ok(())
 }
 
+/// Deletes the files that the copy no longer has from the checkout, and moves the downloaded ones into it.
 fn apply(fetch: &Fetch, update: &CopyUpdate, downloads: &[Download]) -> Result<(), Error> {
     for path in fetch.deleted.iter().rev().map(|path| update.volume.local_path(path)) {
         remove_entry(&path).map_err(Error::file("delete", &path))?;
@@ -376,7 +412,7 @@ fn is_directory(path: &Path) -> bool {
     path.symlink_metadata().is_ok_and(|found| found.is_dir())
 }
 
-/// Leaves a directory that still has entries.
+/// Removes a file, a symlink or an empty directory. A directory that still has entries stays.
 fn remove_entry(path: &Path) -> io::Result<()> {
     let removed = if is_directory(path) {
         fs::remove_dir(path)

@@ -43,6 +43,7 @@ pub(super) async fn kill(args: KillArgs, project: &ProjectFlags, client: &Client
     Ok(EXIT_SUCCESS)
 }
 
+/// Sends the signal to the services' containers, and waits for those that it ends.
 pub(super) async fn kill_services(
     client: &Client,
     stack: &str,
@@ -59,14 +60,17 @@ pub(super) async fn kill_services(
     let mut failures = Vec::new();
     let mut ended = Vec::new();
     for service in services {
-        let own: Vec<&Container<'_>> = containers.iter().filter(|it| it.service.id == service.id).collect();
+        let own: Vec<&Container<'_>> = containers
+            .iter()
+            .filter(|container| container.service.id == service.id)
+            .collect();
         if own.is_empty() {
             continue;
         }
         Screen::on_stderr(false).print_line(&format!("Sending {signal} to service {}", service.spec.name))?;
         match kill_service(client, service, &own, signal).await {
-            Ok(true) => ended.extend(own.iter().map(|container| &container.task.id)),
-            Ok(false) => {}
+            Ok(Effect::Ended) => ended.extend(own.iter().map(|container| &container.task.id)),
+            Ok(Effect::MayStillRun) => {}
             Err(error) => failures.push(error),
         }
     }
@@ -82,13 +86,19 @@ pub(super) async fn kill_services(
     Error::all(failures)
 }
 
-/// Returns whether the signal has ended all the containers.
+/// What a signal has done to a service's containers.
+enum Effect {
+    Ended,
+    MayStillRun,
+}
+
+/// Sends the signal to one service's containers. If that ends them, it keeps the managers from restarting them.
 async fn kill_service(
     client: &Client,
     service: &Service,
     containers: &[&Container<'_>],
     signal: &str,
-) -> Result<bool, Error> {
+) -> Result<Effect, Error> {
     if let Some(lost) = containers
         .iter()
         .find(|container| container.state == State::Unreachable)
@@ -103,30 +113,41 @@ async fn kill_service(
     }
     let running: Vec<&str> = containers
         .iter()
-        .filter(|it| it.state == State::Running)
-        .map(|it| container_id(&it.task))
+        .filter(|container| container.state == State::Running)
+        .map(|container| container_id(&container.task))
         .collect();
     let send = async |signal: &str| try_join_all(running.iter().map(|id| send_signal(client, id, signal))).await;
     let restarts = restart_condition(service) != RestartCondition::None;
     match signal.to_uppercase().trim_start_matches("SIG") {
         "KILL" | "9" if restarts => {
-            // Killed first, a container would restart. Stopped first, it would shut down in order. A frozen one does neither.
+            // If the containers were killed first, they would restart. If the service were stopped first, they would
+            // shut down in order. Frozen containers do neither.
             send("SIGSTOP").await?;
             let marked = mark_stopped(client, service).await;
+            // They must not stay frozen, even if the service could not be marked.
             send(signal).await?;
-            marked.map(|()| true)
+            marked?;
+            Ok(Effect::Ended)
         }
-        "KILL" | "9" => send(signal).await.map(|_| true),
+        "KILL" | "9" => {
+            send(signal).await?;
+            Ok(Effect::Ended)
+        }
         // A process may survive these, so only an exit that the client sees keeps the service from restarting.
         "TERM" | "15" | "INT" | "2" | "QUIT" | "3" if restarts => {
             send(signal).await?;
             let limit = grace_period(&service.spec);
             let exits = try_join_all(running.iter().map(|id| exits_within(client, id, limit))).await?;
-            if exits.contains(&false) {
-                return Ok(false);
+            let have_all_exited = exits.into_iter().all(|has_exited| has_exited);
+            if !have_all_exited {
+                return Ok(Effect::MayStillRun);
             }
-            mark_stopped(client, service).await.map(|()| true)
+            mark_stopped(client, service).await?;
+            Ok(Effect::Ended)
         }
-        _ => send(signal).await.map(|_| false),
+        _ => {
+            send(signal).await?;
+            Ok(Effect::MayStillRun)
+        }
     }
 }

@@ -101,6 +101,7 @@ pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &
         services: keys,
     } = args.stop;
     let mut deployed = Deployed::fetch(client, project, &keys).await?;
+    // Whether `dependent` has `restart: true` for `dependency`.
     let passes_restart = |dependent: &str, dependency: &str| {
         let mut needs = deployed.outline.iter().flat_map(|outline| outline.needs(dependent));
         needs.any(|need| need.name == dependency && need.passes_restart)
@@ -114,7 +115,7 @@ pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &
         let dependents = |name: &str| {
             active
                 .iter()
-                .filter(|other| passes_restart(other, name))
+                .filter(|dependent| passes_restart(dependent, name))
                 .cloned()
                 .collect()
         };
@@ -123,11 +124,11 @@ pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &
     report_missing(&deployed);
     let mut services = deployed.selected();
     // A cron job has nothing to restart. Naming it runs it outside its schedule.
-    for job in services
-        .extract_if(.., |service| is_cron_job(service))
-        .filter(|_| !keys.is_empty())
-    {
-        change(client, &job, &|spec| start_spec(spec, true)).await?;
+    let cron_jobs: Vec<Service> = services.extract_if(.., |service| is_cron_job(service)).collect();
+    if !keys.is_empty() {
+        for job in &cron_jobs {
+            change(client, job, &start_with_new_tasks).await?;
+        }
     }
     let names = services.iter().map(|service| service.spec.name.clone()).collect();
     edits::check(client, project, &names).await?;
@@ -137,7 +138,7 @@ pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &
     Ok(EXIT_SUCCESS)
 }
 
-/// As in Compose, it is no failure that some services have no containers.
+/// Names the selected services that are not deployed. As in Compose, they are no failure.
 fn report_missing(deployed: &Deployed) {
     for name in deployed.missing() {
         let key = select::key(&deployed.stack, name);
@@ -162,6 +163,7 @@ async fn start_in_order(client: &Client, stack: &str, names: &Names, awaits: Awa
     Ok(())
 }
 
+/// Waits until the `depends_on` conditions of the `dependents` hold, as far as `awaits` asks for them.
 async fn await_dependencies(
     client: &Client,
     stack: &str,
@@ -181,9 +183,11 @@ async fn await_dependencies(
     readiness::until_reached(client, stack, goals).await
 }
 
+/// Starts services that do not depend on each other, and waits until their containers have started.
 async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<Service>) -> Result<(), Error> {
     let snapshot = Snapshot::fetch(client, stack).await?;
     let mut started = Vec::new();
+    // The tasks that the start replaces, which do not count as started.
     let mut earlier = BTreeSet::new();
     for service in stage {
         let containers = snapshot.containers(std::slice::from_ref(&service));
@@ -196,17 +200,20 @@ async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<S
         let replaces_tasks = has_exited || is_held;
         if replaces_tasks {
             // The managers hold a forced update until the dependencies are ready, which may never happen.
-            let dependencies = select::dependencies(stack, &service.spec);
-            dependencies
-                .iter()
-                .try_for_each(|name| require_dependency(stack, all, &service, name))?;
+            for name in select::dependencies(stack, &service.spec) {
+                require_dependency(stack, all, &service, &name)?;
+            }
             await_dependencies(client, stack, all, std::slice::from_ref(&service), &|_, _| true).await?;
         }
         Screen::on_stderr(false).print_line(&format!("Starting service {}", service.spec.name))?;
-        change(client, &service, &|spec| start_spec(spec, replaces_tasks)).await?;
+        if replaces_tasks {
+            change(client, &service, &start_with_new_tasks).await?;
+        } else {
+            change(client, &service, &unmark_stopped).await?;
+        }
         let replaced = snapshot
             .tasks_of(&service)
-            .filter(|it| has_exited || has_ended(it) || it.desired_state >= TaskState::Shutdown);
+            .filter(|task| has_exited || has_ended(task) || task.desired_state >= TaskState::Shutdown);
         earlier.extend(replaced.map(|task| task.id.clone()));
         started.push(service);
     }
@@ -215,7 +222,8 @@ async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<S
     Ok(())
 }
 
-/// Only its own node has a container's files. The managers choose another if that one cannot run it.
+/// Warns of each container that has started on another node than before, and so lacks its files. The managers choose
+/// another node if its own cannot run it.
 fn warn_of_other_nodes(before: &Snapshot, after: &Snapshot, started: &[Service]) {
     let earlier = before.containers(started);
     for container in after.containers(started) {
@@ -237,11 +245,13 @@ fn has_exited_by_itself(container: &Container<'_>) -> bool {
     container.state == State::Exited && container.task.status.state != TaskState::Shutdown
 }
 
-fn start_spec(spec: &mut ServiceSpec, replaces_tasks: bool) {
+fn unmark_stopped(spec: &mut ServiceSpec) {
     spec.labels.remove(STOPPED);
-    if replaces_tasks {
-        spec.task_template.force_update += 1;
-    }
+}
+
+fn start_with_new_tasks(spec: &mut ServiceSpec) {
+    unmark_stopped(spec);
+    spec.task_template.force_update += 1;
 }
 
 fn require_dependency(stack: &str, all: &[Service], dependent: &Service, name: &str) -> Result<(), Error> {

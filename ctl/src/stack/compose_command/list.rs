@@ -92,9 +92,11 @@ pub(super) async fn list(args: ListArgs, project: &ProjectFlags, client: &Client
     if args.services {
         let keys: BTreeSet<&str> = containers
             .iter()
-            .map(|it| service_key(&deployed.stack, it.service))
+            .map(|container| service_key(&deployed.stack, container.service))
             .collect();
-        keys.iter().try_for_each(|key| print_line(key))?;
+        for key in keys {
+            print_line(key)?;
+        }
         return Ok(EXIT_SUCCESS);
     }
     let style = Style::new(args.format.as_deref(), args.quiet);
@@ -147,9 +149,14 @@ fn row(container: &Container<'_>, stack: &str, no_trunc: bool) -> Row {
         port::host(&task.status.port_status.ports),
     ];
     ports.retain(|text| !text.is_empty());
-    let publishers = published(container).map(|it| {
-        let protocol = port::protocol(it.protocol);
-        json!({"URL": address(it), "TargetPort": it.target_port, "PublishedPort": it.published_port, "Protocol": protocol})
+    let publishers = published(container).map(|config| {
+        let protocol = port::protocol(config.protocol);
+        json!({
+            "URL": address(config),
+            "TargetPort": config.target_port,
+            "PublishedPort": config.published_port,
+            "Protocol": protocol,
+        })
     });
     let health = match container.health() {
         Some(Health::Starting) => "starting",

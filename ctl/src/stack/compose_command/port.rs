@@ -31,8 +31,10 @@ pub(super) async fn port(args: PortArgs, project: &ProjectFlags, client: &Client
     let deployed = Deployed::fetch_stack(client, project, std::slice::from_ref(&args.service)).await?;
     let services = deployed.selected();
     let containers = Snapshot::fetch(client, &deployed.stack).await?.containers(&services);
-    let is_wanted =
-        |it: &&Container<'_>| it.state == State::Running && args.index.as_ref().is_none_or(|index| index == it.index());
+    let is_wanted = |container: &&Container<'_>| {
+        let has_index = args.index.as_ref().is_none_or(|index| index == container.index());
+        container.state == State::Running && has_index
+    };
     let Some(container) = containers.iter().find(is_wanted) else {
         let replica = args
             .index

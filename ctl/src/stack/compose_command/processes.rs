@@ -49,7 +49,7 @@ pub(super) async fn top(args: TopArgs, project: &ProjectFlags, client: &Client) 
         );
         let list: ProcessList = match call.fetch().await {
             Ok(list) => list,
-            // It has just ended.
+            // The container has just ended.
             Err(Error::Api { status: 409, .. }) => continue,
             Err(error) => {
                 failures.push(error);

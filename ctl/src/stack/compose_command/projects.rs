@@ -34,12 +34,17 @@ fn name_filter(text: &str) -> Result<String, &'static str> {
     let literal = pattern.trim_start_matches('^').trim_end_matches('$');
     if literal
         .chars()
-        .all(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '_'))
+        .all(|character| character.is_ascii_alphanumeric() || matches!(character, '-' | '_'))
     {
         Ok(pattern.to_owned())
     } else {
         Err("of regular expressions, only ^ and $ are supported")
     }
+}
+
+/// Returns whether the name contains the pattern, in which `^` and `$` stand for the name's start and end.
+fn matches_pattern(name: &str, pattern: &str) -> bool {
+    format!("^{name}$").contains(pattern)
 }
 
 pub(super) async fn list(args: ProjectsArgs, client: &Client) -> Result<u8, Error> {
@@ -50,7 +55,9 @@ pub(super) async fn list(args: ProjectsArgs, client: &Client) -> Result<u8, Erro
             stacks.entry(stack.clone()).or_default().push(service);
         }
     }
-    stacks.retain(|name, _| args.filter.is_empty() || args.filter.iter().any(|it| format!("^{name}$").contains(it)));
+    if !args.filter.is_empty() {
+        stacks.retain(|name, _| args.filter.iter().any(|pattern| matches_pattern(name, pattern)));
+    }
     let mut projects = Vec::new();
     for (name, services) in stacks {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -67,10 +74,12 @@ pub(super) async fn list(args: ProjectsArgs, client: &Client) -> Result<u8, Erro
             projects.push((name, states.join(", ")));
         }
     }
-    // The swarm does not know the files that a release came from.
     if args.quiet {
-        projects.iter().try_for_each(|(name, _)| print_line(name))?;
+        for (name, _) in &projects {
+            print_line(name)?;
+        }
     } else if args.format == "json" {
+        // The swarm does not know the files that a release came from.
         let objects = projects
             .iter()
             .map(|(name, status)| json!({"Name": name, "Status": status, "ConfigFiles": ""}));

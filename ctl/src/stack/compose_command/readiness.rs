@@ -29,12 +29,16 @@ pub(super) enum Goal {
     HealthyOrCompleted,
     /// It has a health check, and has passed it. Any exit is a failure, even if the container restarts.
     HealthyDependency,
+    /// It has exited with 0.
     Completed,
 }
 
+/// Whether one container has reached a goal.
 enum Verdict {
     Met,
+    /// It may yet reach the goal.
     Open,
+    /// It never will. The text follows the container's name in the error.
     Failed(String),
 }
 
@@ -106,6 +110,7 @@ pub(super) async fn await_conditions(client: &Client, stack: &Stack, selected: &
     until_reached(client, &stack.name, goals).await
 }
 
+/// Returns whether a replicated service wants no task at present.
 fn is_asleep(service: &Service) -> bool {
     service.spec.mode.replicated.is_some() && service.service_status.is_some_and(|status| status.desired_tasks == 0)
 }
@@ -125,9 +130,13 @@ pub(super) async fn until_reached(
             let Some(goal) = goals.get(&service.spec.name).copied() else {
                 continue;
             };
-            let containers = snapshot.containers(std::slice::from_ref(service));
+            let mut containers = snapshot.containers(std::slice::from_ref(service));
             let mut is_reached = containers.len() as u64 >= expected_containers(service);
-            for container in containers.iter().filter(|_| !is_cron_job(service)) {
+            // A cron job is ready whatever its last run did.
+            if is_cron_job(service) {
+                containers.clear();
+            }
+            for container in &containers {
                 match judge(client, container, goal).await? {
                     Verdict::Met => {}
                     Verdict::Open => {
@@ -199,30 +208,26 @@ pub(super) async fn until_started(
         let snapshot = follow.fetch(|| Snapshot::fetch(client, stack)).await?;
         let mut are_started = true;
         for service in services.iter().filter(|service| !is_cron_job(service)) {
-            let mut started = BTreeSet::new();
-            let mut open = BTreeSet::new();
+            let mut started_slots = BTreeSet::new();
+            let mut starting_slots = BTreeSet::new();
             for task in snapshot.tasks_of(service).filter(|task| !earlier.contains(&task.id)) {
                 let slot = slot_or_node(task, Some(&service.spec.mode));
                 let name = format!("{}.{}", service.spec.name, snapshot.index(service, task));
                 if has_completed_start(task) {
-                    started.insert(slot);
+                    started_slots.insert(slot);
                 } else if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
                     drop(follow);
-                    return Err(failure(
-                        client,
-                        service,
-                        task,
-                        &name,
-                        &format!("did not start: {}", task.status.err),
-                    )
-                    .await);
+                    let reason = format!("did not start: {}", task.status.err);
+                    return Err(failure(client, service, task, &name, &reason).await);
                 } else if task.desired_state < TaskState::Shutdown {
                     show_obstacle(&mut follow.screen, &name, task)?;
-                    open.insert(slot);
+                    starting_slots.insert(slot);
                 }
             }
-            are_started &=
-                started.len() as u64 >= expected_containers(service) && open.iter().all(|it| started.contains(it));
+            let has_enough = started_slots.len() as u64 >= expected_containers(service);
+            if !has_enough || !starting_slots.is_subset(&started_slots) {
+                are_started = false;
+            }
         }
         if are_started {
             return Ok(());
@@ -231,7 +236,8 @@ pub(super) async fn until_started(
     }
 }
 
-/// As in Compose, a container's `post_start` commands are part of its start. Its node reports a reason only after them.
+/// Returns whether the task has started, including its `post_start` commands, as in Compose. Its node reports a reason
+/// for a starting task only after those commands.
 fn has_completed_start(task: &Task) -> bool {
     let has_hooks = task
         .spec
@@ -242,7 +248,8 @@ fn has_completed_start(task: &Task) -> bool {
     has_started(task) && !runs_hooks && !daemon_text::is_post_start_failure(&task.status.err)
 }
 
-/// The tasks of a job or a global service are not known in advance, so it counts as one.
+/// Returns how many containers a started service has at least. The tasks of a job or a global service are not known in
+/// advance, so such a service counts as one.
 pub(super) fn expected_containers(service: &Service) -> u64 {
     let mode = &service.spec.mode;
     let is_empty_job = mode
@@ -263,6 +270,7 @@ fn show_obstacle(screen: &mut Screen, name: &str, task: &Task) -> Result<(), Err
     }
 }
 
+/// Prints the end of the task's log, and returns the error for a container that has failed.
 async fn failure(client: &Client, service: &Service, task: &Task, name: &str, reason: &str) -> Error {
     if !task.id.is_empty() {
         print_task_tail(client, &service.spec.name, &task.id).await;

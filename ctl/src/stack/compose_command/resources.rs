@@ -65,7 +65,9 @@ pub(super) async fn images(args: ImagesArgs, project: &ProjectFlags, client: &Cl
     }
     if args.quiet {
         let ids: BTreeSet<&str> = images.iter().map(Image::hex_id).filter(|id| !id.is_empty()).collect();
-        ids.iter().try_for_each(|id| print_line(id))?;
+        for id in ids {
+            print_line(id)?;
+        }
     } else if args.format == "json" {
         print_line(&images.iter().map(Image::to_json).collect::<Value>().to_string())?;
     } else {
@@ -88,10 +90,11 @@ pub(super) async fn images(args: ImagesArgs, project: &ProjectFlags, client: &Cl
 impl Image {
     async fn fetch(client: &Client, container: String, reference: &str) -> Result<Self, Error> {
         let (name, digest) = reference.split_once('@').unwrap_or((reference, ""));
-        let (repository, tag) = name
-            .rsplit_once(':')
-            .filter(|(_, tag)| !tag.contains('/'))
-            .unwrap_or((name, ""));
+        // A colon before a slash belongs to the registry's port.
+        let (repository, tag) = match name.rsplit_once(':') {
+            Some((repository, tag)) if !tag.contains('/') => (repository, tag),
+            Some(_) | None => (name, ""),
+        };
         let details = match client
             .get(format!("/images/{reference}/json"), "inspect the image")
             .fetch()
@@ -179,7 +182,9 @@ pub(super) async fn volumes(args: VolumesArgs, project: &ProjectFlags, client: &
             let is_named = !volume.labels.contains_key(ANONYMOUS) && !volume.labels.contains_key(FILL_FROM);
             let is_own = volume.labels.get(STACK_LABEL) == Some(&deployed.stack);
             let is_asked_for = args.services.is_empty() || services.iter().any(|service| mounts(service, volume));
-            let is_repeated = !names.insert(&volume.name) && style == Style::Quiet;
+            // With --quiet, a volume that several nodes have is listed once.
+            let is_first = names.insert(&volume.name);
+            let is_repeated = !is_first && style == Style::Quiet;
             if is_named && is_own && is_asked_for && !is_repeated {
                 let labels: Vec<String> = volume
                     .labels

@@ -45,7 +45,10 @@ pub(super) async fn rm(args: RmArgs, project: &ProjectFlags, client: &Client) ->
     let mut names = Names::new();
     let mut removed = Vec::new();
     for service in &services {
-        let own: Vec<&Container<'_>> = containers.iter().filter(|it| it.service.id == service.id).collect();
+        let own: Vec<&Container<'_>> = containers
+            .iter()
+            .filter(|container| container.service.id == service.id)
+            .collect();
         let mut stopped = Vec::new();
         for container in &own {
             if has_stopped(client, container).await? {
@@ -90,7 +93,7 @@ async fn has_stopped(client: &Client, container: &Container<'_>) -> Result<bool,
     let service = container.service;
     match container.state {
         State::Created => Ok(is_stopped(&service.spec)),
-        // It is only between two runs.
+        // A cron job whose container has exited is only between two runs.
         State::Exited if is_cron_job(service) => Ok(is_stopped(&service.spec)),
         State::Exited => stays_ended(client, service, &container.task).await,
         State::Restarting | State::Running | State::Unreachable => Ok(false),

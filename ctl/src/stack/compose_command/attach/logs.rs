@@ -74,6 +74,7 @@ impl<'a> Logs<'a> {
         }
     }
 
+    /// Prints the names of the containers, and fixes their colors in that order.
     pub(super) fn announce(&self, names: &[String]) -> Result<(), Error> {
         self.palette.borrow_mut().names.extend_from_slice(names);
         print_line(&format!("Attaching to {}", names.join(", ")))
@@ -84,6 +85,7 @@ impl<'a> Logs<'a> {
         print_bytes(format!("{line}\n").as_bytes())
     }
 
+    /// Starts to print the log of a task's container, under the prefix `name`.
     pub(super) fn open(&mut self, name: String, task: &Task, start: Start) {
         let client = self.client;
         let palette = Rc::clone(&self.palette);
@@ -145,11 +147,18 @@ impl<'a> Logs<'a> {
 }
 
 impl Palette {
+    /// Returns the position of a name, and adds the name if it is new.
+    fn position(&mut self, name: &str) -> usize {
+        if let Some(position) = self.names.iter().position(|known| known == name) {
+            return position;
+        }
+        self.names.push(name.to_owned());
+        self.names.len() - 1
+    }
+
+    /// Returns the text in the color of the container `name`.
     fn colored(&mut self, name: &str, text: &str) -> String {
-        let position = self.names.iter().position(|known| known == name).unwrap_or_else(|| {
-            self.names.push(name.to_owned());
-            self.names.len() - 1
-        });
+        let position = self.position(name);
         let text = escape::line(text);
         if self.format.has_color {
             format!("\x1b[{}m{text}\x1b[0m", COLORS[position % COLORS.len()])
@@ -219,6 +228,7 @@ async fn print_log(
 /// Prints only whole lines, so that those of several containers do not mix.
 struct Lines {
     channel: Channel,
+    /// The start of a line whose end has yet to arrive.
     rest: Vec<u8>,
 }
 
