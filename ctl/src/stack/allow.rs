@@ -1,4 +1,4 @@
-//! `shoal stack allow` and `shoal stack disallow`.
+//! `shoal stack allow` and `shoal stack disallow`, which change what a stack's deployers may use outside the stack.
 
 use clap::Args;
 use shoal_client::Client;
@@ -22,21 +22,31 @@ fn parse(text: &str) -> Result<(Allowance, String), String> {
     ))
 }
 
-/// `verb` is `allow` or `disallow`. Prints the resulting allowances.
-pub(super) async fn change(verb: &str, args: AllowArgs, client: &Client) -> Result<u8, Error> {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    Allow,
+    Disallow,
+}
+
+/// Adds or removes the given allowances, and prints those that the stack has afterwards.
+pub(super) async fn change(change: Change, args: AllowArgs, client: &Client) -> Result<u8, Error> {
     let path = format!("/shoal/stacks/{}", args.stack);
     let mut given = Allowances::new();
     for (kind, value) in args.allowances {
         given.entry(kind).or_default().insert(value);
     }
     if !given.is_empty() {
+        let verb = match change {
+            Change::Allow => "allow",
+            Change::Disallow => "disallow",
+        };
         client
             .post(format!("{path}/{verb}"), "change the allowances")
             .json(&given)
             .done()
             .await
             .map_err(Error::or_unsupported)?;
-    } else if verb != "allow" {
+    } else if change == Change::Disallow {
         return Err(Error::usage("no allowance was given", "name one, such as port=8080"));
     }
     let allowed: Allowances = client
@@ -45,9 +55,9 @@ pub(super) async fn change(verb: &str, args: AllowArgs, client: &Client) -> Resu
         .await
         .map_err(Error::or_unsupported)?;
     for (kind, values) in allowed {
-        values
-            .iter()
-            .try_for_each(|value| print_line(&format!("{kind}={value}")))?;
+        for value in values {
+            print_line(&format!("{kind}={value}"))?;
+        }
     }
     Ok(EXIT_SUCCESS)
 }

@@ -37,7 +37,7 @@ pub(super) struct Container<'a> {
     /// `SERVICE.SLOT`, or `SERVICE.HOST` in a global service.
     pub(super) name: String,
     pub(super) service: &'a Service,
-    /// It has no ID if the service has never started.
+    /// A placeholder without an ID if the service has never started.
     pub(super) task: Task,
     pub(super) state: State,
     pub(super) hostname: String,
@@ -112,6 +112,7 @@ impl Snapshot {
         containers
     }
 
+    /// Returns the container for the `tasks` of one slot. It stands for the task that serves, or else for the newest.
     fn container<'a>(&self, service: &'a Service, tasks: &[&Task]) -> Option<Container<'a>> {
         let serves = |task: &Task| {
             task.status.state == TaskState::Running && task.desired_state < TaskState::Shutdown && !self.is_away(task)
@@ -120,13 +121,13 @@ impl Snapshot {
             .iter()
             .copied()
             .max_by_key(|task| (serves(task), task.created_at))?;
-        let lost = tasks
+        let unreachable_task = tasks
             .iter()
             .copied()
             .find(|task| is_running(task) && self.is_away(task));
-        // A replacement that waits for the same node says less than the task that is there.
+        // If the newest task has no node yet, the task that may still run on an unreachable node tells the user more.
         if task.status.state < TaskState::Assigned {
-            task = lost.unwrap_or(task);
+            task = unreachable_task.unwrap_or(task);
         }
         let state = if is_running(task) && self.is_away(task) {
             State::Unreachable
@@ -150,7 +151,7 @@ impl Snapshot {
     }
 }
 
-/// `create` leaves a service without tasks, where Compose has containers.
+/// Returns placeholders for the containers of a service that `compose create` has left without tasks.
 fn never_started(service: &Service) -> impl Iterator<Item = Container<'_>> {
     let replicas = service
         .spec
@@ -184,7 +185,8 @@ impl Container<'_> {
         &self.name[self.service.spec.name.len() + 1..]
     }
 
-    /// A task is starting until it is healthy. An image's own health check is not in the spec.
+    /// Returns the state of a running container's health check, or `None` if it has none. A task is starting until it
+    /// is healthy. An image's own check is not in the spec, so it shows only until it has passed, or when it fails.
     pub(super) fn health(&self) -> Option<Health> {
         let status = &self.task.status;
         let check = self
@@ -227,17 +229,17 @@ pub(super) fn service_key<'a>(stack: &str, service: &'a Service) -> &'a str {
         .container_spec
         .as_ref()
         .and_then(|container| container.labels.get(SERVICE_LABEL));
-    labelled.map_or_else(
-        || select::key(stack, spec.labels.get(ONE_OFF_OF).unwrap_or(&spec.name)),
-        String::as_str,
-    )
+    match labelled {
+        Some(key) => key,
+        None => select::key(stack, spec.labels.get(ONE_OFF_OF).unwrap_or(&spec.name)),
+    }
 }
 
 pub(super) fn is_cron_job(service: &Service) -> bool {
     service.spec.labels.contains_key(SCHEDULE)
 }
 
-/// Empty if the task has no container.
+/// Returns the ID of the task's container, which is empty if it has none.
 pub(super) fn container_id(task: &Task) -> &str {
     task.status
         .container_status
@@ -252,13 +254,15 @@ pub(super) fn exit_code(task: &Task) -> i64 {
         .map_or(0, |status| status.exit_code)
 }
 
-/// Returns the exit code to pass on for a task that has ended. One that could not start has none of its own.
+/// Returns the exit code to pass on for a task that has ended. It is 1 for a task that has failed without a code of its
+/// own, such as one that could not start.
 pub(super) fn exit_status(task: &Task) -> u8 {
     let has_failed = matches!(
         task.status.state,
         TaskState::Failed | TaskState::Rejected | TaskState::Orphaned
     );
-    u8::try_from(exit_code(task)).unwrap_or(u8::MAX).max(has_failed.into())
+    let code = u8::try_from(exit_code(task)).unwrap_or(u8::MAX);
+    if code == 0 && has_failed { 1 } else { code }
 }
 
 pub(super) fn is_running(task: &Task) -> bool {
@@ -298,12 +302,13 @@ pub(super) fn restart_condition(service: &Service) -> RestartCondition {
 pub(super) async fn stays_ended(client: &Client, service: &Service, task: &Task) -> Result<bool, Error> {
     let condition = restart_condition(service);
     let is_job = service.job_status.is_some();
-    let has_completed = task.status.state == TaskState::Complete && (is_job || condition != RestartCondition::Any);
+    let ends_on_success = is_job || condition != RestartCondition::Any;
+    let has_completed = task.status.state == TaskState::Complete && ends_on_success;
     let has_exited_once = task.status.state != TaskState::Shutdown && condition == RestartCondition::None;
     if is_stopped(&service.spec) || has_completed || has_exited_once {
         return Ok(true);
     }
-    // Only the managers count the attempts.
+    // Only the managers know whether the restart policy allows another attempt.
     match client
         .get(format!("/shoal/tasks/{}/explain", task.id), "explain the task")
         .fetch::<TaskExplanation>()

@@ -1,4 +1,7 @@
 //! Reads and edits one node's copy of a project's paths, through a manager.
+//!
+//! The copy is a volume. Beside the files, it holds a *record* of what was last sent to it, which this module reads and
+//! writes too.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -54,12 +57,12 @@ impl<'a> RemoteCopy<'a> {
             node_id: self.node.to_owned(),
             ..CopyOnNode::default()
         };
-        // A request to such a node would only time out.
-        if swarm
+        // A request to a node that is down would only time out.
+        let is_node_down = swarm
             .nodes
             .iter()
-            .any(|node| node.id == self.node && node.status.state == NodeState::Down)
-        {
+            .any(|node| node.id == self.node && node.status.state == NodeState::Down);
+        if is_node_down {
             copy.error = Some("the node is down".to_owned());
             return Some(copy);
         }
@@ -90,7 +93,7 @@ impl<'a> RemoteCopy<'a> {
                 .query("path", RECORD_PATH)
                 .bytes()
                 .await?;
-            // A service can reach the record of an old volume. One that it has damaged is inferred again.
+            // In an old volume, a service can reach the record. A damaged record counts as none, and is inferred again.
             copy.record = first_file(&archive)
                 .ok()
                 .and_then(|content| serde_json::from_slice(&content).ok());
@@ -98,6 +101,7 @@ impl<'a> RemoteCopy<'a> {
         Ok(())
     }
 
+    /// Returns the state of those of the paths that the volume has.
     pub(super) async fn examine(self, paths: Vec<String>) -> Result<RemoteFiles, Error> {
         self.stat(FileStatRequest {
             paths,
@@ -131,12 +135,8 @@ impl<'a> RemoteCopy<'a> {
         if let Some(record) = &copy.record {
             return Ok(record.clone());
         }
-        Ok(infer_record(
-            update,
-            local,
-            &self.examine(local.keys().cloned().collect()).await?,
-            copy.created_at,
-        ))
+        let remote = self.examine(local.keys().cloned().collect()).await?;
+        Ok(infer_record(update, local, &remote, copy.created_at))
     }
 
     /// Extracts a path of the volume as `name` in a local directory. Returns false if the volume lacks the path.
@@ -174,14 +174,18 @@ impl<'a> RemoteCopy<'a> {
         if edits.is_empty() && copy.record.as_ref() == Some(record) {
             return Ok(());
         }
-        let new_files = edits.iter().filter_map(|edit| Some((&edit.path, edit.new.as_ref()?)));
-        let new_files = new_files.filter(|(_, state)| state.kind == FileKind::File);
-        let sources: Vec<_> = new_files
-            .map(|(path, state)| (volume.local_path(path), state.size))
-            .collect();
+        let mut sources = Vec::new();
+        for edit in &edits {
+            if let Some(new) = &edit.new
+                && new.kind == FileKind::File
+            {
+                sources.push((volume.local_path(&edit.path), new.size));
+            }
+        }
         let record = encode(record)?;
         edits.push(record_edit(copy, &record));
         let header = encode(&FileEdits { edits })?;
+        // The body is one line of JSON with the edits, and then the content of each new file, in the same order.
         let write = move |out: &mut dyn Write| {
             let failed = |source| Error::Local {
                 action: EDIT.to_owned(),
@@ -206,6 +210,8 @@ pub(super) fn encode(value: &impl serde::Serialize) -> Result<Vec<u8>, Error> {
     })
 }
 
+/// Returns the edit that replaces the copy's record with `content`, on condition that it has not changed since it was
+/// read.
 fn record_edit(copy: &CopyOnNode, content: &[u8]) -> FileEdit {
     let mut hasher = Hasher::default();
     // A hasher accepts all that is written to it.
@@ -234,6 +240,7 @@ fn copy_exactly(path: &Path, size: u64, out: &mut dyn Write) -> io::Result<()> {
     }
 }
 
+/// Returns the content of the first entry of a tar archive.
 fn first_file(archive: &[u8]) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     if let Some(entry) = tar::Archive::new(archive).entries()?.next() {

@@ -92,12 +92,9 @@ impl DeployFlags {
     /// Returns the options of Compose's release in place of `atomic`, if the command and the swarm allow that.
     fn adjust_options(&self, atomic: ReleaseOptions, prepared: &Prepared) -> ReleaseOptions {
         let recreate = prepared.request.options.recreate.clone();
-        let Some(swarm) = prepared
-            .swarm
-            .as_ref()
-            .filter(|_| self.intent.meaning == Meaning::Compose)
-        else {
-            return ReleaseOptions { recreate, ..atomic };
+        let swarm = match &prepared.swarm {
+            Some(swarm) if self.intent.meaning == Meaning::Compose => swarm,
+            Some(_) | None => return ReleaseOptions { recreate, ..atomic },
         };
         if !swarm.is_current() {
             note(&format!(
@@ -139,20 +136,16 @@ impl DeployFlags {
             .json(&request);
         let admitted = call.fetch::<Revision>().await.map_err(Error::or_unsupported);
         if is_atomic || flags.dry_run {
-            let prune_flag = match self.intent.meaning {
-                Meaning::Compose => "--remove-orphans",
-                Meaning::Swarm => "--prune",
-            };
-            for orphan in orphans.iter().filter(|_| !self.prune) {
-                note(&format!(
-                    "Service {orphan} is not in the files; {prune_flag} removes it"
-                ));
+            if !self.prune {
+                self.report_orphans(&orphans);
             }
             let revision = admitted?;
-            if let Some(swarm) = swarm.filter(|_| !flags.wait.quiet) {
-                describe_homes(stack, &revision.homes, &swarm)
-                    .iter()
-                    .for_each(|line| note(line));
+            if !flags.wait.quiet
+                && let Some(swarm) = swarm
+            {
+                for line in describe_homes(stack, &revision.homes, &swarm) {
+                    note(&line);
+                }
             }
             wait::within(self.wait_timeout, &stack.name, self.follow(client, revision)).await?;
             return Ok(EXIT_SUCCESS);
@@ -162,15 +155,13 @@ impl DeployFlags {
             .iter()
             .map(|service| service.spec.name.clone())
             .collect();
+        let needs_release = request.services.iter().any(|service| !service.pre_start.is_empty());
         let revision = match admitted {
             Ok(revision) => {
                 announce(&revision, &names, &known)?;
                 revision
             }
-            Err(error)
-                if cannot_take_release(&error)
-                    && request.services.iter().all(|service| service.pre_start.is_empty()) =>
-            {
+            Err(error) if cannot_take_release(&error) && !needs_release => {
                 one_by_one::deploy(client, request, &known).await?;
                 Revision::default()
             }
@@ -184,6 +175,19 @@ impl DeployFlags {
         Ok(EXIT_SUCCESS)
     }
 
+    fn report_orphans(&self, orphans: &[String]) {
+        let prune_flag = match self.intent.meaning {
+            Meaning::Compose => "--remove-orphans",
+            Meaning::Swarm => "--prune",
+        };
+        for orphan in orphans {
+            note(&format!(
+                "Service {orphan} is not in the files; {prune_flag} removes it"
+            ));
+        }
+    }
+
+    /// Watches the release, and then waits for the unchanged services if the flags ask for that.
     async fn follow(&self, client: &Client, revision: Revision) -> Result<(), Error> {
         let stack = revision.stack.clone();
         self.release.follow(client, revision).await?;
@@ -196,7 +200,8 @@ impl DeployFlags {
     }
 }
 
-/// Recognizes dockerd, older managers and a stack beyond the size limits, all of which earlier clients could deploy to.
+/// Returns whether the error shows that the swarm cannot take a whole release, although it may take its objects one by
+/// one. That holds for dockerd, for older managers, and for a stack beyond the size limits.
 fn cannot_take_release(error: &Error) -> bool {
     match error {
         Error::Api {
@@ -214,13 +219,15 @@ fn announce(revision: &Revision, names: &[String], known: &StackObjects) -> Resu
     for removed in revision.services.iter().filter(|service| service.action == "remove") {
         print_line(&format!("Removing service {}", removed.name))?;
     }
-    revision
-        .actions
-        .iter()
-        .filter(|line| daemon_text::is_creation(line))
-        .try_for_each(|line| print_line(line))?;
-    names.iter().try_for_each(|name| one_by_one::announce(name, known))?;
-    revision.warnings.iter().for_each(|warning| note(warning));
+    for line in revision.actions.iter().filter(|line| daemon_text::is_creation(line)) {
+        print_line(line)?;
+    }
+    for name in names {
+        one_by_one::announce(name, known)?;
+    }
+    for warning in &revision.warnings {
+        note(warning);
+    }
     Ok(())
 }
 

@@ -1,4 +1,7 @@
 //! Describes the checkout's files to the planner.
+//!
+//! A file's *stamp* is made from its metadata, and changes whenever the file does. A file whose stamp is in the record
+//! of sent files need not be read again.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read, Write};
@@ -18,6 +21,10 @@ use time::OffsetDateTime;
 use super::tree::{Hasher, Tree};
 use crate::limits::{FILE_TIME_RESOLUTION, PROJECT_FILE_HEAD_BYTES};
 
+const NANOSECONDS_PER_SECOND: i128 = 1_000_000_000;
+/// The length of a fingerprint in hexadecimal digits.
+const FINGERPRINT_DIGITS: usize = 16;
+
 /// The files of this machine, for one project.
 pub(super) struct LocalDisk {
     pub(super) directory: Directory,
@@ -34,7 +41,8 @@ impl LocalDisk {
     pub(super) fn local_files(&self, update: &CopyUpdate, record: &SentRecord) -> Result<LocalFiles, Error> {
         let mut files = LocalFiles::new();
         for root in update.outermost_paths() {
-            let tree = Tree::scan(&self.directory, root, &update.left_out).map_err(|it| self.unsendable(root, &it))?;
+            let tree = Tree::scan(&self.directory, root, &update.left_out)
+                .map_err(|obstacle| self.unsendable(root, &obstacle))?;
             files.extend(describe_tree(&tree, &|path| update.volume.inner_path(path), record)?);
         }
         Ok(files)
@@ -65,10 +73,11 @@ pub(super) fn describe_tree(
             ));
             continue;
         };
-        let changed_at = i128::from(metadata.ctime()) * 1_000_000_000 + i128::from(metadata.ctime_nsec());
+        let changed_at = i128::from(metadata.ctime()) * NANOSECONDS_PER_SECOND + i128::from(metadata.ctime_nsec());
         // Another edit within the same tick of the file system's clock would leave the stamp as it is.
-        let has_settled =
-            metadata.ctime_nsec() != 0 && now - changed_at > FILE_TIME_RESOLUTION.as_nanos().cast_signed();
+        let has_fine_clock = metadata.ctime_nsec() != 0;
+        let is_past_tick = now - changed_at > FILE_TIME_RESOLUTION.as_nanos().cast_signed();
+        let has_settled = has_fine_clock && is_past_tick;
         let stamp = if metadata.is_file() && has_settled {
             stamp(metadata)
         } else {
@@ -90,7 +99,7 @@ pub(super) fn describe_tree(
     Ok(files)
 }
 
-/// Changes whenever the file does. No program can set the time of its last change of status.
+/// Returns a text that changes whenever the file does. It includes the ctime, which no program can set.
 fn stamp(metadata: &Metadata) -> String {
     format!(
         "{:x}-{:x}-{:x}-{:x}",
@@ -161,24 +170,22 @@ impl Disk for LocalDisk {
     fn identity(&self, directory: &Path) -> Option<String> {
         let metadata = fs::metadata(directory).ok()?;
         // A file system reuses inode numbers, but not with the same birth time. Without one, the path must do.
-        Some(
-            match metadata
-                .created()
-                .ok()
-                .and_then(|birth| birth.duration_since(UNIX_EPOCH).ok())
-            {
-                Some(birth) => format!("{} {}", metadata.ino(), birth.as_nanos()),
-                None => format!("{} {}", metadata.ino(), directory.display()),
-            },
-        )
+        let birth = metadata
+            .created()
+            .ok()
+            .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        match birth {
+            Some(birth) => Some(format!("{} {}", metadata.ino(), birth.as_nanos())),
+            None => Some(format!("{} {}", metadata.ino(), directory.display())),
+        }
     }
 
     fn fingerprint(&self, path: &Path) -> String {
         let mut hasher = Hasher::default();
-        for (path, metadata) in Tree::scan(&self.directory, path, &[])
-            .iter()
-            .flat_map(|tree| &tree.entries)
-        {
+        let entries = Tree::scan(&self.directory, path, &[])
+            .map(|tree| tree.entries)
+            .unwrap_or_default();
+        for (path, metadata) in &entries {
             // A directory's own times add nothing to its entries, and change when an editor makes a temporary file.
             let details = if metadata.is_dir() {
                 metadata.mode().to_string()
@@ -189,18 +196,20 @@ impl Disk for LocalDisk {
             // A hasher accepts all that is written to it.
             let _written = writeln!(hasher, "{name}/{details}");
         }
-        hasher.finish()[..16].to_owned()
+        hasher.finish()[..FINGERPRINT_DIGITS].to_owned()
     }
 }
 
-/// One that cannot be read may well have data.
+/// Tells whether a directory is empty, has only hidden files, or has others. One that cannot be read may well have
+/// data.
 fn examine_directory(path: &Path) -> Found {
     let Ok(entries) = fs::read_dir(path) else {
         return Found::Directory;
     };
     let mut found = Found::EmptyDirectory;
     for entry in entries {
-        if !entry.is_ok_and(|entry| entry.file_name().as_bytes().starts_with(b".")) {
+        let is_hidden = entry.is_ok_and(|entry| entry.file_name().as_bytes().starts_with(b"."));
+        if !is_hidden {
             return Found::Directory;
         }
         found = Found::HiddenFiles;
@@ -208,11 +217,10 @@ fn examine_directory(path: &Path) -> Found {
     found
 }
 
+/// Returns whether the file is not empty, and its start has no control characters other than those of text.
 fn is_text(path: &Path) -> bool {
     let mut head = Vec::new();
     let read = File::open(path).and_then(|file| file.take(PROJECT_FILE_HEAD_BYTES).read_to_end(&mut head));
-    read.is_ok_and(|length| length > 0)
-        && head
-            .iter()
-            .all(|byte| *byte >= b' ' || b"\t\n\r\x0c\x1b".contains(byte))
+    let is_text_byte = |byte: &u8| *byte >= b' ' || b"\t\n\r\x0c\x1b".contains(byte);
+    read.is_ok() && !head.is_empty() && head.iter().all(is_text_byte)
 }

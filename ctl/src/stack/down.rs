@@ -6,6 +6,8 @@
 mod images;
 mod volumes;
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use shoal_api::types::Service;
 use shoal_client::Client;
@@ -87,15 +89,12 @@ pub(crate) async fn down(args: DownArgs, client: &Client) -> Result<u8, Error> {
     let paths = flags.named_paths(&project, &Names::new())?;
     let services = stack_services(client, &stack).await?;
     check_timeout(flags.timeout, &services)?;
-    remove(
-        RemoveArgs {
-            detach: false,
-            timeout: flags.timeout,
-            stacks: vec![stack.clone()],
-        },
-        client,
-    )
-    .await?;
+    let removal = RemoveArgs {
+        detach: false,
+        timeout: flags.timeout,
+        stacks: vec![stack.clone()],
+    };
+    remove(removal, client).await?;
     let files = outline.map(|outline| outline.files(&Names::new()));
     let down = Down {
         stack,
@@ -103,15 +102,12 @@ pub(crate) async fn down(args: DownArgs, client: &Client) -> Result<u8, Error> {
         files,
         deletes,
     };
-    volumes::delete(
-        client,
-        Deletion {
-            down: &down,
-            removed: &services,
-            paths: paths.as_ref(),
-        },
-    )
-    .await?;
+    let deletion = Deletion {
+        down: &down,
+        removed: &services,
+        paths: paths.as_ref(),
+    };
+    volumes::delete(client, deletion).await?;
     Ok(EXIT_SUCCESS)
 }
 
@@ -180,13 +176,13 @@ impl ComposeDownArgs {
         };
         let images = self
             .rmi
-            .map(|which| which.of(outline.as_ref(), &named, &removal))
+            .map(|scope| scope.of(outline.as_ref(), &named, &removal))
             .unwrap_or_default();
         if self.dry_run {
             removal.print(client).await?;
-            images
-                .iter()
-                .try_for_each(|image| print_line(&format!("Would remove image {image}")))?;
+            for image in &images {
+                print_line(&format!("Would remove image {image}"))?;
+            }
             return Ok(EXIT_SUCCESS);
         }
         removal.apply(client, self.flags.timeout).await?;
@@ -194,6 +190,7 @@ impl ComposeDownArgs {
         Ok(EXIT_SUCCESS)
     }
 
+    /// Reads the files, and replaces variables only in the keys that the flags need.
     fn outline(&self, project: &ProjectFlags) -> Result<Option<Outline>, Error> {
         let mut sections = Vec::new();
         let mut keys = SELECTING_KEYS.to_vec();
@@ -211,9 +208,11 @@ impl ComposeDownArgs {
 /// What a command of `shoal compose` removes.
 pub(super) struct Removal {
     down: Down,
+    /// All objects that the stack has.
     members: StackObjects,
     removed: Vec<Service>,
     remaining: Vec<Service>,
+    /// The paths to which `--project-files` is limited.
     paths: Option<NamedPaths>,
 }
 
@@ -223,13 +222,11 @@ impl Removal {
         if members.is_empty() {
             check_visible(client, &down.stack).await?;
         }
-        let needs = |service: &Service| {
-            (
-                service.spec.name.clone(),
-                select::dependencies(&down.stack, &service.spec),
-            )
-        };
-        let removed = down.services(&members.services, &members.services.iter().map(needs).collect());
+        let mut needs = BTreeMap::new();
+        for Service { spec, .. } in &members.services {
+            needs.insert(spec.name.clone(), select::dependencies(&down.stack, spec));
+        }
+        let removed = down.services(&members.services, &needs);
         let mut remaining = members.services.clone();
         remaining.retain(|service| removed.iter().all(|other| other.id != service.id));
         Ok(Self {
@@ -253,7 +250,7 @@ impl Removal {
         for service in &self.removed {
             print_line(&format!("Would remove service {}", service.spec.name))?;
         }
-        for member in other_members(&self.members).filter(|it| self.takes_along(it.id, it.name)) {
+        for member in other_members(&self.members).filter(|member| self.takes_along(member.id, member.name)) {
             print_line(&format!("Would remove {} {}", member.kind, member.name))?;
         }
         volumes::print(client, self.deletion()).await
@@ -267,14 +264,15 @@ impl Removal {
         }
         end_services(client, stack, self.removed.clone(), Ending::Remove, timeout).await?;
         let mut failures = Vec::new();
-        for member in other_members(&self.members).filter(|it| self.takes_along(it.id, it.name)) {
+        for member in other_members(&self.members).filter(|member| self.takes_along(member.id, member.name)) {
             Screen::new(false).print_line(&format!("Removing {} {}", member.kind, member.name))?;
             match member.remove(client).await {
                 // As in Compose, it is no failure that something outside the project uses it.
                 Err(Error::Api { message, .. }) if daemon_text::is_in_use(&message) => {
                     note(&format!("Keeping it: {message}"))
                 }
-                outcome => failures.extend(outcome.err()),
+                Err(error) => failures.push(error),
+                Ok(()) => {}
             }
         }
         Error::all(failures)?;
@@ -288,6 +286,7 @@ impl Removal {
         volumes::delete(client, self.deletion()).await
     }
 
+    /// Returns whether a network, secret or config is removed together with the services.
     fn takes_along(&self, id: &str, name: &str) -> bool {
         let is_rm = matches!(self.down.target, Target::Services(_));
         !is_rm && is_left_over(id, name, &self.removed, &self.remaining)
@@ -304,7 +303,7 @@ impl Removal {
             let keys: Vec<&str> = self
                 .remaining
                 .iter()
-                .map(|it| select::key(stack, &it.spec.name))
+                .map(|service| select::key(stack, &service.spec.name))
                 .collect();
             note(&format!(
                 "Keeping the services that are not in the files or their active profiles: {}",

@@ -44,6 +44,7 @@ fn editable_outline(project: &ProjectFlags) -> Result<Option<Stack>, Error> {
     Ok(Some(stack))
 }
 
+/// Returns a stack that has the bind mounts of the merged files, and no services.
 fn with_binds(project: &ProjectFlags, document: &Value) -> Result<Stack, Error> {
     let (name, files) = project.find()?;
     let directory = files.directory()?;
@@ -76,6 +77,7 @@ pub(super) async fn check(client: &Client, project: &ProjectFlags, started: &Nam
     deploy.preparation(client).run(&stack).await.map(drop)
 }
 
+/// Returns the flags of a release that prints no progress, and only sends edits.
 fn quiet_release(started: &Names) -> DeployFlags {
     let mut deploy = DeployFlags {
         intent: Intent {
@@ -96,13 +98,13 @@ pub(super) async fn send(client: &Client, project: &ProjectFlags, started: &Name
     let deploy = quiet_release(started);
     let prepared = deploy.preparation(client).run(&stack).await?;
     if let Some(swarm) = &prepared.swarm {
-        let disk = LocalDisk::of(&stack);
-        for unsent in Deployment::unsent(Input {
+        let input = Input {
             stack: &stack,
             intent: &deploy.intent,
             swarm,
-            disk: &disk,
-        }) {
+            disk: &LocalDisk::of(&stack),
+        };
+        for unsent in Deployment::unsent(input) {
             if let Unsent::OtherCheckout { service } = unsent
                 && started.contains(&service)
             {
@@ -130,10 +132,11 @@ pub(super) async fn release_changes(
     prepared.orphans.clear();
     deploy.release.until_ready = true;
     deploy.release.keeps_failed = managers_are_current(client).await?;
-    let options = deploy.release.options(client, true, false).await?;
+    let options = deploy.release.atomic_options(client).await?;
     deploy.submit(client, stack, prepared, options).await.map(drop)
 }
 
+/// Returns whether the prepared release would change a service, or the content of a secret or config.
 async fn has_changes(
     client: &Client,
     stack: &Stack,
@@ -143,7 +146,8 @@ async fn has_changes(
     if request.services.iter().any(|service| differs(&service.spec)) || !request.options.recreate.is_empty() {
         return Ok(true);
     }
-    if request.services.is_empty() || (request.configs.is_empty() && request.secrets.is_empty()) {
+    let has_contents = !request.configs.is_empty() || !request.secrets.is_empty();
+    if request.services.is_empty() || !has_contents {
         return Ok(false);
     }
     // Only the managers can compare the contents of secrets.
@@ -163,9 +167,11 @@ async fn has_changes(
 /// Warns of edits that the services do not see yet. It never fails, because the command's own job does not depend on it,
 /// and the user may lack the right to compare.
 pub(super) async fn warn(client: &Client, project: &ProjectFlags) {
-    if let Ok(Ok(unsent)) = timeout(UNSENT_CHECK_TIMEOUT, find_unsent(client, project)).await
-        && !unsent.is_empty()
-    {
+    let Ok(outcome) = timeout(UNSENT_CHECK_TIMEOUT, find_unsent(client, project)).await else {
+        return;
+    };
+    let unsent = outcome.unwrap_or_default();
+    if !unsent.is_empty() {
         note(&format!(
             "WARNING: the services do not see the edits of {} yet; `shoal compose up --detach` sends them",
             unsent.join(", ")
@@ -173,13 +179,14 @@ pub(super) async fn warn(client: &Client, project: &ProjectFlags) {
     }
 }
 
-/// Describes what has edits.
+/// Returns the paths that have unsent edits, as texts for a message.
 async fn find_unsent(client: &Client, project: &ProjectFlags) -> Result<Vec<String>, Error> {
     let Some(stack) = editable_outline(project)? else {
         return Ok(Vec::new());
     };
     let intent = only_edits();
-    let (swarm, _) = facts::gather(client, &stack, &intent, stack_services(client, &stack.name).await?).await?;
+    let services = stack_services(client, &stack.name).await?;
+    let (swarm, _) = facts::gather(client, &stack, &intent, services).await?;
     let disk = LocalDisk::of(&stack);
     let input = Input {
         stack: &stack,
@@ -191,7 +198,9 @@ async fn find_unsent(client: &Client, project: &ProjectFlags) -> Result<Vec<Stri
     let mut needs_contents = false;
     for unsent in Deployment::unsent(input) {
         match unsent {
-            Unsent::Edited { path, .. } => drop(edited.insert(path.display().to_string())),
+            Unsent::Edited { path, .. } => {
+                edited.insert(path.display().to_string());
+            }
             Unsent::Unknown { .. } => needs_contents = true,
             Unsent::OtherCheckout { .. } => {}
         }
@@ -209,7 +218,10 @@ async fn find_unsent(client: &Client, project: &ProjectFlags) -> Result<Vec<Stri
             record,
             local: &local,
         };
-        edited.extend(Some(comparison.list(&comparison.edited_paths())).filter(|list| !list.is_empty()));
+        let list = comparison.list(&comparison.edited_paths());
+        if !list.is_empty() {
+            edited.insert(list);
+        }
     }
     if needs_contents && edited.is_empty() && contents_differ(client, &plan, &stack, &swarm).await? {
         edited.insert("the mounted files".to_owned());

@@ -11,8 +11,8 @@ use shoal_compose::{STACK_LABEL, Stack};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_plan::{
-    HOMES_VERSION, Input, Intent, OtherCopies, OtherCopy, Questions, SwarmFacts, UnreachableCopy, normalize,
-    stack_of_copy,
+    CopyOnNode, CopyVolume, HOMES_VERSION, Input, Intent, OtherCopies, OtherCopy, Questions, SwarmFacts,
+    UnreachableCopy, normalize, stack_of_copy,
 };
 use tokio::net::UnixStream;
 use tokio::try_join;
@@ -33,8 +33,13 @@ pub(super) async fn gather(
         client.get("/info", "check the daemon's version").fetch(),
         client.get("/nodes", "list the nodes").fetch(),
     )?;
+    let client_node = if shares_host(client, &info).await {
+        Some(info.swarm.node_id)
+    } else {
+        None
+    };
     let mut swarm = SwarmFacts {
-        client_node: shares_host(client, &info).await.then_some(info.swarm.node_id),
+        client_node,
         nodes,
         daemon_name: info.name,
         daemon_format: info.format_version,
@@ -64,23 +69,29 @@ pub(super) async fn gather(
         disk: &LocalDisk::of(stack),
     });
     for volume in &questions.copies {
-        let nodes: Vec<String> = volume.nodes(&swarm).into_iter().map(str::to_owned).collect();
-        let copies = nodes.iter().map(|node| RemoteCopy {
-            client,
-            stack: &stack.name,
-            volume: &volume.name,
-            node,
-        });
-        let answers = stream::iter(copies)
-            .map(|copy| copy.describe(&swarm))
-            .buffered(CONCURRENT_LOOKUPS_MAX);
-        let answers: Vec<_> = answers.collect().await;
-        swarm.copies.extend(answers.into_iter().flatten());
+        let answers = describe_on_nodes(client, &stack.name, volume, &swarm).await;
+        swarm.copies.extend(answers);
     }
     swarm.host_paths = find_host_paths(client, &stack.name, &questions.host_paths).await?;
     Ok((swarm, questions))
 }
 
+/// Asks each node on which services use the volume what it has of it.
+async fn describe_on_nodes(client: &Client, stack: &str, volume: &CopyVolume, swarm: &SwarmFacts) -> Vec<CopyOnNode> {
+    let copies = volume.nodes(swarm).into_iter().map(|node| RemoteCopy {
+        client,
+        stack,
+        volume: &volume.name,
+        node,
+    });
+    let answers = stream::iter(copies)
+        .map(|copy| copy.describe(swarm))
+        .buffered(CONCURRENT_LOOKUPS_MAX);
+    let answers: Vec<Option<CopyOnNode>> = answers.collect().await;
+    answers.into_iter().flatten().collect()
+}
+
+/// Returns the sources of the writable bind mounts of all services outside the stack.
 async fn written_by_other_stacks(client: &Client, stack: &str) -> Result<Vec<PathBuf>, Error> {
     let mut services: Vec<Service> = client.get("/services", "list the services").fetch().await?;
     services.retain(|service| service.spec.labels.get(STACK_LABEL).is_none_or(|own| own != stack));
@@ -92,6 +103,7 @@ async fn written_by_other_stacks(client: &Client, stack: &str) -> Result<Vec<Pat
     Ok(written.map(|mount| normalize(Path::new(&mount.source))).collect())
 }
 
+/// Asks all nodes which of the paths they have.
 async fn find_host_paths(client: &Client, stack: &str, paths: &[PathBuf]) -> Result<Vec<NodeHostPaths>, Error> {
     if paths.is_empty() {
         return Ok(Vec::new());
@@ -101,7 +113,7 @@ async fn find_host_paths(client: &Client, stack: &str, paths: &[PathBuf]) -> Res
         call = call.query("path", path.to_string_lossy());
     }
     match call.fetch().await {
-        // The release is refused too if the user may not mount one of them, with advice that this answer lacks.
+        // If the user may not mount one of the paths, the release is refused too, and with better advice than this.
         Err(Error::Api {
             status: 403, message, ..
         }) => {
@@ -117,15 +129,14 @@ async fn find_host_paths(client: &Client, stack: &str, paths: &[PathBuf]) -> Res
 /// Reads the records of the other stacks' copies, as far as the user may.
 pub(super) async fn other_copies(client: &Client, own_stack: &str, swarm: &SwarmFacts) -> Result<OtherCopies, Error> {
     let mut copies: Vec<RemoteCopy<'_>> = Vec::new();
-    for record in swarm
-        .volumes
-        .iter()
-        .filter(|record| record.current && !record.node_removed)
-    {
-        let stack = stack_of_copy(&record.name).filter(|stack| *stack != own_stack);
-        if let Some(stack) = stack
-            && copies.iter().all(|copy| copy.volume != record.name)
-        {
+    for record in &swarm.volumes {
+        let Some(stack) = stack_of_copy(&record.name) else {
+            continue;
+        };
+        let is_in_use = record.current && !record.node_removed;
+        // One node's record of each volume is enough.
+        let is_listed = copies.iter().any(|copy| copy.volume == record.name);
+        if stack != own_stack && is_in_use && !is_listed {
             copies.push(RemoteCopy {
                 client,
                 stack,

@@ -1,4 +1,6 @@
 //! Reads stack files, and the files that they name in `include` and `extends`.
+//!
+//! The files stay untyped documents here. `shoal_compose` has the rules for merging them, and converts the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -25,6 +27,7 @@ pub(super) fn base(directory: &Path) -> Base<'_> {
     }
 }
 
+/// Reads the files of one stack, and bounds their total size and the number of their references.
 #[derive(Default)]
 pub(super) struct Reader {
     dialect: Dialect,
@@ -81,7 +84,7 @@ impl Reader {
         for file in files {
             let (mut document, tags) = self.document(file, variables)?;
             for earlier in &mut documents {
-                tags.iter().for_each(|path| compose::cut(earlier, path));
+                cut_tagged(earlier, &tags);
             }
             if let Some(variables) = variables {
                 let source = Source {
@@ -118,11 +121,15 @@ impl Reader {
         Ok(compose::merged(documents))
     }
 
-    /// Also returns the paths that replace what earlier files say.
+    /// Reads one file, and replaces its variables if they are given. Also returns the paths of the tagged values, which
+    /// replace what earlier files say.
     fn document(&mut self, file: &Path, variables: Option<&Variables>) -> Result<(Value, Vec<TagPath>), Error> {
         let (text, encoding_error) = input::read_commented_text(file, SPEC_BYTES_MAX)?;
         let mut document = compose::parse(&text).map_err(in_file(file))?;
-        if let Some(error) = encoding_error.filter(|_| document.to_string().contains(char::REPLACEMENT_CHARACTER)) {
+        // Bytes that could not be decoded matter only outside comments.
+        if let Some(error) = encoding_error
+            && document.to_string().contains(char::REPLACEMENT_CHARACTER)
+        {
             return Err(error);
         }
         let mut tags = Vec::new();
@@ -166,8 +173,9 @@ impl Reader {
                 .pop()
                 .unwrap_or_else(|| first.with_file_name(""));
             let mut env_files = source.paths(&entry["env_file"])?;
-            if env_files.is_empty() {
-                env_files.extend(Some(directory.join(".env")).filter(|file| file.is_file()));
+            let default_env_file = directory.join(".env");
+            if env_files.is_empty() && default_env_file.is_file() {
+                env_files.push(default_env_file);
             }
             let variables = self.variables(&env_files, source.variables)?;
             self.expansion
@@ -182,7 +190,7 @@ impl Reader {
             if self.dialect == Dialect::Project {
                 self.complete_environments(&mut included, &variables)
                     .map_err(in_file(first))?;
-                source.tags.iter().for_each(|path| compose::cut(&mut included, path));
+                cut_tagged(&mut included, source.tags);
             }
             compose::include(document, &included, self.dialect).map_err(in_file(source.file))?;
         }
@@ -247,13 +255,12 @@ impl Reader {
             return Ok(service);
         }
         let invalid = |reason: &str| source.error(&format!("{location}.extends"), reason);
-        let base_name = texts(if extends.is_object() {
+        let reference = if extends.is_object() {
             &extends["service"]
         } else {
             &extends
-        })
-        .pop()
-        .ok_or_else(|| invalid("service is missing"))?;
+        };
+        let base_name = texts(reference).pop().ok_or_else(|| invalid("service is missing"))?;
         self.enter(format!("{name} in {}", source.file.display()))
             .map_err(|reason| invalid(&reason))?;
         let base = match source.paths(&extends["file"])?.pop() {
@@ -261,23 +268,22 @@ impl Reader {
                 let directory = file.with_file_name("");
                 let (mut other, tags) = self.document(&file, Some(source.variables))?;
                 compose::make_absolute(&mut other, base(&directory));
-                self.extended(
-                    &other,
-                    &base_name,
-                    Source {
-                        file: &file,
-                        directory: &directory,
-                        tags: &tags,
-                        ..source
-                    },
-                )?
+                let other_source = Source {
+                    file: &file,
+                    directory: &directory,
+                    tags: &tags,
+                    ..source
+                };
+                self.extended(&other, &base_name, other_source)?
             }
             None => self.extended(document, &base_name, source)?,
         };
         self.open.pop();
         self.expansion.count_copy(&base).map_err(in_file(source.file))?;
-        let [mut base, own] = [base, service].map(|service| json!({"services": {name: service}}));
-        source.tags.iter().for_each(|path| compose::cut(&mut base, path));
+        // The rules for merging work on whole documents.
+        let mut base = json!({"services": {name: base}});
+        let own = json!({"services": {name: service}});
+        cut_tagged(&mut base, source.tags);
         let is_project = self.dialect == Dialect::Project;
         let mut merged = if is_project {
             compose::merge_projects(base, own)
@@ -287,6 +293,8 @@ impl Reader {
         Ok(merged["services"][name].take())
     }
 
+    /// Opens a reference, which the caller closes by popping `self.open`. The error is the reason why it must not be
+    /// followed.
     fn enter(&mut self, reference: String) -> Result<(), String> {
         if self.open.contains(&reference) {
             return Err(format!(
@@ -302,6 +310,13 @@ impl Reader {
             ));
         }
         Ok(())
+    }
+}
+
+/// Removes from an earlier document the values that a later one has tagged with `!reset` or `!override`.
+fn cut_tagged(document: &mut Value, tags: &[TagPath]) {
+    for path in tags {
+        compose::cut(document, path);
     }
 }
 

@@ -16,6 +16,8 @@ use super::release::{ReleaseFlags, print_changes, state_name};
 use crate::failure::CommandError;
 use crate::output::{Listing, Row, Style};
 
+const ACTION: &str = "read the stack's history";
+
 #[derive(Args, Debug)]
 pub(crate) struct HistoryArgs {
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
@@ -48,7 +50,7 @@ pub(super) async fn history(args: HistoryArgs, client: &Client) -> Result<u8, Er
             .get(format!("{path}/{number}"), ACTION)
             .fetch()
             .await
-            .map(|one| vec![one]),
+            .map(|revision| vec![revision]),
         None => client.get(path, ACTION).fetch().await,
     };
     let revisions: Vec<Revision> = revisions.map_err(Error::or_unsupported)?;
@@ -77,38 +79,18 @@ pub(super) async fn history(args: HistoryArgs, client: &Client) -> Result<u8, Er
 }
 
 fn row(revision: &Revision) -> Row {
-    let summary = |service: &RevisionService| {
-        let name = service
-            .name
-            .strip_prefix(&format!("{}_", revision.stack))
-            .unwrap_or(&service.name);
-        let fields: BTreeSet<&str> = service
-            .changes
-            .iter()
-            .filter_map(|change| change.field.split(['.', '[']).next())
-            .collect();
-        let change = match service.action.as_str() {
-            "create" => format!("+{name}"),
-            "remove" => format!("-{name}"),
-            _ if fields.is_empty() => name.to_owned(),
-            _ => format!("{name} ({})", Vec::from_iter(fields).join(", ")),
-        };
-        if service.kept {
-            format!("{change} [not reverted]")
-        } else {
-            change
-        }
-    };
+    let changes: Vec<String> = revision
+        .services
+        .iter()
+        .map(|service| summary(&revision.stack, service))
+        .collect();
     Row::default()
         .with("Revision", revision.number.to_string())
         .with("CreatedAt", timestamp_unix(revision.created_at.0.unix_timestamp()))
         .with("Origin", &revision.origin)
         .with("Author", &revision.author)
         .with("Result", state_name(revision.state))
-        .with(
-            "Changes",
-            revision.services.iter().map(summary).collect::<Vec<_>>().join(", "),
-        )
+        .with("Changes", changes.join(", "))
         .with(
             "Error",
             revision
@@ -119,9 +101,30 @@ fn row(revision: &Revision) -> Row {
         )
 }
 
+/// Returns `+NAME` for a new service, `-NAME` for a removed one, and `NAME (FIELDS)` for a changed one.
+fn summary(stack: &str, service: &RevisionService) -> String {
+    let name = service.name.strip_prefix(&format!("{stack}_")).unwrap_or(&service.name);
+    let top_level_fields: BTreeSet<&str> = service
+        .changes
+        .iter()
+        .filter_map(|change| change.field.split(['.', '[']).next())
+        .collect();
+    let change = match service.action.as_str() {
+        "create" => format!("+{name}"),
+        "remove" => format!("-{name}"),
+        _ if top_level_fields.is_empty() => name.to_owned(),
+        _ => format!("{name} ({})", Vec::from_iter(top_level_fields).join(", ")),
+    };
+    if service.kept {
+        format!("{change} [not reverted]")
+    } else {
+        change
+    }
+}
+
 pub(super) async fn rollback(args: RollbackArgs, client: &Client) -> Result<u8, Error> {
     let request = RollbackRequest {
-        options: args.release.options(client, true, false).await?,
+        options: args.release.atomic_options(client).await?,
         revision: args.revision,
     };
     let revision = request_rollback(client, &args.stack, &request).await?;
@@ -131,5 +134,3 @@ pub(super) async fn rollback(args: RollbackArgs, client: &Client) -> Result<u8, 
     ));
     args.release.follow(client, revision).await
 }
-
-const ACTION: &str = "read the stack's history";

@@ -49,7 +49,8 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<u8, Error> {
     let mut document = if args.skip_interpolation {
         Reader::default().merged(&args.files.compose_file, &directory, None)?
     } else {
-        args.files.read("stack", Dialect::Stack, false)?.0
+        let (document, _stack) = args.files.read("stack", Dialect::Stack, false)?;
+        document
     };
     compose::make_absolute(&mut document, base(&directory));
     let text = serde_saphyr::to_string(&document).map_err(|source| CommandError::Yaml {
@@ -63,7 +64,8 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<u8, Error> {
 pub(crate) fn read_document(file: &Path) -> Result<Value, Error> {
     let flags = FileFlags::of_file(file);
     let directory = flags.directory()?;
-    let env_files = Vec::from_iter(Some(directory.join(".env")).filter(|file| file.is_file()));
+    let env_file = directory.join(".env");
+    let env_files = if env_file.is_file() { vec![env_file] } else { Vec::new() };
     let mut reader = Reader::new(Dialect::Project);
     let variables = reader.variables(&env_files, &environment())?;
     let mut document = reader.merged(&flags.compose_file, &directory, Some(&variables))?;
@@ -81,9 +83,11 @@ impl FileFlags {
 
     /// Loads the files as the stack `name`, and prints any warnings. `builds` selects whether `build` keys are read.
     pub(crate) fn load(&self, name: &str, dialect: Dialect, builds: bool) -> Result<Stack, Error> {
-        Ok(self.read(name, dialect, builds)?.1)
+        let (_document, stack) = self.read(name, dialect, builds)?;
+        Ok(stack)
     }
 
+    /// Like [`Self::load`], but also returns the merged document that the stack was converted from.
     pub(super) fn read(&self, name: &str, dialect: Dialect, builds: bool) -> Result<(Value, Stack), Error> {
         let directory = self.directory()?;
         let mut reader = Reader::new(dialect);
@@ -92,15 +96,10 @@ impl FileFlags {
             variables.insert("COMPOSE_PROJECT_NAME".to_owned(), name.to_owned());
         }
         let mut document = reader.merged(&self.compose_file, &directory, Some(&variables))?;
-        let mut profiles: Vec<String> = match variables.get("COMPOSE_PROFILES") {
-            Some(list) if self.profile.is_empty() => list.split(',').map(|name| name.trim().to_owned()).collect(),
-            _ => self.profile.clone(),
-        };
-        profiles.extend(
-            self.services
-                .iter()
-                .flat_map(|key| compose::texts(&document["services"][key]["profiles"])),
-        );
+        let mut profiles = active_profiles(&self.profile, &variables);
+        for key in &self.services {
+            profiles.extend(compose::texts(&document["services"][key]["profiles"]));
+        }
         if dialect == Dialect::Project {
             compose::take(&mut document, "name");
         }
@@ -128,17 +127,8 @@ impl FileFlags {
             builds,
         };
         let stack = compose::read(document.clone(), context).map_err(|source| self.error(source))?;
-        if !stack.ignored.is_empty() {
-            let keys: Vec<&str> = stack.ignored.iter().map(String::as_str).collect();
-            note(&format!(
-                "Ignoring options that swarm services do not support: {}",
-                keys.join(", ")
-            ));
-        }
-        stack
-            .warnings
-            .iter()
-            .for_each(|warning| note(&format!("WARNING: {warning}")));
+        print_warnings(&stack);
+        // The values that the stack takes from the environment count towards its size.
         for variable in stack.named_variables() {
             let bytes = variables.get(variable).map_or(0, String::len);
             reader
@@ -197,6 +187,28 @@ impl FileFlags {
     }
 }
 
+/// Returns the profiles of `--profile`, or else those of `COMPOSE_PROFILES`.
+pub(super) fn active_profiles(from_flags: &[String], variables: &Variables) -> Vec<String> {
+    match variables.get("COMPOSE_PROFILES") {
+        Some(list) if from_flags.is_empty() => list.split(',').map(|name| name.trim().to_owned()).collect(),
+        Some(_) | None => from_flags.to_vec(),
+    }
+}
+
+fn print_warnings(stack: &Stack) {
+    if !stack.ignored.is_empty() {
+        let keys: Vec<&str> = stack.ignored.iter().map(String::as_str).collect();
+        note(&format!(
+            "Ignoring options that swarm services do not support: {}",
+            keys.join(", ")
+        ));
+    }
+    for warning in &stack.warnings {
+        note(&format!("WARNING: {warning}"));
+    }
+}
+
+/// Returns the variables of this process, without those that are not UTF-8.
 pub(super) fn environment() -> Variables {
     std::env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))

@@ -14,6 +14,8 @@ use shoal_syntax::label::{DECLARED, VIRTUAL_IPS};
 
 use super::members::StackObjects;
 
+/// What precedes the name of a driver's option in a key.
+const OPTION_PREFIX: &str = "driver_opts.";
 const SUBNET: &str = "subnet";
 /// The keys that earlier releases ignored.
 const NEWER_KEYS: [&str; 5] = ["enable_ipv4", "enable_ipv6", "gateway", "ip_range", "aux_addresses"];
@@ -33,10 +35,8 @@ pub(super) fn missing(stack: &Stack, known: &[NetworkResource]) -> Result<Vec<Ne
         let Some(existing) = known.iter().find(|known| known.name == wanted.name) else {
             let mut network = wanted.clone();
             if is_project {
-                network.labels.insert(
-                    DECLARED.to_owned(),
-                    Vec::from_iter(requested(wanted).into_keys()).join(","),
-                );
+                let keys: Vec<String> = requested(wanted).into_keys().collect();
+                network.labels.insert(DECLARED.to_owned(), keys.join(","));
             }
             missing.push(network);
             continue;
@@ -75,14 +75,17 @@ pub(super) fn drop_static_addresses(request: &mut ReleaseRequest, known: &StackO
         .networks
         .iter()
         .any(|network| !network.labels.contains_key(DECLARED));
+    if !is_old_swarm && !has_old_network {
+        return;
+    }
     for spec in request.services.iter_mut().map(|service| &mut service.spec) {
         let is_applied = known
             .service(&spec.name)
             .is_some_and(|known| known.spec.labels.contains_key(VIRTUAL_IPS));
-        if (is_old_swarm || has_old_network)
-            && !is_applied
-            && let Some(addresses) = spec.labels.remove(VIRTUAL_IPS)
-        {
+        if is_applied {
+            continue;
+        }
+        if let Some(addresses) = spec.labels.remove(VIRTUAL_IPS) {
             note(&format!(
                 "WARNING: service {} does not get the address {addresses}: once all nodes are upgraded, run `shoal down`, \
                  which keeps the volumes, and then this command again",
@@ -94,16 +97,16 @@ pub(super) fn drop_static_addresses(request: &mut ReleaseRequest, known: &StackO
 
 /// Returns the file's keys whose values the network does not have. It omits the values, because options may be secret.
 fn changed_keys(wanted: &NetworkCreateRequest, existing: &NetworkResource) -> Vec<String> {
-    let fixed = [
-        ("driver", wanted.driver == existing.driver),
-        ("internal", wanted.internal == existing.internal),
-        ("attachable", wanted.attachable == existing.attachable),
-    ];
-    let mut keys: Vec<String> = fixed
-        .iter()
-        .filter(|(_, is_same)| !is_same)
-        .map(|(key, _)| (*key).to_owned())
-        .collect();
+    let mut keys = Vec::new();
+    if wanted.driver != existing.driver {
+        keys.push("driver".to_owned());
+    }
+    if wanted.internal != existing.internal {
+        keys.push("internal".to_owned());
+    }
+    if wanted.attachable != existing.attachable {
+        keys.push("attachable".to_owned());
+    }
     let requested = requested(wanted);
     let actual = settings(
         Some(existing.enable_ipv4),
@@ -111,40 +114,52 @@ fn changed_keys(wanted: &NetworkCreateRequest, existing: &NetworkResource) -> Ve
         &existing.ipam.config,
         &existing.options,
     );
-    // A network of another driver has its addresses only on the nodes.
-    let is_overlay = existing.driver == "overlay";
     for (key, value) in &requested {
-        let found = actual.get(key).map_or("", String::as_str);
-        let is_same = if key.starts_with("driver_opts.") {
-            actual.get(key) == Some(value)
-        } else {
-            // The network may have a further subnet from the pools, of the other family.
-            !is_overlay || value.split(' ').all(|item| found.split(' ').any(|other| other == item))
-        };
-        if !is_same {
+        if !is_satisfied(existing, key, value, actual.get(key)) {
             keys.push(key.clone());
         }
     }
-    let declared: Vec<&str> = existing
-        .labels
-        .get(DECLARED)
-        .map(|list| list.split(',').collect())
-        .unwrap_or_default();
-    for (key, value) in actual.iter().filter(|(key, _)| !requested.contains_key(*key)) {
-        let is_removed = match key.strip_prefix("driver_opts.") {
-            Some(option) => declared.contains(&key.as_str()) || (is_overlay && !IMPLIED_OPTIONS.contains(&option)),
-            None if key == "enable_ipv4" => declared.contains(&key.as_str()) && value == "false",
-            None if key == "enable_ipv6" => declared.contains(&key.as_str()) && value == "true",
-            // A file without a subnet is content with any.
-            None => key != SUBNET && declared.contains(&key.as_str()),
-        };
-        if is_removed {
+    for (key, value) in &actual {
+        if !requested.contains_key(key) && is_removed_from_file(existing, key, value) {
             keys.push(key.clone());
         }
     }
     keys
 }
 
+/// Returns whether the network's `actual` value of a setting is what the file asks for.
+fn is_satisfied(network: &NetworkResource, key: &str, wanted: &str, actual: Option<&String>) -> bool {
+    if key.starts_with(OPTION_PREFIX) {
+        return actual.is_some_and(|actual| actual == wanted);
+    }
+    // A network of another driver has its addresses only on the nodes, so they cannot be compared.
+    if network.driver != "overlay" {
+        return true;
+    }
+    // The network may have a further subnet from the pools, of the other family.
+    let actual_items: Vec<&str> = actual.map_or("", String::as_str).split(' ').collect();
+    wanted.split(' ').all(|item| actual_items.contains(&item))
+}
+
+/// Returns whether a setting that the network has, and the file lacks, came from an earlier version of the file.
+fn is_removed_from_file(network: &NetworkResource, key: &str, value: &str) -> bool {
+    let declared_keys = network.labels.get(DECLARED);
+    let was_declared = declared_keys.is_some_and(|list| list.split(',').any(|declared| declared == key));
+    if let Some(option) = key.strip_prefix(OPTION_PREFIX) {
+        let can_only_be_from_file = network.driver == "overlay" && !IMPLIED_OPTIONS.contains(&option);
+        return was_declared || can_only_be_from_file;
+    }
+    match key {
+        // Without the key, the file asks for the default.
+        "enable_ipv4" => was_declared && value == "false",
+        "enable_ipv6" => was_declared && value == "true",
+        // A file without a subnet is content with any.
+        SUBNET => false,
+        _ => was_declared,
+    }
+}
+
+/// Returns the optional settings that a file gives a network.
 fn requested(network: &NetworkCreateRequest) -> StringMap {
     let subnets = network.ipam.as_ref().map_or(&[][..], |ipam| &ipam.config);
     // An IPv6 subnet enables IPv6, whatever the key says.
@@ -157,7 +172,7 @@ fn requested(network: &NetworkCreateRequest) -> StringMap {
 fn settings(ipv4: Option<bool>, ipv6: Option<bool>, subnets: &[IpamConfig], options: &StringMap) -> StringMap {
     let mut all: StringMap = options
         .iter()
-        .map(|(key, value)| (format!("driver_opts.{key}"), value.clone()))
+        .map(|(key, value)| (format!("{OPTION_PREFIX}{key}"), value.clone()))
         .collect();
     let mut add = |key: &str, value: &str| {
         if !value.is_empty() {
@@ -165,21 +180,26 @@ fn settings(ipv4: Option<bool>, ipv6: Option<bool>, subnets: &[IpamConfig], opti
             *list = format!("{list} {}", normalized(value)).trim_start().to_owned();
         }
     };
-    add("enable_ipv4", &ipv4.map(|it| it.to_string()).unwrap_or_default());
-    add("enable_ipv6", &ipv6.map(|it| it.to_string()).unwrap_or_default());
+    add(
+        "enable_ipv4",
+        &ipv4.map(|is_enabled| is_enabled.to_string()).unwrap_or_default(),
+    );
+    add(
+        "enable_ipv6",
+        &ipv6.map(|is_enabled| is_enabled.to_string()).unwrap_or_default(),
+    );
     for config in subnets {
         add(SUBNET, &config.subnet);
         add("gateway", &config.gateway);
         add("ip_range", &config.ip_range);
-        config
-            .auxiliary_addresses
-            .values()
-            .for_each(|address| add("aux_addresses", address));
+        for address in config.auxiliary_addresses.values() {
+            add("aux_addresses", address);
+        }
     }
     all
 }
 
-/// An IPv6 address has several spellings.
+/// Returns an address or a subnet in its canonical spelling, because IPv6 has several. Any other text stays as it is.
 fn normalized(text: &str) -> String {
     let (address, length) = text.split_at(text.find('/').unwrap_or(text.len()));
     address

@@ -59,16 +59,11 @@ pub(super) async fn deploy(client: &Client, request: ReleaseRequest, known: &Sta
             } else {
                 Credentials::FromSpec
             };
-            send(
-                client,
-                existing,
-                &spec,
-                UpdateOptions {
-                    credentials,
-                    ..UpdateOptions::default()
-                },
-            )
-            .await?;
+            let options = UpdateOptions {
+                credentials,
+                ..UpdateOptions::default()
+            };
+            send(client, existing, &spec, options).await?;
             continue;
         }
         let mut call = client.post("/services/create", "create the service");
@@ -76,7 +71,9 @@ pub(super) async fn deploy(client: &Client, request: ReleaseRequest, known: &Sta
             call = call.header(registry_auth::HEADER, auth.to_header());
         }
         let created: ServiceCreateResponse = call.json(&spec).fetch().await?;
-        created.warnings.iter().for_each(|warning| note(warning));
+        for warning in &created.warnings {
+            note(warning);
+        }
     }
     Ok(())
 }

@@ -14,17 +14,21 @@ pub(super) enum Condition {
 }
 
 /// Groups the services so that each comes after those that it depends on.
-pub(super) fn stages(stack: &str, mut rest: Vec<Service>) -> Vec<Vec<Service>> {
+pub(super) fn stages(stack: &str, mut waiting: Vec<Service>) -> Vec<Vec<Service>> {
     let mut stages = Vec::new();
-    while !rest.is_empty() {
-        let names: Names = rest.iter().map(|service| service.spec.name.clone()).collect();
-        let is_due = |it: &mut Service| {
-            select::dependencies(stack, &it.spec)
-                .iter()
-                .all(|name| !names.contains(name))
+    while !waiting.is_empty() {
+        let waiting_names: Names = waiting.iter().map(|service| service.spec.name.clone()).collect();
+        let is_due = |service: &mut Service| {
+            let dependencies = select::dependencies(stack, &service.spec);
+            dependencies.iter().all(|name| !waiting_names.contains(name))
         };
-        let due: Vec<Service> = rest.extract_if(.., is_due).collect();
-        stages.push(if due.is_empty() { std::mem::take(&mut rest) } else { due });
+        let due: Vec<Service> = waiting.extract_if(.., is_due).collect();
+        if due.is_empty() {
+            // A cycle leaves no order among the rest, so they form the last stage.
+            stages.push(waiting);
+            break;
+        }
+        stages.push(due);
     }
     stages
 }

@@ -20,6 +20,7 @@ pub(super) const SELECTING_KEYS: [&str; 8] = [
     "attach",
 ];
 
+/// A project's merged files.
 pub(super) struct Outline {
     pub(super) stack: String,
     pub(super) document: Value,
@@ -30,7 +31,7 @@ pub(super) struct Outline {
 /// A service that must start before another.
 pub(super) struct Need {
     pub(super) name: String,
-    /// A restart of it restarts the service that needs it.
+    /// Restarting this service also restarts the one that needs it.
     pub(super) passes_restart: bool,
 }
 
@@ -86,12 +87,20 @@ impl Outline {
             });
         };
         match &service["depends_on"] {
-            Value::Object(entries) => entries
-                .iter()
-                .for_each(|(key, options)| add(key, is_true(&options["restart"]))),
-            list => texts(list).iter().for_each(|key| add(key, false)),
+            Value::Object(entries) => {
+                for (key, options) in entries {
+                    add(key, is_true(&options["restart"]));
+                }
+            }
+            list => {
+                for key in texts(list) {
+                    add(&key, false);
+                }
+            }
         }
-        texts(&service["links"]).iter().for_each(|link| add(link, true));
+        for link in texts(&service["links"]) {
+            add(&link, true);
+        }
         for mode in ["network_mode", "ipc", "pid"]
             .iter()
             .flat_map(|key| texts(&service[key]))
@@ -100,9 +109,10 @@ impl Outline {
                 add(key, true);
             }
         }
-        texts(&service["volumes_from"])
-            .iter()
-            .for_each(|source| add(source, false));
+        for source in texts(&service["volumes_from"]) {
+            add(&source, false);
+        }
+        // A reference may name something other than a service, such as a container.
         needs.retain(|need| !self.service(&need.name).is_null());
         needs
     }
@@ -119,7 +129,11 @@ impl Outline {
             .iter()
             .flat_map(|name| texts(&self.service(name)["profiles"]))
             .collect();
-        let shares_profile = |service: &Value| texts(&service["profiles"]).iter().any(|it| profiles.contains(it));
+        let shares_profile = |service: &Value| {
+            texts(&service["profiles"])
+                .iter()
+                .any(|profile| profiles.contains(profile))
+        };
         names.extend(
             self.entries()
                 .filter(|(_, service)| shares_profile(service))
@@ -129,7 +143,8 @@ impl Outline {
         let mut open: Vec<String> = named.iter().cloned().collect();
         while let Some(name) = open.pop() {
             for need in self.needs(&name) {
-                if names.contains(&need.name) && selected.insert(need.name.clone()) {
+                if names.contains(&need.name) && !selected.contains(&need.name) {
+                    selected.insert(need.name.clone());
                     open.push(need.name);
                 }
             }
@@ -173,11 +188,12 @@ impl Outline {
 /// Returns the source of an entry of a service's `volumes`, in either syntax.
 fn source(mount: &Value) -> Option<&str> {
     match mount {
-        Value::String(text) => Some(text.split_once(':')?.0),
+        Value::String(text) => text.split_once(':').map(|(source, _target)| source),
         other => other["source"].as_str(),
     }
 }
 
+/// Returns whether a value is given and is not a word for false.
 fn is_true(value: &Value) -> bool {
     !texts(value).iter().all(|word| is_false(word))
 }

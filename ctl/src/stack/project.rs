@@ -10,11 +10,12 @@ use shoal_console::error::Error;
 use shoal_console::input;
 
 use super::files::{Reader, Variables};
-use super::load::{FileFlags, environment};
+use super::load::{FileFlags, active_profiles, environment};
 use super::outline::Outline;
 use crate::failure::CommandError;
 use crate::limits::SPEC_BYTES_MAX;
 
+/// The names of a Compose file, in the order in which they are tried.
 const NAMES: [&str; 4] = [
     "compose.yaml",
     "compose.yml",
@@ -49,7 +50,10 @@ impl ProjectFlags {
         }
         match environment().remove("COMPOSE_PROJECT_NAME") {
             Some(name) if !name.is_empty() && self.files()?.is_none() => Ok(name),
-            _ => Ok(self.find()?.0),
+            Some(_) | None => {
+                let (name, _files) = self.find()?;
+                Ok(name)
+            }
         }
     }
 
@@ -80,7 +84,8 @@ impl ProjectFlags {
 
     /// Like [`Self::outline`], for a command of Compose, which looks for no files if a flag gives the project's name.
     pub(super) fn given_outline(&self, sections: &[&str], keys: &[&str]) -> Result<Option<Outline>, Error> {
-        let names_files = !self.file.is_empty() || environment().get("COMPOSE_FILE").is_some_and(|it| !it.is_empty());
+        let names_files =
+            !self.file.is_empty() || environment().get("COMPOSE_FILE").is_some_and(|list| !list.is_empty());
         if self.project_name.is_some() && !names_files {
             return Ok(None);
         }
@@ -105,7 +110,7 @@ impl ProjectFlags {
         variables.insert("COMPOSE_PROJECT_NAME".to_owned(), stack.clone());
         let mut document = reader.merged(&files.compose_file, &directory, None)?;
         let inherits_keys =
-            !keys.is_empty() && compose::services(&mut document).any(|(_, it)| !it["extends"].is_null());
+            !keys.is_empty() && compose::services(&mut document).any(|(_, service)| !service["extends"].is_null());
         if inherits_keys || !document["include"].is_null() {
             document = reader.merged(&files.compose_file, &directory, Some(&variables))?;
         } else {
@@ -121,15 +126,16 @@ impl ProjectFlags {
                     })
                 })
             };
-            sections.iter().try_for_each(|section| expand(&mut document, section))?;
+            for section in sections {
+                expand(&mut document, section)?;
+            }
             for (_, service) in compose::services(&mut document) {
-                keys.iter().try_for_each(|key| expand(service, key))?;
+                for key in keys {
+                    expand(service, key)?;
+                }
             }
         }
-        let profiles = match variables.get("COMPOSE_PROFILES") {
-            Some(list) if self.profile.is_empty() => list.split(',').map(|name| name.trim().to_owned()).collect(),
-            _ => self.profile.clone(),
-        };
+        let profiles = active_profiles(&self.profile, &variables);
         Ok(Some(Outline {
             stack,
             document,
@@ -160,6 +166,8 @@ impl ProjectFlags {
         Ok((name, files))
     }
 
+    /// Returns the project's files: those of `--file`, of `COMPOSE_FILE`, or with a default name. Returns `None` if
+    /// there are none.
     fn files(&self) -> Result<Option<FileFlags>, Error> {
         let mut files = FileFlags {
             compose_file: self.file.clone(),
@@ -203,7 +211,7 @@ impl ProjectFlags {
     }
 }
 
-/// Searches a directory and then its parents.
+/// Returns the Compose file in a directory or its nearest parent, with its override file if there is one.
 fn default_files(start: &Path) -> Vec<PathBuf> {
     let mut candidates = start
         .ancestors()
@@ -218,7 +226,8 @@ fn default_files(start: &Path) -> Vec<PathBuf> {
     }
 }
 
-/// Reads only `name`, so that `down` needs none of the other variables.
+/// Returns the `name` in the files, or else the name of the project's directory. It replaces variables only in `name`,
+/// so that `down` needs none of the others.
 fn default_name(files: &[PathBuf], directory: &Path, variables: &Variables) -> Result<String, Error> {
     for file in files.iter().rev() {
         let is_pipe = file.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
@@ -250,11 +259,12 @@ fn default_name(files: &[PathBuf], directory: &Path, variables: &Variables) -> R
     Ok(normalized(&resolved.file_name().unwrap_or_default().to_string_lossy()))
 }
 
+/// Returns a name as Compose spells a project's: in lower case, and without the characters that it does not allow.
 fn normalized(name: &str) -> String {
     let kept: String = name
         .to_lowercase()
         .chars()
-        .filter(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '_'))
+        .filter(|character| character.is_ascii_alphanumeric() || matches!(character, '-' | '_'))
         .collect();
     kept.trim_start_matches(['-', '_']).to_owned()
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use shoal_api::types::{FieldChange, ReleaseOptions, Revision, RevisionState, SystemInfo};
+use shoal_api::types::{FieldChange, ReleaseOptions, Revision, RevisionService, RevisionState, SystemInfo};
 use shoal_client::Client;
 use shoal_client::limits::RELEASE_MONITOR;
 use shoal_client::stacks::revisions_path;
@@ -23,6 +23,8 @@ use crate::limits::FIRST_POLL_INTERVAL;
 const KEEP_SECRETS_VERSION: u32 = 12;
 /// The same for `KeepFailed` and `Recreate`.
 const COMPOSE_OPTIONS_VERSION: u32 = 13;
+/// The pause between two polls is the time that the release has taken so far, divided by this.
+const ELAPSED_TIME_PER_PAUSE: u32 = 16;
 
 #[derive(Args, Debug, Default)]
 pub(super) struct ReleaseFlags {
@@ -58,6 +60,15 @@ async fn require_version(client: &Client, version: u32, action: &'static str) ->
 }
 
 impl ReleaseFlags {
+    /// Returns the options of an atomic release that recreates no unchanged service.
+    pub(super) async fn atomic_options(&self, client: &Client) -> Result<ReleaseOptions, Error> {
+        let is_atomic = true;
+        let is_forced = false;
+        self.options(client, is_atomic, is_forced).await
+    }
+
+    /// Turns the flags into a release's options, and fails if they do not fit its kind or the daemon's version.
+    /// `is_forced` says that the release recreates services that have not changed.
     pub(super) async fn options(
         &self,
         client: &Client,
@@ -139,30 +150,36 @@ impl ReleaseFlags {
     /// Prints a dry run, or watches an atomic release.
     pub(super) async fn follow(&self, client: &Client, revision: Revision) -> Result<u8, Error> {
         let Revision { stack, number, .. } = &revision;
-        revision.warnings.iter().for_each(|warning| note(warning));
+        for warning in &revision.warnings {
+            note(warning);
+        }
         if self.dry_run {
             print_line(&format!("Dry run for stack {stack}: nothing is changed"))?;
             print_changes(&revision)?;
             return Ok(EXIT_SUCCESS);
         }
         let mut screen = Screen::new(self.wait.quiet);
-        revision.actions.iter().try_for_each(|line| screen.print_line(line))?;
+        for line in &revision.actions {
+            screen.print_line(line)?;
+        }
         if revision.services.is_empty() {
-            return screen
-                .print_line(&format!("Stack {stack} is up to date"))
-                .map(|()| EXIT_SUCCESS);
+            screen.print_line(&format!("Stack {stack} is up to date"))?;
+            return Ok(EXIT_SUCCESS);
         }
         screen.print_line(&format!("Releasing revision {number} of stack {stack}"))?;
         if self.wait.detach {
             return Ok(EXIT_SUCCESS);
         }
-        match self.watch(client, revision, screen).await? {
-            ended if ended.state == RevisionState::Succeeded || self.is_ready_enough(&ended) => Ok(EXIT_SUCCESS),
-            ended => Err(failure(client, &ended).await),
+        let ended = self.watch(client, revision, screen).await?;
+        if ended.state == RevisionState::Succeeded || self.is_ready_enough(&ended) {
+            Ok(EXIT_SUCCESS)
+        } else {
+            Err(failure(client, &ended).await)
         }
     }
 
-    /// Services are pruned only after the monitoring period.
+    /// Returns whether the command may stop watching before the monitoring period ends. It may not if the release
+    /// removes services, because that happens only afterwards.
     fn is_ready_enough(&self, revision: &Revision) -> bool {
         let prunes = revision.services.iter().any(|service| service.action == "remove");
         self.until_ready && revision.state == RevisionState::Monitoring && revision.failure.is_none() && !prunes
@@ -177,23 +194,15 @@ impl ReleaseFlags {
         )?;
         let started = Instant::now();
         while revision.state.is_active() && !self.is_ready_enough(&revision) {
+            let pause = started.elapsed() / ELAPSED_TIME_PER_PAUSE;
             follow
-                .pause_for((started.elapsed() / 16).clamp(FIRST_POLL_INTERVAL, POLL_INTERVAL))
+                .pause_for(pause.clamp(FIRST_POLL_INTERVAL, POLL_INTERVAL))
                 .await?;
             revision = follow.fetch(|| refresh(client, &revision)).await?;
-            let is_reverted = revision.state == RevisionState::Reverted || is_partly_reverted(&revision);
             for service in &revision.services {
-                let status = match revision.state {
-                    RevisionState::Succeeded if service.action == "remove" => "removed",
-                    RevisionState::Succeeded => "ready",
-                    _ if service.kept => "not reverted",
-                    _ if is_reverted && service.applied => "reverted",
-                    _ if is_reverted => "not changed",
-                    RevisionState::Failed if service.applied => "left in place",
-                    RevisionState::Failed => "not released",
-                    _ => &service.status,
-                };
-                follow.screen.show(&Line::new(&service.name, status))?;
+                follow
+                    .screen
+                    .show(&Line::new(&service.name, service_status(&revision, service)))?;
             }
             let state = if self.is_ready_enough(&revision) {
                 format!("ready; the managers watch for failures for {}", self.monitor())
@@ -207,6 +216,21 @@ impl ReleaseFlags {
                 .show(&Line::new(format!("revision {}", revision.number), state))?;
         }
         Ok(revision)
+    }
+}
+
+/// Says how far the release has got with one service.
+fn service_status<'a>(revision: &Revision, service: &'a RevisionService) -> &'a str {
+    let is_reverted = revision.state == RevisionState::Reverted || is_partly_reverted(revision);
+    match revision.state {
+        RevisionState::Succeeded if service.action == "remove" => "removed",
+        RevisionState::Succeeded => "ready",
+        _ if service.kept => "not reverted",
+        _ if is_reverted && service.applied => "reverted",
+        _ if is_reverted => "not changed",
+        RevisionState::Failed if service.applied => "left in place",
+        RevisionState::Failed => "not released",
+        _ => &service.status,
     }
 }
 
@@ -276,22 +300,18 @@ pub(super) fn print_changes(revision: &Revision) -> Result<(), Error> {
             format!(", after {}", service.depends_on.replace(',', ", "))
         };
         lines.push(format!("{position}. {} {}{order}", service.action, service.name));
-        lines.extend(
-            service
-                .pre_start
-                .iter()
-                .map(|command| format!("   first run pre_start: {command}")),
-        );
-        lines.extend(
-            service
-                .changes
-                .iter()
-                .map(|FieldChange { field, before, after }| match (before, after) {
-                    (Some(before), Some(after)) => format!("   ~ {field}: {before} -> {after}"),
-                    (None, Some(after)) => format!("   + {field}: {after}"),
-                    (before, None) => format!("   - {field}: {}", before.as_deref().unwrap_or_default()),
-                }),
-        );
+        for command in &service.pre_start {
+            lines.push(format!("   first run pre_start: {command}"));
+        }
+        lines.extend(service.changes.iter().map(describe_change));
     }
     lines.iter().try_for_each(|line| print_line(line))
+}
+
+fn describe_change(FieldChange { field, before, after }: &FieldChange) -> String {
+    match (before, after) {
+        (Some(before), Some(after)) => format!("   ~ {field}: {before} -> {after}"),
+        (None, Some(after)) => format!("   + {field}: {after}"),
+        (before, None) => format!("   - {field}: {}", before.as_deref().unwrap_or_default()),
+    }
 }

@@ -34,7 +34,8 @@ pub(super) async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Erro
     for stack in &args.stacks {
         let members = StackObjects::fetch(client, stack).await?;
         if members.services.is_empty() {
-            // The history goes with the last service, but a first release that was reverted has left none. An older daemon has no history.
+            // The history goes with the last service, but a first release that was reverted has left no service. The
+            // call may fail, because an older daemon has no history.
             drop(client.delete(revisions_path(stack), "remove the history").done().await);
         }
         if members.is_empty() {
@@ -78,22 +79,25 @@ impl Member<'_> {
 
 /// Returns a stack's objects other than its services.
 pub(super) fn other_members(members: &StackObjects) -> impl Iterator<Item = Member<'_>> {
-    let secrets = members
-        .secrets
-        .iter()
-        .map(|one| ("secret", "remove the secret", &one.id, &one.spec.name));
-    let configs = members
-        .configs
-        .iter()
-        .map(|one| ("config", "remove the config", &one.id, &one.spec.name));
-    let networks = members
-        .networks
-        .iter()
-        .map(|one| ("network", "remove the network", &one.id, &one.name));
-    secrets
-        .chain(configs)
-        .chain(networks)
-        .map(|(kind, action, id, name)| Member { kind, id, name, action })
+    let secrets = members.secrets.iter().map(|secret| Member {
+        kind: "secret",
+        id: &secret.id,
+        name: &secret.spec.name,
+        action: "remove the secret",
+    });
+    let configs = members.configs.iter().map(|config| Member {
+        kind: "config",
+        id: &config.id,
+        name: &config.spec.name,
+        action: "remove the config",
+    });
+    let networks = members.networks.iter().map(|network| Member {
+        kind: "network",
+        id: &network.id,
+        name: &network.name,
+        action: "remove the network",
+    });
+    secrets.chain(configs).chain(networks)
 }
 
 async fn remove_other_members(client: &Client, members: &StackObjects, failures: &mut Vec<Error>) -> Result<(), Error> {
@@ -117,12 +121,11 @@ pub(super) async fn remove_services<'a>(
             .delete(format!("/services/{}", service.id), "remove the service")
             .done()
             .await;
-        // The job of a `pre_start` step goes with its service.
-        failures.extend(
-            removed
-                .err()
-                .filter(|error| !matches!(error, Error::Api { status: 404, .. })),
-        );
+        match removed {
+            // The job of a `pre_start` step goes with its service, so it may be gone already.
+            Ok(()) | Err(Error::Api { status: 404, .. }) => {}
+            Err(error) => failures.push(error),
+        }
     }
     Ok(())
 }

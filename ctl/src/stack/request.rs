@@ -18,7 +18,8 @@ use crate::failure::{CommandError, FlagError};
 use crate::secret_config::Kind;
 use crate::service::check_host_access;
 
-/// The services are in the stack's order, and their images are not resolved yet.
+/// Builds the request for a stack's release. The services are in the stack's order, and their images are not resolved
+/// yet.
 pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects) -> Result<ReleaseRequest, Error> {
     check_networks(client, &stack.external_networks).await?;
     let with_data = |item: &StackSecretOrConfig| {
@@ -55,6 +56,7 @@ pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects
             registry_auth: None,
         });
     }
+    // This fails if an external secret or config is missing.
     for kind in [Kind::Secret, Kind::Config] {
         find_existing(client, kind, &request).await?;
     }

@@ -24,11 +24,8 @@ pub(super) async fn add_edited(
             SecretName::Secret(name) => (Kind::Secret, name),
             SecretName::Config(name) => (Kind::Config, name),
         };
-        if kind
-            .choose(&request.secrets, &request.configs)
-            .iter()
-            .any(|spec| spec.name == name)
-        {
+        let requested = kind.choose(&request.secrets, &request.configs);
+        if requested.iter().any(|spec| spec.name == name) {
             continue;
         }
         let existing = find_existing(client, kind, request).await?;
@@ -79,7 +76,7 @@ pub(super) async fn check_unchanged(
     if preview.secrets.is_empty() && preview.configs.is_empty() {
         return Ok(());
     }
-    // A release needs a service.
+    // A release needs a service. One that is deployed as it is adds no change to the preview.
     preview.services.push(ReleaseService {
         spec: (*user).clone(),
         ..ReleaseService::default()

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
-use serde_json::Value;
+use serde::Deserialize;
 use shoal_api::types::{Service, ServiceSpec, Task, TaskState};
 use shoal_client::Client;
 use shoal_client::services::{UpdateOptions, fetch, is_stopped, send};
@@ -46,7 +46,9 @@ pub(super) async fn end_services(
         });
     }
     let limit = seconds.map(|seconds| Duration::from_secs(seconds.into()));
-    services.iter().try_for_each(|service| check(service, ending, limit))?;
+    for service in &services {
+        check(service, ending, limit)?;
+    }
     for stage in stages(stack, services.clone()).iter().rev() {
         let deadline = limit.map(|limit| Instant::now() + limit);
         let endings = stage
@@ -63,7 +65,7 @@ pub(super) async fn end_services(
     warn_of_unreachable(client, stack, &services).await
 }
 
-/// A container on an unreachable node keeps running and writing.
+/// Warns of each container on an unreachable node, because it keeps running and writing.
 async fn warn_of_unreachable(client: &Client, stack: &str, services: &[Service]) -> Result<(), Error> {
     let snapshot = Snapshot::fetch(client, stack).await?;
     for service in services {
@@ -81,7 +83,7 @@ async fn warn_of_unreachable(client: &Client, stack: &str, services: &[Service])
     Ok(())
 }
 
-/// Refuses before the first service stops what would fail for a later one.
+/// Fails if the service cannot be ended this way. All services are checked before the first one stops.
 fn check(service: &Service, ending: Ending, limit: Option<Duration>) -> Result<(), Error> {
     let name = &service.spec.name;
     if ending == Ending::Stop && service.canary.is_some() {
@@ -96,7 +98,7 @@ fn check(service: &Service, ending: Ending, limit: Option<Duration>) -> Result<(
         .task_template
         .container_spec
         .as_ref()
-        .is_some_and(|it| it.labels.contains_key(PRE_STOP));
+        .is_some_and(|container| container.labels.contains_key(PRE_STOP));
     // The node runs the hooks, so the client's own signal would come before them.
     if has_hooks && limit.is_some_and(|limit| limit > period) {
         return Err(Error::usage(
@@ -117,6 +119,7 @@ async fn end_service(
     if ending == Ending::Stop && is_stopped(&service.spec) {
         return Ok(());
     }
+    // The part of the timeout that exceeds the grace period, for which the client waits by itself.
     let extra_time = limit.unwrap_or_default().saturating_sub(grace_period(&service.spec));
     if ending == Ending::Stop || !extra_time.is_zero() {
         Screen::on_stderr(false).print_line(&format!("Stopping service {}", service.spec.name))?;
@@ -142,22 +145,38 @@ async fn end_service(
     }
 }
 
+/// The part of a container's inspection that has its stop signal.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Inspection {
+    config: Option<InspectedConfig>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct InspectedConfig {
+    stop_signal: Option<String>,
+}
+
+/// Sends a container its stop signal, and waits at most `limit` for it to exit.
 async fn stop_gently(client: &Client, task: &Task, limit: Duration) -> Result<(), Error> {
     let container = container_id(task);
-    // The image may name the signal.
-    let inspection: Value = client
+    // The service's spec does not have the signal if the image names it.
+    let inspection: Inspection = client
         .get(format!("/containers/{container}/json"), "inspect the task")
         .fetch()
         .await?;
-    let signal = inspection["Config"]["StopSignal"]
-        .as_str()
+    let configured = inspection.config.and_then(|config| config.stop_signal);
+    let signal = configured
+        .as_deref()
         .filter(|name| !name.is_empty())
         .unwrap_or("SIGTERM");
     send_signal(client, container, signal).await?;
     exits_within(client, container, limit).await.map(drop)
 }
 
-/// Asks the container's node, which knows of the exit before the managers can restart it.
+/// Returns whether the container exits within `limit`. It asks the container's node, which knows of the exit before the
+/// managers can restart the task.
 pub(super) async fn exits_within(client: &Client, container: &str, limit: Duration) -> Result<bool, Error> {
     let exit = client
         .post(format!("/shoal/containers/{container}/wait"), "wait for the task")
@@ -170,10 +189,10 @@ pub(super) async fn exits_within(client: &Client, container: &str, limit: Durati
 }
 
 pub(super) async fn mark_stopped(client: &Client, service: &Service) -> Result<(), Error> {
-    change(client, service, &|spec| {
-        drop(spec.labels.insert(STOPPED.to_owned(), "true".to_owned()))
-    })
-    .await
+    let add_label = |spec: &mut ServiceSpec| {
+        spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
+    };
+    change(client, service, &add_label).await
 }
 
 /// Edits the service's current spec.

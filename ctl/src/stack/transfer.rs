@@ -1,4 +1,7 @@
 //! Carries out a plan's transfers: creates directories, sends immutable copies, and sends edits to the stack's copy.
+//!
+//! An *immutable copy* of a path travels with the release, as a config, a secret or an image. The *stack's copy* is a
+//! volume for the paths that services write to. A node fills it once from an image, and later gets only the edits.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,7 +26,7 @@ pub(super) struct Sender<'a> {
     pub(super) client: &'a Client,
     pub(super) swarm: &'a SwarmFacts,
     pub(super) disk: &'a LocalDisk,
-    /// It only reads and compares.
+    /// A dry run only reads and compares.
     pub(super) is_dry_run: bool,
 }
 
@@ -71,7 +74,8 @@ impl<'a> Sender<'a> {
             record: &record,
             local: &local,
         };
-        let outcome = comparison.send(&remote.examine(comparison.paths_to_examine()).await?)?;
+        let in_copy = remote.examine(comparison.paths_to_examine()).await?;
+        let outcome = comparison.send(&in_copy)?;
         warn_of_kept(&comparison, &outcome.kept);
         warn_of_overridden(&comparison, &outcome.overridden);
         let edited: Vec<&String> = outcome.edits.iter().map(|edit| &edit.path).collect();
@@ -119,9 +123,11 @@ impl<'a> Sender<'a> {
         transfers: &Transfers,
         request: &mut ReleaseRequest,
     ) -> Result<Images, Error> {
-        for directory in transfers.directories.iter().filter(|_| !self.is_dry_run) {
-            // If the user may not create it, the node does.
-            drop(fs::create_dir_all(directory));
+        if !self.is_dry_run {
+            for directory in &transfers.directories {
+                // If the user may not create the directory, the node does.
+                drop(fs::create_dir_all(directory));
+            }
         }
         for (path, file) in &transfers.inline_files {
             let list = if file.is_secret() {
@@ -140,10 +146,8 @@ impl<'a> Sender<'a> {
         for ImmutableTree { root, left_out } in &transfers.trees {
             let tree = self.scan(root, left_out)?;
             let append = move |archive: &mut Archive<'_>| tree.append_to(archive, Path::new(TOP), Times::FromContent);
-            images.trees.insert(
-                root.clone(),
-                send_image(self.client, self.stack(), self.is_dry_run, Box::new(append)).await?,
-            );
+            let image = send_image(self.client, self.stack(), self.is_dry_run, Box::new(append)).await?;
+            images.trees.insert(root.clone(), image);
         }
         for update in transfers.copies.iter().filter(|update| update.needs_fill) {
             images
@@ -163,23 +167,17 @@ impl<'a> Sender<'a> {
             record: &record,
             local: &local,
         };
-        let record = encode(&comparison.send(&RemoteFiles::new())?.record)?;
+        // The record is the one that sending all files to an empty volume would leave.
+        let outcome = comparison.send(&RemoteFiles::new())?;
+        let record = encode(&outcome.record)?;
         let mut trees = Vec::new();
         for root in update.outermost_paths() {
             trees.push((self.scan(root, &update.left_out)?, update.volume.inner_path(root)));
         }
         let append = move |archive: &mut Archive<'_>| {
-            // An image's archive must have each directory before its entries.
-            let mut parents = BTreeSet::new();
+            let mut added_parents = BTreeSet::new();
             for (tree, top) in &trees {
-                let above: Vec<&Path> = top
-                    .ancestors()
-                    .skip(1)
-                    .filter(|it| !it.as_os_str().is_empty())
-                    .collect();
-                for parent in above.into_iter().rev().filter(|parent| parents.insert(*parent)) {
-                    append_directory(archive, parent)?;
-                }
+                append_parents(archive, top, &mut added_parents)?;
                 tree.append_to(archive, top, Times::Own)?;
             }
             append_file(archive, RECORD_PATH, &record)
@@ -193,6 +191,23 @@ impl<'a> Sender<'a> {
         tree.warn_of_skipped();
         Ok(tree)
     }
+}
+
+/// Adds the directories above a path that have not been `added` yet, the outermost first. An image's archive must have
+/// each directory before its entries.
+fn append_parents<'p>(archive: &mut Archive<'_>, path: &'p Path, added: &mut BTreeSet<&'p Path>) -> Result<(), Error> {
+    let parents: Vec<&Path> = path
+        .ancestors()
+        .skip(1)
+        .filter(|parent| !parent.as_os_str().is_empty())
+        .collect();
+    for parent in parents.into_iter().rev() {
+        let is_new = added.insert(parent);
+        if is_new {
+            append_directory(archive, parent)?;
+        }
+    }
+    Ok(())
 }
 
 fn warn_of_kept(comparison: &Comparison<'_>, kept: &[String]) {
@@ -222,7 +237,8 @@ fn warn_of_overridden(comparison: &Comparison<'_>, overridden: &[String]) {
     ));
 }
 
-/// The node finds the conflicts that a comparison of single files cannot, such as a directory that became a symlink.
+/// Adds advice to a conflict that the node has found. The node finds those that a comparison of single files cannot,
+/// such as a directory that became a symlink.
 fn advise_on_conflict(error: Error) -> Error {
     match error {
         Error::Api {

@@ -49,13 +49,14 @@ impl Tree {
     /// Like [`Self::scan`], but also fails if the files do not fit into an image.
     pub(super) fn scan_for_image(directory: &Directory, root: &Path, left_out: &[PathBuf]) -> Result<Self, String> {
         let tree = Self::scan(directory, root, left_out)?;
+        // A tar archive ends with two empty blocks.
         let mut bytes = 2 * BLOCK_BYTES;
         for (path, metadata) in &tree.entries {
-            if path
+            // In an image's layer, such a name marks a deleted file.
+            let is_whiteout = path
                 .file_name()
-                .is_some_and(|name| name.as_bytes().starts_with(b".wh."))
-                && path != root
-            {
+                .is_some_and(|name| name.as_bytes().starts_with(b".wh."));
+            if is_whiteout && path != root {
                 return Err(format!("an image cannot have the name of {}", path.display()));
             }
             // A long name takes a header and blocks of its own.
@@ -80,7 +81,9 @@ impl Tree {
             other => other.map_err(|error| unreadable(root, error))?,
         };
         let resolve = |path: &Path| path.canonicalize().map_err(|error| unreadable(path, error));
-        if !resolve(root)?.starts_with(resolve(directory.base_of(root))?) {
+        let real_root = resolve(root)?;
+        let real_base = resolve(directory.base_of(root))?;
+        if !real_root.starts_with(real_base) {
             return Err("a symlink leads out of the project".to_owned());
         }
         if !metadata.is_dir() && !metadata.is_file() {
@@ -98,7 +101,8 @@ impl Tree {
                         children.push((entry.path(), entry.metadata().map_err(failed)?));
                     }
                 }
-                children.sort_by(|left, right| right.0.as_os_str().cmp(left.0.as_os_str()));
+                // `pending` is a stack, so the descending order visits the children in ascending order.
+                children.sort_by(|(left, _), (right, _)| right.as_os_str().cmp(left.as_os_str()));
                 pending.append(&mut children);
             } else if metadata.is_file() {
                 rustix::fs::access(&path, Access::READ_OK).map_err(|error| failed(error.into()))?;
@@ -214,6 +218,7 @@ fn header(kind: EntryType, mode: u32, uid: u32, gid: u32) -> Header {
 /// The start of 1981. Zip archives cannot hold much earlier times.
 const TIMES_FROM: u64 = 347_155_200;
 
+/// Adds the local file, directory or symlink at `path` to the archive as `name`.
 fn append(archive: &mut Archive<'_>, path: &Path, name: &Path, metadata: &Metadata, times: Times) -> io::Result<()> {
     let mut header = header(EntryType::Directory, metadata.mode(), metadata.uid(), metadata.gid());
     if times == Times::Own {
@@ -225,6 +230,7 @@ fn append(archive: &mut Archive<'_>, path: &Path, name: &Path, metadata: &Metada
     if metadata.is_symlink() {
         header.set_entry_type(EntryType::Symlink);
         let target = fs::read_link(path)?;
+        // A target that is too long for the header needs an entry of its own.
         if header.set_link_name_literal(target.as_os_str().as_bytes()).is_err() {
             return archive.append_link(&mut header, name, target);
         }
@@ -236,7 +242,8 @@ fn append(archive: &mut Archive<'_>, path: &Path, name: &Path, metadata: &Metada
     let mut head = vec![0; metadata.len().min(PROJECT_FILE_HEAD_BYTES) as usize];
     content.read_exact(&mut head)?;
     if times == Times::FromContent {
-        // Web servers and interpreters take a file with the same time and size for unchanged.
+        // Web servers and interpreters take a file with the same time and size for unchanged, so the time is derived
+        // from the start of the content. 30 bits of seconds keep it before 2016.
         let mut checksum = flate2::Crc::new();
         checksum.update(&head);
         header.set_mtime(TIMES_FROM + u64::from(checksum.sum() >> 2));

@@ -57,7 +57,7 @@ pub(super) struct Selection {
     pub(super) stack: Stack,
     /// Those that the command names, or all if it names none.
     pub(super) named: Names,
-    /// With their dependencies.
+    /// The named services with their dependencies.
     pub(super) selected: Names,
 }
 
@@ -97,7 +97,9 @@ impl SelectionFlags {
 pub(crate) async fn up(args: UpArgs, client: &Client) -> Result<u8, Error> {
     let mut deploy = args.deploy;
     let selection = args.selection.load(&args.project, args.no_deps, &mut deploy)?;
-    if args.wait && (deploy.release.wait.detach || args.wait_timeout.is_some()) {
+    // With these flags, `--wait` ends when the services are ready, and not after the monitoring period.
+    let returns_early = deploy.release.wait.detach || args.wait_timeout.is_some();
+    if args.wait && returns_early {
         deploy.release.wait.detach = false;
         deploy.release.until_ready = true;
     }
@@ -109,5 +111,6 @@ pub(crate) async fn up(args: UpArgs, client: &Client) -> Result<u8, Error> {
     }
     deploy.awaits_unchanged = args.wait;
     deploy.wait_timeout = args.wait_timeout;
-    deploy.run(client, &selection.stack, true).await
+    let is_atomic = true;
+    deploy.run(client, &selection.stack, is_atomic).await
 }

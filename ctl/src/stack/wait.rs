@@ -107,7 +107,8 @@ pub(super) async fn until_stopped(
             // A task that has yet to be told to stop would be replaced.
             tasks.retain(|task| task.desired_state >= TaskState::Shutdown);
             for container in tasks.into_iter().map(container_id) {
-                if !container.is_empty() && killed.insert(container.to_owned()) {
+                if !container.is_empty() && !killed.contains(container) {
+                    killed.insert(container.to_owned());
                     send_signal(client, container, "SIGKILL").await?;
                 }
             }
@@ -116,7 +117,8 @@ pub(super) async fn until_stopped(
     }
 }
 
-/// Kills each task of the stack that still runs `limit` after it was told to stop. It returns only an error.
+/// Kills each task of the stack that still runs `limit` after it was told to stop. It runs until it is dropped or
+/// fails.
 pub(super) async fn kill_slow_tasks(client: &Client, stack: &str, limit: Duration) -> Error {
     let mut stopping_since: BTreeMap<String, Instant> = BTreeMap::new();
     loop {
@@ -151,6 +153,7 @@ pub(super) async fn send_signal(client: &Client, container: &str, signal: &str) 
         .post(format!("/shoal/containers/{container}/kill"), "kill the task")
         .query("signal", signal);
     match call.done().await {
+        // These mean that the container has ended, unless the daemon does not know the route.
         Err(error @ Error::Api { status: 404 | 409, .. }) => match error.or_unsupported() {
             unsupported @ Error::Unsupported { .. } => Err(unsupported),
             _ => Ok(()),

@@ -14,6 +14,7 @@ use super::Removal;
 use crate::stack::outline::Outline;
 use crate::stack::select;
 
+// The value of `--rmi`. `Local` takes only the images with the default name, `PROJECT-SERVICE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Images {
     Local,
@@ -33,19 +34,14 @@ impl Images {
         };
         if let Some(outline) = outline {
             for service in &outline.selected(named) {
-                add(
-                    service,
-                    texts(&outline.service(service)["image"])
-                        .pop()
-                        .unwrap_or_else(|| default_name(service)),
-                );
+                let written = texts(&outline.service(service)["image"]).pop();
+                add(service, written.unwrap_or_else(|| default_name(service)));
             }
         } else {
             for spec in removal.removed.iter().map(|service| &service.spec) {
-                spec.labels
-                    .get(IMAGE_LABEL)
-                    .into_iter()
-                    .for_each(|image| add(&spec.name, image.clone()));
+                if let Some(image) = spec.labels.get(IMAGE_LABEL) {
+                    add(&spec.name, image.clone());
+                }
             }
         }
         for image in removal

@@ -34,7 +34,8 @@ pub(super) struct Deletion<'a> {
 }
 
 impl Facts {
-    /// Fails unless every node has answered, because the next `up` would start on a copy that was left.
+    /// Fails unless every node has answered, because the next `up` would otherwise start on a volume that was left
+    /// behind.
     async fn fetch(client: &Client, Deletion { down, removed, paths }: Deletion<'_>) -> Result<Self, Error> {
         let call = client
             .get("/shoal/volumes", "list the swarm's volumes")
@@ -51,22 +52,10 @@ impl Facts {
         }
         let mut remaining: Vec<Service> = client.get("/services", "list the services").fetch().await?;
         remaining.retain(|service| removed.iter().all(|other| other.id != service.id));
-        let mut shared_copies = BTreeSet::new();
-        for node in &list.nodes {
-            for volume in node.volumes.iter().filter(|volume| down.is_own_copy(volume)) {
-                let Some(paths) = paths else { continue };
-                let copy = RemoteCopy {
-                    client,
-                    stack: &down.stack,
-                    volume: &volume.name,
-                    node: &node.node_id,
-                };
-                let record = copy.describe(&SwarmFacts::default()).await.and_then(|copy| copy.record);
-                if !paths.cover(&volume.name, record.as_ref()) {
-                    shared_copies.insert(volume.name.clone());
-                }
-            }
-        }
+        let shared_copies = match paths {
+            Some(paths) => find_shared_copies(client, down, paths, &list).await,
+            None => BTreeSet::new(),
+        };
         Ok(Self {
             list,
             remaining,
@@ -82,6 +71,26 @@ impl Facts {
     }
 }
 
+/// Returns the project's copies in which services may have written to other paths than the named ones.
+async fn find_shared_copies(client: &Client, down: &Down, paths: &NamedPaths, list: &SwarmVolumes) -> BTreeSet<String> {
+    let mut shared = BTreeSet::new();
+    for node in &list.nodes {
+        for volume in node.volumes.iter().filter(|volume| down.is_own_copy(volume)) {
+            let copy = RemoteCopy {
+                client,
+                stack: &down.stack,
+                volume: &volume.name,
+                node: &node.node_id,
+            };
+            let record = copy.describe(&SwarmFacts::default()).await.and_then(|copy| copy.record);
+            if !paths.cover(&volume.name, record.as_ref()) {
+                shared.insert(volume.name.clone());
+            }
+        }
+    }
+    shared
+}
+
 /// Prints what [`delete`] would do once the services are removed.
 pub(super) async fn print(client: &Client, deletion: Deletion<'_>) -> Result<(), Error> {
     let Deletion { down, removed, .. } = deletion;
@@ -89,14 +98,13 @@ pub(super) async fn print(client: &Client, deletion: Deletion<'_>) -> Result<(),
         return Ok(());
     }
     let mut facts = Facts::fetch(client, deletion).await?;
-    for record in facts
-        .list
-        .nodes
-        .iter_mut()
-        .flat_map(|node| &mut node.volumes)
-        .flat_map(|volume| &mut volume.records)
-    {
-        record.in_use &= removed.iter().all(|service| service.spec.name != record.service);
+    // In a dry run, the services still exist. Their tasks must not count as users of a volume.
+    for volume in facts.list.nodes.iter_mut().flat_map(|node| &mut node.volumes) {
+        for record in &mut volume.records {
+            if removed.iter().any(|service| service.spec.name == record.service) {
+                record.in_use = false;
+            }
+        }
     }
     for node in &facts.list.nodes {
         for volume in &node.volumes {
@@ -112,6 +120,7 @@ pub(super) async fn print(client: &Client, deletion: Deletion<'_>) -> Result<(),
     Ok(())
 }
 
+/// Deletes the volumes that the flags ask for, and waits until the managers have dropped their records.
 pub(super) async fn delete(client: &Client, deletion: Deletion<'_>) -> Result<(), Error> {
     let down = deletion.down;
     if down.deletes == Deletes::default() {
@@ -133,12 +142,10 @@ pub(super) async fn delete(client: &Client, deletion: Deletion<'_>) -> Result<()
                         .screen
                         .print_line(&format!("Forgetting {copy}, whose data is gone"))?;
                     let call = client.delete(format!("/shoal/volume-records/{}", volume.name), "forget the volume");
-                    let forgotten = call.query("node", &node.node_id).done().await;
-                    failures.extend(
-                        forgotten
-                            .err()
-                            .filter(|error| !matches!(error, Error::Api { status: 404, .. })),
-                    );
+                    match call.query("node", &node.node_id).done().await {
+                        Ok(()) | Err(Error::Api { status: 404, .. }) => {}
+                        Err(error) => failures.push(error),
+                    }
                 }
                 Fate::Delete => {
                     follow.screen.print_line(&format!("Removing {copy}"))?;
@@ -187,6 +194,7 @@ fn explain(reason: KeepReason) -> &'static str {
     }
 }
 
+/// Deletes a volume on one node, and tries again until the deadline while a container still uses it.
 async fn delete_copy(client: &Client, path: &str, node: &str, deadline: Instant) -> Result<(), Error> {
     loop {
         match client

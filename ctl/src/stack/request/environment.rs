@@ -8,6 +8,19 @@ use super::with_values;
 use crate::flags::pair::{environment, variable_name};
 use crate::stack::files::{Reader, Variables};
 
+/// The fields that a swarm's templates can use.
+const TASK_FIELDS: [&str; 9] = [
+    ".Service.ID",
+    ".Service.Name",
+    ".Service.Labels",
+    ".Node.ID",
+    ".Node.Hostname",
+    ".Node.Platform",
+    ".Task.ID",
+    ".Task.Name",
+    ".Task.Slot",
+];
+
 /// Returns the sorted variables. One `reader` serves all services, so that it bounds their total size.
 pub(super) fn of_service(service: &StackService, stack: &Stack, reader: &mut Reader) -> Result<Vec<String>, Error> {
     let container = service.spec.task_template.container_spec.as_ref();
@@ -42,8 +55,8 @@ fn pair(entry: &str) -> Option<(String, String)> {
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
 }
 
-/// To Compose, `{{` is text, and many programs read templates of their own from variables. In a project, a value stays
-/// a swarm's template only if it was clearly written as one.
+/// Escapes `{{` in a project's variables, unless a value was clearly written as a swarm's template. To Compose, `{{` is
+/// text, and many programs read templates of their own from variables.
 pub(super) fn escape_templates(entries: &mut [String], service: &str, stack: &Stack) {
     if stack.dialect != Dialect::Project {
         return;
@@ -60,21 +73,19 @@ pub(super) fn escape_templates(entries: &mut [String], service: &str, stack: &St
     }
 }
 
-/// Returns whether an action uses a field of a task, or quotes braces to escape them.
+/// Returns whether the text was written as a swarm's template: an action in it uses a field of a task, or quotes braces
+/// to escape them.
 fn is_for_swarm(text: &str) -> bool {
-    const FIELDS: &str = ".Service.ID .Service.Name .Service.Labels .Node.ID .Node.Hostname .Node.Platform .Task.ID \
-                          .Task.Name .Task.Slot";
-    let mut actions = text
-        .split("{{")
-        .skip(1)
-        .filter_map(|rest| Some(rest.split_once("}}")?.0));
-    let uses_field = |action: &str| {
-        let mut words = action.split(|it: char| it.is_whitespace() || "(|$".contains(it));
-        words.any(|word| FIELDS.split(' ').any(|field| word.starts_with(field)))
-    };
-    actions.any(uses_field)
-        || text
-            .split("{{")
-            .skip(1)
-            .any(|rest| matches!(rest.trim_start(), "\"" | "`"))
+    let mut after_openings = text.split("{{").skip(1);
+    after_openings.any(|rest| {
+        // Of `{{"{{"}}`, only the quote lies between the two openings.
+        let quotes_braces = matches!(rest.trim_start(), "\"" | "`");
+        let action = rest.split_once("}}").map(|(action, _)| action);
+        quotes_braces || action.is_some_and(uses_task_field)
+    })
+}
+
+fn uses_task_field(action: &str) -> bool {
+    let mut words = action.split(|character: char| character.is_whitespace() || matches!(character, '(' | '|' | '$'));
+    words.any(|word| TASK_FIELDS.iter().any(|field| word.starts_with(field)))
 }
