@@ -142,23 +142,30 @@ fn resolve_service_contexts(build: &mut Build, stack: &Stack) -> Result<(), Erro
 /// Returns the names that may be images which a build uses: the word after each `FROM` or `--from` in its Dockerfile,
 /// and the values of its arguments and contexts. The result only orders the builds, so it may have other words too.
 fn inputs(build: &Build) -> Result<BTreeSet<String>, Error> {
-    let dockerfile = read_dockerfile(build)?;
-    let words: Vec<&str> = dockerfile
-        .split(|character: char| character.is_whitespace() || matches!(character, '=' | ','))
-        .filter(|word| !word.is_empty())
-        .collect();
-    let mut images = BTreeSet::new();
-    for (word, next_word) in words.iter().zip(words.iter().skip(1)) {
-        if word.trim_start_matches('-').eq_ignore_ascii_case("from") {
-            images.insert(with_tag(next_word));
-        }
-    }
+    let mut images = images_after_from(&read_dockerfile(build)?);
     for entry in build.args.iter().chain(&build.additional_contexts) {
         if let Some((_, value)) = entry.split_once('=') {
             images.insert(with_tag(value.trim_start_matches("docker-image://")));
         }
     }
     Ok(images)
+}
+
+fn images_after_from(dockerfile: &str) -> BTreeSet<String> {
+    let mut words = Vec::new();
+    for word in dockerfile.split_whitespace() {
+        let precedes_image = word.starts_with("--platform=") || word == "\\";
+        if !precedes_image {
+            words.extend(word.split(['=', ',']).filter(|part| !part.is_empty()));
+        }
+    }
+    let mut images = BTreeSet::new();
+    for (word, next_word) in words.iter().zip(words.iter().skip(1)) {
+        if word.trim_start_matches('-').eq_ignore_ascii_case("from") {
+            images.insert(with_tag(next_word));
+        }
+    }
+    images
 }
 
 /// Returns the text of the build's Dockerfile. It is empty if the file is in a remote context.
@@ -214,4 +221,16 @@ async fn run(client: &Client, stack: &Stack, job: &Job, screen: &RefCell<Screen>
         .iter()
         .map(|name| (name.clone(), Pin::local(name, &id, &found)))
         .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_base_image_is_found_behind_a_platform_and_in_a_mount() {
+        let dockerfile = "FROM --platform=$BUILDPLATFORM \\\n  base AS one\nRUN --mount=from=tools:1,target=/t true";
+        let images = Vec::from_iter(images_after_from(dockerfile));
+        assert_eq!(images, ["base:latest", "tools:1"]);
+    }
 }
