@@ -379,7 +379,9 @@ impl Action {
             }
             Self::FetchImage { pull, image, peer } => write!(out, "fetch {pull} {image} from {}", peer.name),
             Self::CancelPull { pull } => write!(out, "cancel pull {pull}"),
-            Self::GrantImages(grants) => write!(out, "grant images to {}", Hosts(grants.iter().map(|it| &it.node))),
+            Self::GrantImages(grants) => {
+                write!(out, "grant images to {}", Hosts(grants.iter().map(|grant| &grant.node)))
+            }
             Self::ReportImages(ImageReport { held, requests }) => {
                 write!(out, "report images: {} requested", requests.len())?;
                 held.as_ref()
@@ -422,7 +424,9 @@ impl Action {
                 files.iter().try_for_each(|file| write!(out, " with {}", file.path))
             }
             Self::Move { id, step } => write!(out, "move {id}: {step}"),
-            Self::BeginDataJob(it) => write!(out, "begin data job {}: {:?}", it.job.id, it.job.work),
+            Self::BeginDataJob(assignment) => {
+                write!(out, "begin data job {}: {:?}", assignment.job.id, assignment.job.work)
+            }
             Self::CancelDataJob(id) => write!(out, "cancel data job {id}"),
             Self::ReportDataJobs(reports) => write!(out, "report data jobs: {reports:?}"),
             Self::ReportMoves(reports) => write!(out, "report moves: {reports:?}"),

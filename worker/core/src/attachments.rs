@@ -55,17 +55,15 @@ impl Attachments {
 /// Returns the DNS names of the local and remote standalone containers on this host's networks.
 pub(crate) fn attachment_names(set: &AssignmentSet) -> BTreeMap<(NetworkId, IpAddr), Vec<String>> {
     let mut found = BTreeMap::new();
-    set.peers
-        .iter()
-        .filter(|(_, peer)| !peer.standalone_names.is_empty())
-        .for_each(|((network, _), peer)| {
-            found.extend(
-                peer.standalone_names
-                    .iter()
-                    .map(|(address, names)| ((network, *address), names.clone())),
-            );
-        });
-    let own = set.attachments.values();
-    found.extend(own.filter_map(|it| Some(((it.spec.network, it.address()?.address), it.spec.names.clone()))));
+    for ((network, _), peer) in set.peers.iter() {
+        for (address, names) in &peer.standalone_names {
+            found.insert((network, *address), names.clone());
+        }
+    }
+    for attachment in set.attachments.values() {
+        if let Some(own) = attachment.address() {
+            found.insert((attachment.spec.network, own.address), attachment.spec.names.clone());
+        }
+    }
     found
 }

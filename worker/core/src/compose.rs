@@ -1,7 +1,7 @@
 //! The health of a task, and what it means for one with Compose's life cycle (`shoal.compose.container`).
 //!
-//! Any other task fails when it becomes unhealthy. This one keeps running, and gets connections whatever its health.
-//! Only its routes and the state `Running` wait for the health check. Its reports say why it is not ready.
+//! An ordinary task fails when it becomes unhealthy. A Compose task keeps running, and gets connections whatever its
+//! health. Only its routes and the state `Running` wait for the health check. Its reports say why it is not ready.
 
 use shoal_proto::model::{Task, TaskReason, TaskState, TaskStatus};
 
@@ -43,7 +43,8 @@ impl TaskMachine {
         }
     }
 
-    /// Each further failed check repeats this. The first output stays, so that the managers get no new status.
+    /// Records a failed health check. Only the output of the first failure is kept, so that the repeated ones send no
+    /// new status to the managers.
     pub(crate) fn became_unhealthy(&mut self, output: String) {
         if !self.is_wanted() || !self.is_running() || self.interrupted {
             return;

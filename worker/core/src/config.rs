@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use shoal_backoff::Backoff;
 use shoal_proto::model::{NodeDescription, NodeId};
 
 /// The static configuration of a worker core.
@@ -64,6 +65,16 @@ pub struct CoreLimits {
     pub handover_start: Duration,
     /// How long it waits in all, once the handover has begun.
     pub handover_max: Duration,
+}
+
+impl CoreLimits {
+    /// Returns the delays between the attempts of a step that fails.
+    pub(crate) fn retry_backoff(&self) -> Backoff {
+        Backoff {
+            first: self.retry_first,
+            longest: self.retry_max,
+        }
+    }
 }
 
 impl Default for CoreLimits {

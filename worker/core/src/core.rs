@@ -22,7 +22,7 @@ use std::sync::Arc;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, AssignmentSet, NetworkId, PeerFault, Revision, RouteTable, SecretOrConfigId, TaskId, TaskReport,
-    TaskStatus, Timestamp, Verification,
+    TaskStatus, TaskTraffic, Timestamp, Verification,
 };
 
 use crate::attachments::Attachments;
@@ -38,7 +38,7 @@ use crate::peer_health::PeerHealth;
 use crate::secrets::SecretStore;
 use crate::task::{ContainerPhase, TaskMachine};
 use crate::verifier::Verifier;
-use crate::{Action, AdoptedContainer, CoreConfig, FailureKind, Input, Operation, PersistedState};
+use crate::{Action, AdoptedContainer, CoreConfig, Failure, FailureKind, Input, Operation, PersistedState};
 
 /// The state machine that makes all of a worker's decisions.
 #[derive(Debug, Clone)]
@@ -57,6 +57,7 @@ pub struct WorkerCore {
     leader_version: Option<FormatVersion>,
     /// The last revision reported as applied in this session.
     applied: Option<Revision>,
+    /// The persisted statuses of the tasks that have ended or were interrupted.
     ended: Arc<BTreeMap<TaskId, TaskStatus>>,
     /// Whether the existing containers have been adopted.
     adopted: bool,
@@ -76,6 +77,7 @@ pub struct WorkerCore {
     data_jobs: DataJobs,
     verifier: Verifier,
     outbox: Outbox,
+    /// The time of the last timer that was requested.
     armed: Option<Timestamp>,
 }
 
@@ -220,21 +222,7 @@ impl WorkerCore {
                 number,
                 outcome,
                 traffic,
-            } => {
-                if let Some(revision) = self.revision
-                    && self.verifier.finish(number)
-                {
-                    let outcome = outcome.map_err(|failure| failure.message);
-                    let digest = self.assignments.endpoint_digest();
-                    out.actions.push(Action::ReportVerification(Verification {
-                        number,
-                        revision,
-                        digest,
-                        outcome,
-                        traffic,
-                    }));
-                }
-            }
+            } => self.report_verification(number, outcome, traffic, out),
             Input::PathFaults(faults) => out.services_changed |= self.peer_health.set_faults(faults),
             Input::AttachmentRequests(requests) => self.attachments.set_requests(requests),
             Input::Move(input) => self.on_move_input(input, out),
@@ -248,6 +236,27 @@ impl WorkerCore {
                 out.services_changed = true;
             }
             observed => self.observe(observed, out),
+        }
+    }
+
+    /// Passes the result of a verification to the leader, if the leader still waits for it.
+    fn report_verification(
+        &mut self,
+        number: u64,
+        outcome: Result<Vec<String>, Failure>,
+        traffic: BTreeMap<TaskId, TaskTraffic>,
+        out: &mut Outputs,
+    ) {
+        let Some(revision) = self.revision else { return };
+        let is_awaited = self.verifier.finish(number);
+        if is_awaited {
+            out.actions.push(Action::ReportVerification(Verification {
+                number,
+                revision,
+                digest: self.assignments.endpoint_digest(),
+                outcome: outcome.map_err(|failure| failure.message),
+                traffic,
+            }));
         }
     }
 
@@ -437,16 +446,13 @@ impl WorkerCore {
 
     fn step_floating(&mut self, out: &mut Outputs) {
         let limits = &self.config.limits;
-        out.actions.extend(
-            self.floating
-                .step(out.now, self.datapath.has_tried_routes(out.now), limits),
-        );
-        if self.floating.needs_confirmation() {
-            out.actions.extend(
-                self.lease
-                    .request_renewal(out.now, limits)
-                    .map(|number| Action::RenewLease { number }),
-            );
+        let can_serve = self.datapath.has_tried_routes(out.now);
+        out.actions.extend(self.floating.step(out.now, can_serve, limits));
+        // A renewal is granted only after a quorum has confirmed the leader.
+        if self.floating.needs_confirmation()
+            && let Some(number) = self.lease.request_renewal(out.now, limits)
+        {
+            out.actions.push(Action::RenewLease { number });
         }
     }
 
@@ -476,21 +482,17 @@ impl WorkerCore {
     }
 
     fn arm_timer(&mut self, out: &mut Outputs) {
-        let waits = self
-            .tasks
-            .values()
-            .filter_map(|machine| machine.wake)
-            .chain(self.moves.wake(out.now));
-        let repeat = self.outbox.repeat_at(self.config.limits.report_repeat);
-        let waits = waits
-            .chain(self.images.wake())
-            .chain(self.data_jobs.wake(out.now))
-            .chain(self.floating.handover_deadline());
-        let next = waits
-            .chain(self.datapath.wake(out.now))
-            .chain(repeat)
-            .chain(self.lease_wake(out.now))
-            .min();
+        let wakes = [
+            self.tasks.values().filter_map(|machine| machine.wake).min(),
+            self.moves.wake(out.now),
+            self.outbox.repeat_at(self.config.limits.report_repeat),
+            self.images.wake(),
+            self.data_jobs.wake(out.now),
+            self.floating.handover_deadline(),
+            self.datapath.wake(out.now),
+            self.lease_wake(out.now),
+        ];
+        let next = wakes.into_iter().flatten().min();
         if next != self.armed {
             self.armed = next;
             out.actions.extend(next.map(|at| Action::ArmTimer { at }));

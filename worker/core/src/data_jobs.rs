@@ -53,7 +53,9 @@ impl DataJobs {
     pub(crate) fn assign(&mut self, is_full: bool, jobs: BTreeMap<DataJobId, Option<Arc<DataJobAssignment>>>) {
         if is_full {
             self.reported.clear();
-            self.jobs.values_mut().for_each(|job| job.assignment = None);
+            for job in self.jobs.values_mut() {
+                job.assignment = None;
+            }
         }
         for (id, assignment) in jobs {
             self.jobs.entry(id).or_default().assignment = assignment;

@@ -212,7 +212,8 @@ pub(crate) enum NetworkOutcome {
 impl NetworkMachine {
     fn is_applied(&self) -> bool {
         let peers_applied = || !self.has_stale_peers && self.wanted_peers == self.applied_peers;
-        self.wanted == self.applied && !self.found && (self.applied.is_none() || peers_applied())
+        let is_network_applied = self.wanted == self.applied && !self.found;
+        is_network_applied && (self.applied.is_none() || peers_applied())
     }
 
     fn is_gone(&self) -> bool {

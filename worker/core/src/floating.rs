@@ -12,6 +12,7 @@ use shoal_proto::model::{FloatingRole, Timestamp};
 
 use crate::{Action, CoreLimits};
 
+/// This host's floating addresses: the roles that the leader has assigned, and what the shell was last told.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Floating {
     roles: BTreeMap<IpAddr, FloatingRole>,
@@ -19,8 +20,9 @@ pub(crate) struct Floating {
     is_current: bool,
     /// The addresses that another host has announced since the leader was last confirmed.
     contested: BTreeSet<IpAddr>,
-    /// The fields of the last `SetFloating`.
+    /// The roles in the last `SetFloating`.
     applied: BTreeMap<IpAddr, FloatingRole>,
+    /// The announced addresses in the last `SetFloating`.
     announced: BTreeSet<IpAddr>,
     /// The addresses that the kernel had at startup, until the first step.
     found: BTreeSet<IpAddr>,
@@ -30,6 +32,7 @@ pub(crate) struct Floating {
 }
 
 impl Floating {
+    /// Keeps the addresses that the kernel has at startup, until a leader assigns the roles.
     pub(crate) fn adopt(&mut self, found: BTreeSet<IpAddr>) {
         self.roles = found
             .iter()
@@ -75,6 +78,7 @@ impl Floating {
         }
     }
 
+    /// Returns whether a quorum must confirm the leader before this host announces a contested address again.
     pub(crate) fn needs_confirmation(&self) -> bool {
         !self.contested.is_empty()
     }
@@ -96,20 +100,15 @@ impl Floating {
         let found = std::mem::take(&mut self.found);
         let mut roles = self.roles.clone();
         roles.retain(|address, role| {
-            self.applied.contains_key(address) || found.contains(address) || (can_serve && is_holder(Some(&*role)))
+            let is_on_host = self.applied.contains_key(address) || found.contains(address);
+            let may_take = can_serve && is_holder(Some(&*role));
+            is_on_host || may_take
         });
         let may_announce = |address: &IpAddr| self.is_current && !self.contested.contains(address);
         let held = roles.keys().copied().filter(|address| is_holder(roles.get(address)));
         let announced: BTreeSet<IpAddr> = held.filter(may_announce).collect();
 
-        let is_handing_over = roles.values().any(|role| *role == FloatingRole::HandOver);
-        let wait = if is_handing_over {
-            limits.handover_max
-        } else {
-            limits.handover_start
-        };
-        let deadline = self.shutdown_began.map(|began| began + wait);
-        self.handover_deadline = deadline.filter(|deadline| now < *deadline && !roles.is_empty());
+        self.handover_deadline = self.pending_handover_deadline(&roles, now, limits);
 
         if found.is_empty() && roles == self.applied && announced == self.announced {
             return None;
@@ -117,6 +116,27 @@ impl Floating {
         self.applied.clone_from(&roles);
         self.announced.clone_from(&announced);
         Some(Action::SetFloating { roles, announced })
+    }
+
+    /// Returns until when a host shutdown waits for these addresses to move, or `None` if it does not wait.
+    fn pending_handover_deadline(
+        &self,
+        roles: &BTreeMap<IpAddr, FloatingRole>,
+        now: Timestamp,
+        limits: &CoreLimits,
+    ) -> Option<Timestamp> {
+        let began = self.shutdown_began?;
+        if roles.is_empty() {
+            return None;
+        }
+        let is_handing_over = roles.values().any(|role| *role == FloatingRole::HandOver);
+        let wait = if is_handing_over {
+            limits.handover_max
+        } else {
+            limits.handover_start
+        };
+        let deadline = began + wait;
+        (now < deadline).then_some(deadline)
     }
 }
 

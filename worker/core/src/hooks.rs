@@ -31,7 +31,7 @@ pub struct HookRun {
 pub(crate) enum PostStart {
     Due,
     InProgress,
-    /// Also if it has none.
+    /// The commands have ended, or the container has none.
     Done,
 }
 
@@ -40,12 +40,14 @@ impl TaskMachine {
         self.hooks(POST_START, POST_START_MAX)
     }
 
-    /// A short grace period says that the program ignores its stop signal, and not that the commands are fast.
+    /// The commands get at least the default grace period. A shorter one says that the program ignores its stop signal,
+    /// and not that the commands are fast.
     pub(crate) fn pre_stop_hooks(&self, limits: &CoreLimits) -> Option<HookRun> {
         self.hooks(PRE_STOP, self.stop_grace(limits).max(limits.stop_grace))
     }
 
-    /// A malformed label fails the container's creation. A one-off job only copies its service's container labels.
+    /// Returns the commands in the label `key`. A malformed label gives none, because it fails the container's
+    /// creation. A one-off job has none either, because it only copies its service's container labels.
     fn hooks(&self, key: &str, limit: Duration) -> Option<HookRun> {
         let task = self.task()?;
         let hooks = Hook::from_label(&task.spec.container.labels, key).ok()?;
@@ -55,6 +57,7 @@ impl TaskMachine {
         Some(HookRun { hooks, limit })
     }
 
+    /// Returns the action that runs `shoal.post-start`. If there are no commands, the step is done at once.
     pub(crate) fn begin_post_start(&mut self) -> Option<Action> {
         self.post_start = PostStart::Done;
         let container = self.container_id.clone()?;

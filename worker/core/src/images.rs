@@ -87,7 +87,7 @@ impl Pull {
 
 impl Images {
     /// Makes a task wait for one of its images, by joining the pull in progress or starting one.
-    pub(crate) fn want(&mut self, task: &Task, image: &String, own: &Platform, out: &mut Outputs) -> PullId {
+    pub(crate) fn want(&mut self, task: &Task, image: &String, platform: &Platform, out: &mut Outputs) -> PullId {
         let credentials = &task.spec.container.credentials_for(image).cloned();
         let task = task.id;
         let is_same = |pull: &Pull| pull.image == *image && pull.credentials == *credentials && !pull.is_spare();
@@ -102,7 +102,7 @@ impl Images {
             waiting: [task].into(),
             search: None,
         };
-        let is_missing = |digest| self.holdings.as_ref().is_some_and(|held| !held.has(digest, own));
+        let is_missing = |digest| self.holdings.as_ref().is_some_and(|held| !held.has(digest, platform));
         match ImageDigest::of_reference(image) {
             Some(digest) if is_missing(digest) => {
                 pull.search = Some(self.new_search(digest, project_files::is_reference(image), out.now));
@@ -141,19 +141,20 @@ impl Images {
     /// Records a pull's progress, and returns the text for its tasks' status.
     pub(crate) fn progressed(&mut self, id: PullId, progress: &str, now: Timestamp) -> Option<String> {
         match &mut self.pulls.get_mut(&id)?.search {
-            Some(search) => (!search.is_waiting()).then(|| search.progressed(progress, now)),
+            Some(search) if search.is_waiting() => None,
+            Some(search) => Some(search.progressed(progress, now)),
             None => Some(progress.to_owned()),
         }
     }
 
     /// Records that a pull's image is on this host.
-    pub(crate) fn arrived(&mut self, id: PullId, own: &Platform) {
+    pub(crate) fn arrived(&mut self, id: PullId, platform: &Platform) {
         let search = self.pulls.get(&id).and_then(|pull| pull.search.as_ref());
         if let (Some(search), Some(holdings)) = (search, &mut self.holdings) {
             holdings.add(
                 search.digest,
                 HeldImage {
-                    platforms: vec![own.clone()],
+                    platforms: vec![platform.clone()],
                     in_registry: search.uses_registry(),
                 },
             );
@@ -165,7 +166,8 @@ impl Images {
     pub(crate) fn failed(
         &mut self,
         id: PullId,
-        (failure, fault): (Failure, PeerFault),
+        failure: Failure,
+        fault: PeerFault,
         has_leader: bool,
         now: Timestamp,
     ) -> Option<Failure> {
@@ -200,13 +202,17 @@ impl Images {
 
     /// Makes the next step look again at the images to keep and to report.
     pub(crate) fn assignments_changed(&mut self) {
-        self.holdings.iter_mut().for_each(Holdings::assignments_changed);
+        if let Some(holdings) = &mut self.holdings {
+            holdings.assignments_changed();
+        }
         self.are_spares_stale = true;
     }
 
     /// Ends a session. Its grants end with it, because the leader can no longer revoke them.
     pub(crate) fn reset_session(&mut self, out: &mut Outputs) {
-        self.holdings.iter_mut().for_each(Holdings::reset_session);
+        if let Some(holdings) = &mut self.holdings {
+            holdings.reset_session();
+        }
         self.session_ended_at = out.now;
         self.set_grants(BTreeSet::new(), out);
     }
@@ -240,7 +246,8 @@ impl Images {
                 };
                 (action, Some(format!("fetching the image from node {}", peer.name)))
             }
-            _ if pull.is_spare() => {
+            // A spare copy comes only from peers, so the leader is asked again later.
+            ImageSource::Registry | ImageSource::Nowhere if pull.is_spare() => {
                 self.last_attempt += 1;
                 let request = ImageRequest {
                     attempt: self.last_attempt,
@@ -267,7 +274,8 @@ impl Images {
 
     /// Does what is due: starts and ends spare copies, ends waits, and reports to the leader.
     pub(crate) fn step(&mut self, context: &ImageContext<'_>, out: &mut Outputs) -> Vec<(PullId, PullNews)> {
-        if std::mem::take(&mut self.are_spares_stale) || context.is_shutting_down {
+        if self.are_spares_stale || context.is_shutting_down {
+            self.are_spares_stale = false;
             self.update_spares(context, out);
         }
         let limits = &context.config.limits;
@@ -277,6 +285,7 @@ impl Images {
         let is_leader_old = context
             .leader_version
             .is_some_and(|version| version < FormatVersion::V5);
+        let is_held = |digest| self.holdings.as_ref().is_some_and(|held| held.has(digest, platform));
         let mut news = Vec::new();
         let mut wakes = Vec::new();
         for (id, pull) in &mut self.pulls {
@@ -289,12 +298,7 @@ impl Images {
                 wakes.extend(search.check_stall(now, limits));
             } else if is_spare {
                 wakes.push(search.since);
-            } else if is_leader_old
-                || self
-                    .holdings
-                    .as_ref()
-                    .is_some_and(|held| held.has(search.digest, platform))
-            {
+            } else if is_leader_old || is_held(search.digest) {
                 pull.search = None;
                 out.actions.push(pull.action(*id));
             } else if falls_back && now >= fallback_at {

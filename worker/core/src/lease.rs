@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn counts_from_the_request() {
-        let (limits, second) = (CoreLimits::default(), Duration::from_secs(1));
+        let limits = CoreLimits::default();
+        let second = Duration::from_secs(1);
         let at = |seconds: u32| Timestamp(1) + second * seconds;
         let mut lease = Lease::default();
         assert!(

@@ -50,7 +50,9 @@ impl Moves {
     pub(crate) fn assign(&mut self, own: NodeId, is_full: bool, moves: BTreeMap<MoveId, Option<Arc<MoveAssignment>>>) {
         if is_full {
             self.session.has_assignments = true;
-            self.machines.values_mut().for_each(|machine| machine.assignment = None);
+            for machine in self.machines.values_mut() {
+                machine.assignment = None;
+            }
         }
         for (id, assignment) in moves {
             if let Some(assignment) = assignment {

@@ -43,10 +43,10 @@ impl PeerHealth {
             return None;
         }
         self.probed = wanted;
-        let (network, hosts) = self
-            .probed
-            .clone()
-            .map_or_else(Default::default, |(network, hosts)| (Some(network), hosts));
+        let (network, hosts) = match self.probed.clone() {
+            Some((network, hosts)) => (Some(network), hosts),
+            None => (None, BTreeMap::new()),
+        };
         self.faults = retain_probed(std::mem::take(&mut self.faults), &hosts);
         Some(Action::Probe { network, hosts })
     }
@@ -105,31 +105,36 @@ impl PeerHealth {
 
 /// Returns whether both lists have the same hosts at the same addresses, ignoring their tasks.
 fn has_same_hosts(before: &Arc<Peers>, now: &Arc<Peers>) -> bool {
-    let is_same = |peer: &Arc<PeerEndpoints>, before: &Arc<PeerEndpoints>| {
-        Arc::ptr_eq(peer, before) || (peer.node_address, peer.host) == (before.node_address, before.host)
+    if Arc::ptr_eq(before, now) {
+        return true;
+    }
+    let has_same_addresses = |old: &Arc<PeerEndpoints>, new: &Arc<PeerEndpoints>| {
+        Arc::ptr_eq(old, new) || (old.node_address == new.node_address && old.host == new.host)
     };
-    let mut both = now.iter().zip(before.iter());
-    Arc::ptr_eq(before, now)
-        || (before.len() == now.len() && both.all(|(now, before)| now.0 == before.0 && is_same(now.1, before.1)))
+    let mut pairs = before.iter().zip(now.iter());
+    before.len() == now.len()
+        && pairs.all(|((old_node, old), (new_node, new))| old_node == new_node && has_same_addresses(old, new))
 }
 
 /// Returns all other hosts as probe targets. The successors of `own` in the ring of node IDs are watched continuously.
 fn probe_targets(own: NodeId, peers: &Peers) -> BTreeMap<NodeId, ProbedHost> {
-    let after = peers
+    let ring = peers
         .range((Bound::Excluded(own), Bound::Unbounded))
         .chain(peers.range(..own));
-    let reached = after.filter_map(|(node, peer)| Some((*node, peer.node_address?, peer.host)));
-    let probed = |(index, (node, address, host))| {
-        (
-            node,
+    let mut targets = BTreeMap::new();
+    for (node, peer) in ring {
+        let Some(address) = peer.node_address else { continue };
+        let watched = targets.len() < WATCHED_MAX;
+        targets.insert(
+            *node,
             ProbedHost {
                 address,
-                host,
-                watched: index < WATCHED_MAX,
+                host: peer.host,
+                watched,
             },
-        )
-    };
-    reached.enumerate().map(probed).collect()
+        );
+    }
+    targets
 }
 
 /// Drops the faults of hosts that are no longer probed.
@@ -189,7 +194,9 @@ mod tests {
             let probed = probe_targets(*own, &others);
             assert_eq!(probed.len(), 99);
             let watched = probed.iter().filter(|(_, host)| host.watched);
-            watched.for_each(|(host, _)| *counts.entry(*host).or_default() += 1);
+            for (host, _) in watched {
+                *counts.entry(*host).or_default() += 1;
+            }
         }
         assert_eq!(counts.len(), 100);
         assert!(counts.values().all(|count| *count == WATCHED_MAX), "{counts:?}");
@@ -213,7 +220,8 @@ mod tests {
     #[test]
     fn faults_are_reported_once_and_the_last_backends_are_kept() {
         let mut health = PeerHealth::default();
-        let (mesh, others) = (NetworkId::from_random(1), peers(2..5));
+        let mesh = NetworkId::from_random(1);
+        let others = peers(2..5);
         assert!(health.probe(node(1), Some((mesh, &others))).is_some());
         assert!(health.probe(node(1), Some((mesh, &others))).is_none());
         assert!(health.report().is_none(), "there are no faults to report");

@@ -31,16 +31,7 @@ pub(crate) fn decide_ready(machine: &TaskMachine, context: &StepContext<'_>) -> 
         PortsCheck::InProgress { .. } => return Step::Wait,
         PortsCheck::Known { .. } if !machine.can_serve_routes() => return await_routes(machine, context),
         PortsCheck::Known { closed } if !closed.is_empty() && !machine.status.was_healthy => {
-            let mut ports: Vec<String> = closed.iter().take(NAMED_PORTS_MAX).map(u16::to_string).collect();
-            if closed.len() > NAMED_PORTS_MAX {
-                ports.push(format!("and {} more", closed.len() - NAMED_PORTS_MAX));
-            }
-            let waited = context.limits.listen_max.as_secs();
-            format!(
-                "started; nothing listened on TCP {} within {waited} s",
-                ports.join(", ")
-            )
-            .into()
+            describe_closed_ports(closed, context.limits.listen_max).into()
         }
         PortsCheck::Known { .. } if machine.status.ports.listening.only_family().is_some() => {
             let family = machine.status.ports.listening.only_family().unwrap_or_default();
@@ -49,6 +40,19 @@ pub(crate) fn decide_ready(machine: &TaskMachine, context: &StepContext<'_>) -> 
         PortsCheck::NotStarted | PortsCheck::Skipped | PortsCheck::Known { .. } => "started".into(),
     };
     Step::Advance(TaskState::Running, message)
+}
+
+/// Returns the status message of a task that has started without listening on all of its ports.
+fn describe_closed_ports(closed: &BTreeSet<u16>, waited: Duration) -> String {
+    let mut ports: Vec<String> = closed.iter().take(NAMED_PORTS_MAX).map(u16::to_string).collect();
+    if closed.len() > NAMED_PORTS_MAX {
+        ports.push(format!("and {} more", closed.len() - NAMED_PORTS_MAX));
+    }
+    format!(
+        "started; nothing listened on TCP {} within {} s",
+        ports.join(", "),
+        waited.as_secs()
+    )
 }
 
 /// Continues the wait for a route's port, or fails the task at the limit.
@@ -64,10 +68,10 @@ fn await_routes(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
             waited.as_secs()
         ));
     }
-    report_closed_port(machine).unwrap_or(Step::AwaitPorts(
-        watched_ports(machine, context),
-        context.limits.listen_max,
-    ))
+    if let Some(step) = report_closed_port(machine) {
+        return step;
+    }
+    Step::AwaitPorts(watched_ports(machine, context), context.limits.listen_max)
 }
 
 /// Checks the ports of a running task: once if that was skipped, after a daemon restart or with a health check, and again

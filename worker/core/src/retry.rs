@@ -14,8 +14,7 @@ pub(crate) struct Retry {
 impl Retry {
     /// Records a failure and doubles the delay, up to the limit.
     pub(crate) fn failed(&mut self, now: Timestamp, limits: &CoreLimits) {
-        let doubled = limits.retry_first.saturating_mul(1 << self.failures.min(16));
-        self.not_before = now + doubled.min(limits.retry_max);
+        self.not_before = now + limits.retry_backoff().delay(self.failures);
         self.failures = self.failures.saturating_add(1);
     }
 

@@ -81,7 +81,9 @@ impl SecretStore {
         let mut task = task.clone();
         let spec = Arc::make_mut(&mut task.spec);
         expand_spec(&mut spec.container, &context).map_err(|error| failure("the service's spec", &error))?;
-        spec.container.env.extend(task.generic.iter().map(resource_env));
+        for (kind, amount) in task.generic.iter() {
+            spec.container.env.push(resource_env(kind, amount));
+        }
         let source = TemplateSource {
             store: self,
             task: task.id,
@@ -107,7 +109,7 @@ impl SecretStore {
 }
 
 /// Formats the environment variable for a generic resource: `DOCKER_RESOURCE_GPU=gpu1,gpu2`, or a count.
-fn resource_env((kind, amount): (&String, &GenericAmount)) -> String {
+fn resource_env(kind: &str, amount: &GenericAmount) -> String {
     let amount = match amount {
         GenericAmount::Count(count) => count.to_string(),
         GenericAmount::Names(names) => names.iter().map(String::as_str).collect::<Vec<_>>().join(","),
@@ -166,11 +168,8 @@ impl TemplateSource<'_> {
             return Ok(assignment.data.clone());
         }
         let template = Template::parse(text_of(assignment, reference)?, Scope::SecretOrConfig)?;
-        Ok(SensitiveBytes::from(
-            template
-                .expand_with_lookup(task, self, &mut Budget::for_secret_or_config())?
-                .into_bytes(),
-        ))
+        let expanded = template.expand_with_lookup(task, self, &mut Budget::for_secret_or_config())?;
+        Ok(SensitiveBytes::from(expanded.into_bytes()))
     }
 
     /// Returns the raw data of the secret or config with this target. Templates within templates are not expanded.
@@ -193,13 +192,14 @@ impl TemplateSource<'_> {
 
 impl TaskLookup for TemplateSource<'_> {
     fn env(&self, name: &str) -> String {
-        let value = |entry: &String| {
-            entry
-                .split_once('=')
-                .filter(|(key, _)| *key == name)
-                .map(|(_, it)| it.to_owned())
-        };
-        self.container.env.iter().find_map(value).unwrap_or_default()
+        for entry in &self.container.env {
+            if let Some((key, value)) = entry.split_once('=')
+                && key == name
+            {
+                return value.to_owned();
+            }
+        }
+        String::new()
     }
 
     fn secret(&self, target: &str) -> Result<String, TemplateError> {

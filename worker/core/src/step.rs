@@ -138,6 +138,7 @@ fn decide_host_shutdown(machine: &TaskMachine, context: &StepContext<'_>) -> Ste
     }
 }
 
+/// Chooses the next step of a task that should start or keep running.
 fn decide_up(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     let state = machine.status.state;
     match &machine.container {
@@ -168,30 +169,35 @@ fn decide_up(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
         return Step::Advance(TaskState::Preparing, "preparing".into());
     }
     let lacks_endpoint = machine.needs_endpoint() && machine.endpoint.is_none();
-    let has_host_ports = machine.task().is_some_and(|task| !task.host_ports.is_empty());
     match &machine.container {
         ContainerPhase::Unusable => Step::Perform(Operation::RemoveContainer),
         // Its namespace is gone, so it would run without a network.
         ContainerPhase::Created if lacks_endpoint => Step::Perform(Operation::RemoveContainer),
         ContainerPhase::Created => decide_start(machine, context),
-        _ => match machine.image {
-            ImageStatus::Unknown => Step::WantImage,
-            // Even a local image may need a request to its registry, so the endpoint is created meanwhile. Host ports
-            // are not taken before the task can use them.
-            ImageStatus::Waiting(_) if lacks_endpoint && !has_host_ports && context.has_networks(machine) => {
-                Step::Perform(Operation::CreateEndpoint)
-            }
-            ImageStatus::Waiting(_) => Step::Wait,
-            ImageStatus::Ready(_) => match context.secret_availability(machine) {
-                // Show the reason in the task's status. The next successful step clears it.
-                Availability::Unavailable(reason) if machine.status.error != reason => {
-                    Step::ReportError(reason.to_owned())
-                }
-                Availability::Unavailable(_) | Availability::Pending => Step::Wait,
-                Availability::Ready if lacks_endpoint && !context.has_networks(machine) => Step::Wait,
-                Availability::Ready if lacks_endpoint => Step::Perform(Operation::CreateEndpoint),
-                Availability::Ready => Step::Perform(Operation::CreateContainer),
-            },
+        ContainerPhase::Absent | ContainerPhase::Running { .. } | ContainerPhase::Exited(_) => {
+            decide_creation(machine, context, lacks_endpoint)
+        }
+    }
+}
+
+/// Gets what the container needs, which is its image, its secrets and its endpoint, and then creates it.
+fn decide_creation(machine: &TaskMachine, context: &StepContext<'_>, lacks_endpoint: bool) -> Step {
+    let has_host_ports = machine.task().is_some_and(|task| !task.host_ports.is_empty());
+    match machine.image {
+        ImageStatus::Unknown => Step::WantImage,
+        // Even a local image may need a request to its registry, so the endpoint is created meanwhile. Host ports
+        // are not taken before the task can use them.
+        ImageStatus::Waiting(_) if lacks_endpoint && !has_host_ports && context.has_networks(machine) => {
+            Step::Perform(Operation::CreateEndpoint)
+        }
+        ImageStatus::Waiting(_) => Step::Wait,
+        ImageStatus::Ready(_) => match context.secret_availability(machine) {
+            // Show the reason in the task's status. The next successful step clears it.
+            Availability::Unavailable(reason) if machine.status.error != reason => Step::ReportError(reason.to_owned()),
+            Availability::Unavailable(_) | Availability::Pending => Step::Wait,
+            Availability::Ready if lacks_endpoint && !context.has_networks(machine) => Step::Wait,
+            Availability::Ready if lacks_endpoint => Step::Perform(Operation::CreateEndpoint),
+            Availability::Ready => Step::Perform(Operation::CreateContainer),
         },
     }
 }
@@ -212,6 +218,7 @@ fn decide_start(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     }
 }
 
+/// Chooses the next step of a task that is no longer wanted: stops it, ends it, and removes its resources.
 fn decide_down(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     if matches!(machine.image, ImageStatus::Waiting(_)) {
         return Step::LeaveImage;

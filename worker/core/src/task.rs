@@ -36,6 +36,7 @@ pub(crate) struct TaskMachine {
     pub(crate) endpoint: Option<EndpointInfo>,
     pub(crate) container: ContainerPhase,
     pub(crate) container_id: Option<String>,
+    /// The tasks whose namespaces its container has joined.
     pub(crate) joined: JoinedTasks,
     /// It is stopped because one of those tasks has stopped, which is not its own failure.
     pub(crate) has_lost_owner: bool,
@@ -180,15 +181,12 @@ impl TaskMachine {
             } => {
                 self.status.pid = Some(pid);
                 let is_ready = healthy && self.route_check().is_none_or(|check| check.ready_pid == Some(pid));
-                self.advance(
-                    if is_ready {
-                        TaskState::Running
-                    } else {
-                        TaskState::Starting
-                    },
-                    "started",
-                    started_at,
-                );
+                let state = if is_ready {
+                    TaskState::Running
+                } else {
+                    TaskState::Starting
+                };
+                self.advance(state, "started", started_at);
                 ContainerPhase::Running { healthy }
             }
         };
@@ -254,7 +252,8 @@ impl TaskMachine {
             drained_at: None,
         });
         // The managers do not know yet that the task is stopping.
-        self.status.draining |= self.interrupted || (self.fail_reason.is_some() && served);
+        let fails_while_serving = self.fail_reason.is_some() && served;
+        self.status.draining |= self.interrupted || fails_while_serving;
         self.status.draining
     }
 
@@ -343,6 +342,7 @@ impl TaskMachine {
         self.status.error = ending.error;
         self.status.exit = exit.map(|exit| exit.exit);
         self.status.pid = None;
+        // The closed ports of its routes stay in the status.
         self.status.ports.routed.retain(|_, is_open| !*is_open);
         self.status.ports = PortStatus {
             routed: self.status.ports.routed.clone(),
@@ -375,14 +375,13 @@ impl TaskMachine {
     }
 
     /// Returns the status fields whose changes are reported even if the state stays the same.
-    pub(crate) fn reported_details(&self) -> (String, Option<TaskReason>, Listening, BTreeMap<u16, bool>) {
-        let ports = &self.status.ports;
-        (
-            self.status.error.clone(),
-            self.unready_reason(),
-            ports.listening,
-            ports.routed.clone(),
-        )
+    pub(crate) fn reported_details(&self) -> ReportedDetails {
+        ReportedDetails {
+            error: self.status.error.clone(),
+            reason: self.unready_reason(),
+            listening: self.status.ports.listening,
+            routed_ports: self.status.ports.routed.clone(),
+        }
     }
 
     /// Records that the container was created.
@@ -575,6 +574,15 @@ impl TaskMachine {
             format!("task: non-zero exit ({code}): out of memory")
         }
     }
+}
+
+/// The result of [`TaskMachine::reported_details`]. It is only compared.
+#[derive(Debug, PartialEq)]
+pub(crate) struct ReportedDetails {
+    error: String,
+    reason: Option<TaskReason>,
+    listening: Listening,
+    routed_ports: BTreeMap<u16, bool>,
 }
 
 /// A task's terminal state, status message and error.

@@ -32,6 +32,10 @@ impl Verifier {
 
     /// Ends a verification. Returns whether the leader is still waiting for it.
     pub(crate) fn finish(&mut self, number: u64) -> bool {
-        self.in_progress.take_if(|waited| *waited == number).is_some()
+        let is_awaited = self.in_progress == Some(number);
+        if is_awaited {
+            self.in_progress = None;
+        }
+        is_awaited
     }
 }

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use shoal_proto::model::{
     AddressFamilies, AssignmentDiff, AssignmentSet, Drained, Listening, LocalNetwork, ROUTE, Revision, RouteCheck,
-    SecretOrConfigAssignment, SecretOrConfigId, TaskState, Timestamp,
+    SecretOrConfigAssignment, SecretOrConfigId, TaskAssignment, TaskId, TaskState, Timestamp,
 };
 use shoal_syntax::label::{COMPOSE_CONTAINER, DEPENDS_ON, NAMESPACES, POST_START, PRE_STOP};
 use shoal_worker_core::{
@@ -44,8 +44,9 @@ fn scripts_produce_the_expected_actions() {
         let output = play(&text);
         if update {
             fs::write(&path, &output).unwrap();
+        } else {
+            assert_eq!(output, text, "{}", path.display());
         }
-        assert_eq!(output, if update { output.clone() } else { text }, "{}", path.display());
         played += 1;
     }
     assert!(played >= 8, "only {played} scripts were found");
@@ -191,7 +192,7 @@ impl Harness {
         } else if let Some(text) = change.strip_prefix("route=") {
             let (name, settings) = text.split_once(':').unwrap();
             let (port, option) = settings.split_once(':').unwrap_or((settings, ""));
-            let assigned = Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap());
+            let assigned = assignment(set, name);
             assigned
                 .task
                 .service_labels
@@ -204,7 +205,7 @@ impl Harness {
             });
         } else if let Some(text) = change.strip_prefix("join=") {
             let (name, condition) = text.split_once(':').unwrap_or((text, "started"));
-            let assigned = Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap());
+            let assigned = assignment(set, name);
             assigned.local_network = LocalNetwork::Bridge;
             "app".clone_into(&mut assigned.task.service_name);
             assigned
@@ -215,7 +216,7 @@ impl Harness {
             labels.insert(NAMESPACES.to_owned(), "network=service:web,pid=service:web".to_owned());
         } else if let Some(text) = change.strip_prefix("compose=") {
             let (name, value) = text.split_once(':').unwrap();
-            let task = &mut Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap()).task;
+            let task = &mut assignment(set, name).task;
             task.slot = 1;
             task.meta.created_at = at(number(name).into());
             Arc::make_mut(&mut task.spec)
@@ -223,26 +224,22 @@ impl Harness {
                 .labels
                 .insert(COMPOSE_CONTAINER.to_owned(), value.to_owned());
         } else if let Some(name) = change.strip_prefix("hooks=") {
-            let task = &mut Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap()).task;
+            let task = &mut assignment(set, name).task;
             for key in [POST_START, PRE_STOP] {
                 let labels = &mut Arc::make_mut(&mut task.spec).container.labels;
                 labels.insert(key.to_owned(), r#"[{"command": ["true"]}]"#.to_owned());
             }
         } else if let Some(name) = change.strip_prefix("busy=") {
-            Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap()).has_open_requests = true;
+            assignment(set, name).has_open_requests = true;
         } else if let Some(name) = change.strip_prefix("drained=") {
             set.drained.insert(task_id(number(name)), Drained { index: 1 });
         } else if let Some((name, spec)) = change.split_once('=') {
-            let (spec, payload) = spec
-                .split_once('+')
-                .map_or((spec, None), |(spec, it)| (spec, Some(number(it))));
-            let (desired, at) = spec
-                .split_once('@')
-                .map_or((spec, None), |(desired, at)| (desired, Some(number(at))));
-            let mut assigned = task(number(name), state(desired), at);
-            payload
-                .into_iter()
-                .for_each(|payload| add_secret_reference(&mut assigned, payload));
+            let (spec, secret_number) = split_number(spec, '+');
+            let (desired, network_number) = split_number(spec, '@');
+            let mut assigned = task(number(name), state(desired), network_number);
+            if let Some(secret_number) = secret_number {
+                add_secret_reference(&mut assigned, secret_number);
+            }
             set.tasks.insert(task_id(number(name)), Arc::new(assigned));
         } else if change.starts_with('p') {
             self.secrets
@@ -251,6 +248,18 @@ impl Harness {
             set.networks.insert(network_id(number(change)), network(number(change)));
         }
     }
+}
+
+/// Splits off the number of a name that follows `separator`: `running@n1` gives `running` and 1.
+fn split_number(text: &str, separator: char) -> (&str, Option<u8>) {
+    match text.split_once(separator) {
+        Some((rest, name)) => (rest, Some(number(name))),
+        None => (text, None),
+    }
+}
+
+fn assignment<'a>(set: &'a mut AssignmentSet, name: &str) -> &'a mut TaskAssignment {
+    Arc::make_mut(set.tasks.get_mut(&task_named(name)).unwrap())
 }
 
 fn number(name: &str) -> u8 {
@@ -271,9 +280,20 @@ fn state(name: &str) -> TaskState {
 }
 
 fn input(words: &[&str]) -> Input {
-    let id = |name: &str| task_id(number(name));
-    let pull = |name: &str| PullId(name.trim_start_matches('#').parse().unwrap());
-    match words {
+    host_input(words)
+        .or_else(|| image_input(words))
+        .or_else(|| network_input(words))
+        .or_else(|| container_input(words))
+        .unwrap_or_else(|| panic!("no input {words:?}"))
+}
+
+fn task_named(name: &str) -> TaskId {
+    task_id(number(name))
+}
+
+/// Parses an input about the session or the host as a whole.
+fn host_input(words: &[&str]) -> Option<Input> {
+    let input = match words {
         ["session", "up"] => Input::SessionUp,
         ["session", "down"] => Input::SessionDown,
         ["host-shutdown"] => Input::HostShutdown,
@@ -282,6 +302,20 @@ fn input(words: &[&str]) -> Input {
         },
         ["found-network", name] => Input::NetworksFound(vec![network_id(number(name))]),
         ["found", containers @ ..] => Input::Adopted(containers.iter().map(|text| found(text)).collect()),
+        ["verified", number, differences @ ..] => Input::Verified {
+            number: number.parse().unwrap(),
+            outcome: Ok(differences.iter().map(|line| (*line).to_owned()).collect()),
+            traffic: BTreeMap::new(),
+        },
+        _ => return None,
+    };
+    Some(input)
+}
+
+/// Parses an input about a pull, such as `image #1`.
+fn image_input(words: &[&str]) -> Option<Input> {
+    let pull = |name: &str| PullId(name.trim_start_matches('#').parse().unwrap());
+    let input = match words {
         ["image", name] => Input::ImageReady {
             pull: pull(name),
             image: "sha256:1".to_owned(),
@@ -294,6 +328,14 @@ fn input(words: &[&str]) -> Input {
             pull: pull(name),
             failure: failure(kind, text),
         },
+        _ => return None,
+    };
+    Some(input)
+}
+
+/// Parses an input about networks, services, endpoints or ports.
+fn network_input(words: &[&str]) -> Option<Input> {
+    let input = match words {
         ["network", name] => Input::NetworkReady {
             network: network_id(number(name)),
         },
@@ -309,33 +351,14 @@ fn input(words: &[&str]) -> Input {
             failure: failure(kind, text),
         },
         ["endpoint", name] => Input::EndpointReady {
-            task: id(name),
+            task: task_named(name),
             endpoint: EndpointInfo::default(),
         },
-        ["endpoint-removed", name] => Input::EndpointRemoved { task: id(name) },
-        ["created", name] => Input::ContainerCreated {
-            task: id(name),
-            container: format!("c-{name}"),
-        },
-        ["started", name] => Input::ContainerStarted {
-            task: id(name),
-            pid: 100,
-            awaits_health: false,
-        },
-        ["started", name, "awaits-health"] => Input::ContainerStarted {
-            task: id(name),
-            pid: 100,
-            awaits_health: true,
-        },
-        ["verified", number, differences @ ..] => Input::Verified {
-            number: number.parse().unwrap(),
-            outcome: Ok(differences.iter().map(|line| (*line).to_owned()).collect()),
-            traffic: BTreeMap::new(),
-        },
+        ["endpoint-removed", name] => Input::EndpointRemoved { task: task_named(name) },
         ["ports", name, "ipv4"] => {
             let listening = Listening(Some(AddressFamilies::Ipv4));
             Input::PortsAwaited {
-                task: id(name),
+                task: task_named(name),
                 closed: BTreeSet::new(),
                 listening,
             }
@@ -343,37 +366,60 @@ fn input(words: &[&str]) -> Input {
         ["ports", name, closed @ ..] => {
             let closed = closed.iter().map(|port| port.parse().unwrap()).collect();
             Input::PortsAwaited {
-                task: id(name),
+                task: task_named(name),
                 closed,
                 listening: Listening::default(),
             }
         }
+        _ => return None,
+    };
+    Some(input)
+}
+
+/// Parses an input about a task's container.
+fn container_input(words: &[&str]) -> Option<Input> {
+    let input = match words {
+        ["created", name] => Input::ContainerCreated {
+            task: task_named(name),
+            container: format!("c-{name}"),
+        },
+        ["started", name] => Input::ContainerStarted {
+            task: task_named(name),
+            pid: 100,
+            awaits_health: false,
+        },
+        ["started", name, "awaits-health"] => Input::ContainerStarted {
+            task: task_named(name),
+            pid: 100,
+            awaits_health: true,
+        },
         ["post-start", name] => Input::PostStartDone {
-            task: id(name),
+            task: task_named(name),
             failure: None,
         },
         ["post-start", name, "fails", text @ ..] => Input::PostStartDone {
-            task: id(name),
+            task: task_named(name),
             failure: Some(text.join(" ")),
         },
-        ["healthy", name] => Input::Healthy { task: id(name) },
+        ["healthy", name] => Input::Healthy { task: task_named(name) },
         ["unhealthy", name, reason @ ..] => Input::Unhealthy {
-            task: id(name),
+            task: task_named(name),
             reason: reason.join(" "),
         },
         ["exited", name, code, rest @ ..] => Input::ContainerExited {
-            task: id(name),
+            task: task_named(name),
             exit: exit(code.parse().unwrap(), *rest == ["oom"], 5),
         },
-        ["stopped", name] => Input::StopDone { task: id(name) },
-        ["removed", name] => Input::ContainerRemoved { task: id(name) },
+        ["stopped", name] => Input::StopDone { task: task_named(name) },
+        ["removed", name] => Input::ContainerRemoved { task: task_named(name) },
         ["fails", name, operation, kind, text @ ..] => Input::OperationFailed {
-            task: id(name),
+            task: task_named(name),
             operation: operation_named(operation),
             failure: failure(kind, text),
         },
-        other => panic!("no input {other:?}"),
-    }
+        _ => return None,
+    };
+    Some(input)
 }
 
 fn operation_named(name: &str) -> Operation {

@@ -38,7 +38,8 @@ impl Worker {
             ..AssignmentSet::default()
         };
         let assignments = Input::Assignments(AssignmentSet::default().difference(&set, Revision(0)));
-        let (held, adopted) = (Input::ImagesHeld(held), Input::Adopted(Vec::new()));
+        let held = Input::ImagesHeld(held);
+        let adopted = Input::Adopted(Vec::new());
         worker.feed(
             0,
             [

@@ -68,8 +68,12 @@ impl Worker {
                         inputs.push(Input::ImageReady { pull, image });
                     }
                     Action::ReportImages(report) => {
-                        self.log
-                            .extend(report.requests.values().map(|it| format!("ask {}", it.skips_registry)));
+                        self.log.extend(
+                            report
+                                .requests
+                                .values()
+                                .map(|request| format!("ask {}", request.skips_registry)),
+                        );
                     }
                     Action::CreateContainer { task, image, .. } => {
                         self.log.push(format!("create {image}"));

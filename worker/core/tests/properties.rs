@@ -127,10 +127,13 @@ impl World {
             Event::Crash => self.crash(),
             Event::Reboot => {
                 self.todo.clear();
-                self.containers
+                for life in self
+                    .containers
                     .values_mut()
                     .filter(|life| !matches!(life, ContainerLife::Exited(_)))
-                    .for_each(|life| *life = ContainerLife::Lost);
+                {
+                    *life = ContainerLife::Lost;
+                }
                 self.endpoints.clear();
                 self.networks.clear();
                 self.crash();

@@ -12,10 +12,11 @@ use crate::task::{ContainerPhase, TaskMachine};
 impl WorkerCore {
     /// Returns whether the step would take something that an earlier task still has.
     pub(super) fn awaits_handover(&self, machine: &TaskMachine, step: &Step) -> bool {
-        if !matches!(
+        let takes_resources = matches!(
             step,
             Step::Perform(Operation::CreateEndpoint | Operation::CreateContainer)
-        ) {
+        );
+        if !takes_resources {
             return false;
         }
         let Some(task) = machine.task().filter(|task| task.compose_container().is_some()) else {
@@ -25,6 +26,8 @@ impl WorkerCore {
     }
 }
 
+/// Returns whether `machine` is an earlier task of the successor's slot that still has addresses or files that the
+/// successor needs.
 fn holds_up(machine: &TaskMachine, successor: &Task) -> bool {
     let Some(task) = machine.task() else { return false };
     let is_same_slot = task.service == successor.service && task.slot == successor.slot;

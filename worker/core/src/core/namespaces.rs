@@ -29,8 +29,10 @@ impl WorkerCore {
             .joined
             .values()
             .all(|owner| self.tasks.get(owner).is_some_and(keeps_running));
+        if machine.is_running() && has_lost_owner {
+            return Step::LoseOwner;
+        }
         match step {
-            _ if machine.is_running() && has_lost_owner => Step::LoseOwner,
             Step::End(_) => match killed_in_joined_pid_namespace(machine) {
                 Some(_) if has_lost_owner => Step::LoseOwner,
                 // The clock may have been set back since the exit.
@@ -66,7 +68,8 @@ impl WorkerCore {
     /// Prefers the newest task, because a start-first update is about to stop the other.
     fn find_owner(&self, joiner: &Task, service: &str, needs_health: bool) -> Option<TaskId> {
         let is_up = |machine: &&TaskMachine| {
-            machine.is_wanted() && keeps_running(machine) && (machine.is_healthy() || !needs_health)
+            let is_healthy_enough = machine.is_healthy() || !needs_health;
+            machine.is_wanted() && keeps_running(machine) && is_healthy_enough
         };
         let is_named = |task: &&Task| {
             task.service_name.eq_ignore_ascii_case(service)
@@ -82,7 +85,8 @@ impl WorkerCore {
     }
 }
 
-/// A task that is being drained still counts, because those that joined it may serve its ports.
+/// Returns whether an owner runs and is not being stopped. One that is being drained still counts, because the tasks
+/// that joined it may serve its ports.
 fn keeps_running(machine: &TaskMachine) -> bool {
     machine.is_running() && machine.operation != Some(Operation::StopContainer)
 }
@@ -96,7 +100,8 @@ fn killed_in_joined_pid_namespace(machine: &TaskMachine) -> Option<Timestamp> {
     (is_joined && ended.exit.code == KILLED && !ended.exit.oom_killed).then_some(ended.finished_at)
 }
 
-/// A VPN is healthy once its tunnel is up, so this condition holds for every start and not only in a release.
+/// Returns whether the task depends on `service` with the condition `healthy`. A VPN is healthy only once its tunnel is
+/// up, so a joiner waits for that at every start, and not only in a release.
 fn depends_on_health(task: &Task, service: &str) -> bool {
     let spec = ServiceSpec {
         labels: task.service_labels.clone(),

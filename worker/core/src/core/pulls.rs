@@ -73,7 +73,7 @@ impl WorkerCore {
     pub(super) fn image_failed(&mut self, pull: PullId, failure: Failure, fault: PeerFault, out: &mut Outputs) {
         if let Some(failure) = self
             .images
-            .failed(pull, (failure, fault), self.leader_version.is_some(), out.now)
+            .failed(pull, failure, fault, self.leader_version.is_some(), out.now)
         {
             self.tell_tasks(pull, PullNews::Failed(failure), out);
         }

@@ -126,9 +126,17 @@ impl MoveMachine {
     /// mounts.
     pub(super) fn affects(&self, task: &Task) -> bool {
         let is_group = !self.subject.members().is_empty();
-        let is_moved = |kind: &MountKind| matches!(kind, MountKind::Volume { source, .. } if self.subject.volumes().contains(source));
-        self.subject.includes(task)
-            || (is_group && task.spec.container.mounts.iter().any(|mount| is_moved(&mount.kind)))
+        let mounts_moved_volume = || {
+            let mut mounts = task.spec.container.mounts.iter();
+            mounts.any(|mount| match &mount.kind {
+                MountKind::Volume { source, .. } => self.subject.volumes().contains(source),
+                MountKind::Bind { .. }
+                | MountKind::Tmpfs { .. }
+                | MountKind::Cluster { .. }
+                | MountKind::Image { .. } => false,
+            })
+        };
+        self.subject.includes(task) || (is_group && mounts_moved_volume())
     }
 
     /// Returns whether the volumes on this node are fenced or have not been published.

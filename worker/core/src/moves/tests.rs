@@ -173,7 +173,8 @@ fn an_abort_cancels_the_transfer_before_it_discards_the_staging() {
 #[test]
 fn the_volumes_of_a_slot_move_without_any_task() {
     let [source, target] = [1, 2].map(NodeId::from_random);
-    let (service, volumes) = (ServiceId::from_random(1), vec!["data".to_owned()]);
+    let service = ServiceId::from_random(1);
+    let volumes = vec!["data".to_owned()];
     let subject = MoveSubject::Task {
         service,
         service_name: "db".to_owned(),
@@ -183,7 +184,8 @@ fn the_volumes_of_a_slot_move_without_any_task() {
     };
     let mut nodes = [(source, Moves::default()), (target, Moves::default())];
     let mut enter = |phase| {
-        let (subject, source_address) = (subject.clone(), String::new());
+        let subject = subject.clone();
+        let source_address = String::new();
         let assignment = MoveAssignment {
             id: id(),
             subject,

@@ -174,10 +174,8 @@ fn a_driver_secret_belongs_to_one_task() {
         ..assigned.clone()
     };
     let deliver = |store: &mut SecretStore, data: &[u8], unavailable_reason: Option<&str>| {
-        let (data, unavailable_reason) = (
-            SensitiveBytes::from(data.to_vec()),
-            unavailable_reason.map(str::to_owned),
-        );
+        let data = SensitiveBytes::from(data.to_vec());
+        let unavailable_reason = unavailable_reason.map(str::to_owned);
         let assignment = SecretOrConfigAssignment {
             kind: SecretOrConfigKind::Secret,
             data,

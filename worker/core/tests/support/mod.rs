@@ -179,9 +179,9 @@ pub(crate) fn publish_port(set: &mut AssignmentSet, port: u16) {
         mode: PublishMode::Ingress,
         host_address: None,
     };
-    set.services
-        .values_mut()
-        .for_each(|service| Arc::make_mut(service).ports.push(config.clone()));
+    for service in set.services.values_mut() {
+        Arc::make_mut(service).ports.push(config.clone());
+    }
 }
 
 /// A container exit with this code.
