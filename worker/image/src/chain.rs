@@ -144,7 +144,7 @@ impl ImageStore {
         self.blocking(move |inner| {
             let (_, chain) = inner.lease_image(&id)?;
             let path = inner.paths.blob(&id.0);
-            let bytes = fs::read(&path).map_err(|e| ImageError::storage("read", path, e))?;
+            let bytes = fs::read(&path).map_err(|error| ImageError::storage("read", path, error))?;
             Ok((chain, ImageConfig::parse(&bytes)?))
         })
         .await
@@ -159,7 +159,7 @@ impl ImageStore {
         DirBuilder::new()
             .mode(0o700)
             .create(&path)
-            .map_err(|e| ImageError::storage("create", &path, e))?;
+            .map_err(|error| ImageError::storage("create", &path, error))?;
         Ok(TempDir(TempPath::new(path)))
     }
 

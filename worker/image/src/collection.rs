@@ -61,7 +61,10 @@ impl Inner {
     pub(super) fn claim(&self, id: &ImageId) -> bool {
         let mut state = self.claims.lock();
         let snapshot = self.index.snapshot();
-        let Some(image) = snapshot.images.get(id).filter(|_| state.deleting.as_ref() != Some(id)) else {
+        if state.deleting.as_ref() == Some(id) {
+            return false;
+        }
+        let Some(image) = snapshot.images.get(id) else {
             return false;
         };
         if image.stored.collectible {

@@ -137,14 +137,17 @@ impl Installer {
         if !before.contains(&id) {
             self.store.inner.emit(action, &id);
         }
-        names.iter().for_each(|name| self.store.inner.emit_tag(&id, name));
+        for name in names.iter() {
+            self.store.inner.emit_tag(&id, name);
+        }
         Ok(id)
     }
 }
 
 async fn commit_upper(installer: Installer, base: LayerChain, upper: PathBuf) -> Result<LayerChain, ImageError> {
     let inner = &installer.store.inner;
-    let (cancel, directory) = (installer.cancel.clone(), upper.clone());
+    let cancel = installer.cancel.clone();
+    let directory = upper.clone();
     let write = move |out: &mut dyn Write| {
         let mut hashing = HashingWriter::new(out, Algorithm::Sha256);
         let size = archive::write_layer(&directory, None, &mut hashing)?;
@@ -165,7 +168,7 @@ async fn commit_upper(installer: Installer, base: LayerChain, upper: PathBuf) ->
         if layers::find(&inner.paths, &file.chain_id)?.is_none() {
             let tree = TempPath::new(inner.paths.temp_path("layer"));
             let moved = fs::create_dir(tree.path()).and_then(|()| fs::rename(&upper, tree.path().join("diff")));
-            moved.map_err(|e| ImageError::storage("move", &upper, e))?;
+            moved.map_err(|error| ImageError::storage("move", &upper, error))?;
             layers::commit(&inner.paths, tree, &file)?;
         }
         Ok(StoredLayer {

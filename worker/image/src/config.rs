@@ -10,6 +10,7 @@ use base64::{
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
 use hyper::Uri;
+use ipnet::IpNet;
 use serde::Deserialize;
 
 use super::{error::ImageError, platform::Platform, proxy::Proxies};
@@ -115,19 +116,7 @@ impl RegistryAuth {
     #[must_use]
     pub fn decode(header: &str) -> Option<Self> {
         // Clients differ in alphabet and padding.
-        let portable: String = header
-            .trim()
-            .chars()
-            .map(|c| {
-                if c == '+' {
-                    '-'
-                } else if c == '/' {
-                    '_'
-                } else {
-                    c
-                }
-            })
-            .collect();
+        let portable = header.trim().replace('+', "-").replace('/', "_");
         let document: AuthDocument = serde_json::from_slice(&BASE64.decode(portable).ok()?).ok()?;
         let AuthDocument {
             mut username,
@@ -138,9 +127,9 @@ impl RegistryAuth {
         } = document;
         if username.is_empty() && !packed.is_empty() {
             let pair = String::from_utf8(base64::engine::general_purpose::STANDARD.decode(&packed).ok()?).ok()?;
-            (username, password) = pair
-                .split_once(':')
-                .map(|(name, word)| (name.to_owned(), word.to_owned()))?;
+            let (name, secret) = pair.split_once(':')?;
+            username = name.to_owned();
+            password = secret.to_owned();
         }
         let auth = Self {
             username,
@@ -184,7 +173,7 @@ impl fmt::Debug for RegistryAuth {
 #[derive(Debug, Clone, Default)]
 pub(super) struct RegistryPolicy {
     insecure_hosts: Vec<String>,
-    insecure_networks: Vec<Cidr>,
+    insecure_networks: Vec<IpNet>,
     pub(super) mirrors: Vec<Mirror>,
     pub(super) proxies: Proxies,
     pub(super) certificate_directories: Vec<PathBuf>,
@@ -201,12 +190,6 @@ pub(super) struct Mirror {
     pub(super) prefix: String,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Cidr {
-    address: IpAddr,
-    bits: u8,
-}
-
 impl RegistryPolicy {
     pub(super) fn parse(settings: &RegistrySettings) -> Result<Self, ImageError> {
         settings.proxies.validate()?;
@@ -221,7 +204,7 @@ impl RegistryPolicy {
                 .trim_start_matches("http://")
                 .trim_start_matches("https://")
                 .trim_end_matches('/');
-            if let Some(network) = Cidr::parse(text) {
+            if let Some(network) = parse_subnet(text) {
                 policy.insecure_networks.push(network);
             } else if is_authority(text) {
                 policy.insecure_hosts.push(text.to_ascii_lowercase());
@@ -250,15 +233,18 @@ impl RegistryPolicy {
     pub(super) fn is_insecure(&self, registry: &str, addresses: &[IpAddr]) -> bool {
         let host = host_of(registry);
         let literal = host.parse::<IpAddr>().ok();
-        let is_local = |ip: &IpAddr| ip.is_loopback();
-        self.insecure_hosts
+        let is_listed = self
+            .insecure_hosts
             .iter()
-            .any(|known| known.eq_ignore_ascii_case(registry))
-            || host == "localhost"
-            || literal
-                .iter()
-                .chain(addresses)
-                .any(|ip| is_local(ip) || self.insecure_networks.iter().any(|n| n.contains(*ip)))
+            .any(|known| known.eq_ignore_ascii_case(registry));
+        let is_insecure_address = |address: &IpAddr| {
+            address.is_loopback()
+                || self
+                    .insecure_networks
+                    .iter()
+                    .any(|network| network.contains(&address.to_canonical()))
+        };
+        is_listed || host == "localhost" || literal.iter().chain(addresses).any(is_insecure_address)
     }
 
     /// Returns whether [`Self::is_insecure`] needs the registry's resolved addresses.
@@ -287,27 +273,10 @@ impl Mirror {
     }
 }
 
-impl Cidr {
-    fn parse(text: &str) -> Option<Self> {
-        let (address, bits) = text.split_once('/')?;
-        let address: IpAddr = address.parse().ok()?;
-        let bits: u8 = bits.parse().ok()?;
-        (bits <= if address.is_ipv4() { 32 } else { 128 }).then_some(Self { address, bits })
-    }
-
-    fn contains(self, ip: IpAddr) -> bool {
-        match (self.address, ip.to_canonical()) {
-            (IpAddr::V4(network), IpAddr::V4(ip)) => {
-                let mask = u32::MAX.checked_shl(32 - u32::from(self.bits)).unwrap_or(0);
-                network.to_bits() & mask == ip.to_bits() & mask
-            }
-            (IpAddr::V6(network), IpAddr::V6(ip)) => {
-                let mask = u128::MAX.checked_shl(128 - u32::from(self.bits)).unwrap_or(0);
-                network.to_bits() & mask == ip.to_bits() & mask
-            }
-            _ => false,
-        }
-    }
+/// Parses `ADDRESS/PREFIX`. The standard library parses the address, because it rejects ambiguous leading zeros.
+fn parse_subnet(text: &str) -> Option<IpNet> {
+    let (address, prefix) = text.split_once('/')?;
+    IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok()
 }
 
 /// The host of `host:port` or `[address]:port`.
@@ -320,7 +289,7 @@ pub(super) fn host_of(authority: &str) -> &str {
 
 fn is_authority(text: &str) -> bool {
     let parsed = text.parse::<hyper::http::uri::Authority>();
-    parsed.is_ok_and(|a| !a.host().is_empty() && !text.contains('@') && !text.ends_with(':'))
+    parsed.is_ok_and(|authority| !authority.host().is_empty() && !text.contains('@') && !text.ends_with(':'))
 }
 
 #[cfg(test)]

@@ -72,7 +72,7 @@ impl LayerBlob {
         let path = paths.blob(&self.digest);
         File::open(&path)
             .and_then(compression_of)
-            .map_err(|e| ImageError::storage("read", path, e))
+            .map_err(|error| ImageError::storage("read", path, error))
     }
 }
 
@@ -95,7 +95,8 @@ pub(super) fn check_diff_id(expected: &Digest, actual: &Digest) -> Result<(), Im
     if expected == actual {
         return Ok(());
     }
-    let (expected, actual) = (expected.to_string(), actual.to_string());
+    let expected = expected.to_string();
+    let actual = actual.to_string();
     Err(ImageError::DigestMismatch {
         what: "unpacked layer",
         expected,

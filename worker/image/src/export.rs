@@ -66,6 +66,13 @@ pub(super) struct SentLayer {
     pub(super) compression: Compression,
 }
 
+/// The result of an attempt to gather an image.
+enum Gathered {
+    Complete(Box<Export>),
+    /// The layer at this position, counted from the bottom, is the first that has no archive.
+    LacksArchive(usize),
+}
+
 /// Credentials, and the registry that they are for.
 pub(super) type Credentials = (String, RegistryAuth);
 
@@ -79,24 +86,23 @@ impl ExportLayer {
     }
 }
 
+impl StoredManifest {
+    /// Returns whether the manifest has a standard format, and lists exactly this configuration and these layers.
+    fn describes(&self, id: &ImageId, layers: &[SentLayer]) -> bool {
+        let has_standard_format = [OCI_MANIFEST, DOCKER_MANIFEST].contains(&self.descriptor.media_type.as_str());
+        let listed = self.parsed.layers.iter().map(|layer| &layer.digest);
+        has_standard_format && self.parsed.config.digest == id.0 && listed.eq(layers.iter().map(|layer| &layer.digest))
+    }
+}
+
 impl Export {
     /// Returns the image's own manifest if that lists these layers, and otherwise a new one. `prefers_docker` selects
     /// Docker's media types, which every registry accepts, if they can describe the layers.
     pub(super) fn manifest(&self, layers: &[SentLayer], prefers_docker: bool) -> (Descriptor, Vec<u8>) {
-        if let Some(StoredManifest {
-            descriptor,
-            bytes,
-            parsed,
-        }) = &self.manifest
-            && [OCI_MANIFEST, DOCKER_MANIFEST].contains(&descriptor.media_type.as_str())
-            && parsed.config.digest == self.id.0
-            && parsed
-                .layers
-                .iter()
-                .map(|layer| &layer.digest)
-                .eq(layers.iter().map(|layer| &layer.digest))
+        if let Some(own) = &self.manifest
+            && own.describes(&self.id, layers)
         {
-            return (descriptor.clone(), bytes.clone());
+            return (own.descriptor.clone(), own.bytes.clone());
         }
         let is_docker = prefers_docker && layers.iter().all(|layer| layer.compression == Compression::Gzip);
         let (media_type, config_type) = if is_docker {
@@ -125,14 +131,12 @@ impl Export {
         let layers: Vec<Descriptor> = layers.collect();
         let bytes = json!({"schemaVersion": 2, "mediaType": media_type, "config": config, "layers": layers});
         let bytes = bytes.to_string().into_bytes();
-        (
-            Descriptor {
-                media_type: media_type.into(),
-                digest: Digest::sha256(&bytes),
-                size: bytes.len() as u64,
-            },
-            bytes,
-        )
+        let descriptor = Descriptor {
+            media_type: media_type.into(),
+            digest: Digest::sha256(&bytes),
+            size: bytes.len() as u64,
+        };
+        (descriptor, bytes)
     }
 }
 
@@ -148,7 +152,8 @@ impl ImageStore {
             .map(|image| image.document.platform.clone());
         match wanted.zip(actual) {
             Some((wanted, actual)) if wanted.rank(&actual).is_none() => {
-                let (wanted, actual) = (Box::new(wanted.clone()), Box::new(actual));
+                let wanted = Box::new(wanted.clone());
+                let actual = Box::new(actual);
                 Err(ImageError::PlatformMismatch {
                     reference: name.into(),
                     wanted,
@@ -161,8 +166,8 @@ impl ImageStore {
 
     /// Gathers the image, or else a copy of it.
     pub(super) async fn export(&self, id: &ImageId, credentials: Option<Credentials>) -> Result<Export, ImageError> {
-        if let Ok(export) = self.gather(id).await? {
-            return Ok(export);
+        if let Gathered::Complete(export) = self.gather(id).await? {
+            return Ok(*export);
         }
         let wanted = id.clone();
         let fetched = self
@@ -174,32 +179,32 @@ impl ImageStore {
             Ok(()) => "no registry is known to have them".to_owned(),
         };
         let first_missing = match self.gather(id).await? {
-            Ok(export) => return Ok(export),
-            Err(position) => position,
+            Gathered::Complete(export) => return Ok(*export),
+            Gathered::LacksArchive(position) => position,
         };
         let copy = self.repack(id, first_missing).await?;
-        let export = self
-            .gather(&copy)
-            .await?
-            .map_err(|_| ImageError::NoSuchImage(copy.to_string()))?;
+        let Gathered::Complete(export) = self.gather(&copy).await? else {
+            return Err(ImageError::NoSuchImage(copy.to_string()));
+        };
         let reason = format!("it was stored without its layer archives, and {cause}");
         Ok(Export {
             copy_reason: (copy != *id).then_some(reason),
-            ..export
+            ..*export
         })
     }
 
-    /// Returns the image, or the position of its first layer that has no archive.
-    async fn gather(&self, id: &ImageId) -> Result<Result<Export, usize>, ImageError> {
+    /// Leases the image, and finds the archives of its layers.
+    async fn gather(&self, id: &ImageId) -> Result<Gathered, ImageError> {
         let id = id.clone();
         self.blocking(move |inner| {
             let (image, chain) = inner.lease_image(&id)?;
             let mut layers = Vec::new();
             for layer in chain.layers.iter() {
                 let Some(blob) = layer.blob.clone().filter(|blob| blob.is_present(&inner.paths)) else {
-                    return Ok(Err(layers.len()));
+                    return Ok(Gathered::LacksArchive(layers.len()));
                 };
-                let (chain_id, diff_id) = (layer.chain_id.clone(), layer.diff_id.clone());
+                let chain_id = layer.chain_id.clone();
+                let diff_id = layer.diff_id.clone();
                 layers.push(ExportLayer {
                     chain_id,
                     diff_id,
@@ -209,17 +214,18 @@ impl ImageStore {
             }
             let path = inner.paths.blob(&id.0);
             let config_size = fs::metadata(&path)
-                .map_err(|e| ImageError::storage("read", path, e))?
+                .map_err(|error| ImageError::storage("read", path, error))?
                 .len();
             let manifest = read_manifest(inner, &image.stored);
-            Ok(Ok(Export {
+            let export = Export {
                 id,
                 config_size,
                 layers,
                 manifest,
                 copy_reason: None,
                 _chain: chain,
-            }))
+            };
+            Ok(Gathered::Complete(Box::new(export)))
         })
         .await
     }
@@ -271,7 +277,8 @@ pub(super) async fn restore_archives(
 ) -> Result<(), ImageError> {
     let inner = &installer.store.inner;
     let (_, mut chain) = inner.lease_image(&id)?;
-    let (mut leases, mut outcome) = (Vec::new(), Ok(()));
+    let mut leases = Vec::new();
+    let mut outcome = Ok(());
     for layer in Arc::make_mut(&mut chain.layers) {
         if layer.blob.as_ref().is_some_and(|blob| blob.is_present(&inner.paths)) {
             continue;
@@ -313,7 +320,8 @@ async fn find_archive(
     diff_id: &Digest,
     credentials: Option<&Credentials>,
 ) -> Result<Option<(LayerBlob, Lease)>, ImageError> {
-    let (store, wanted) = (&installer.store, diff_id.clone());
+    let store = &installer.store;
+    let wanted = diff_id.clone();
     if let Some(known) = store.inner.known_blob(diff_id, |_| true) {
         return Ok(Some(known));
     }
@@ -339,14 +347,13 @@ async fn find_archive(
             size: descriptor.size,
             compress: false,
         };
-        return Ok(Some((
-            installer.commit_blob(blob, Blob::whole(temp, descriptor.size)).await?,
-            lease,
-        )));
+        let blob = installer.commit_blob(blob, Blob::whole(temp, descriptor.size)).await?;
+        return Ok(Some((blob, lease)));
     }
     outcome
 }
 
+/// Returns repositories that an image with this layer was pulled from, each with the layer's descriptor there.
 fn sources(inner: &Inner, diff_id: &Digest) -> Vec<(Reference, Descriptor)> {
     let snapshot = inner.index.snapshot();
     let mut sources: Vec<(Reference, Descriptor)> = Vec::new();

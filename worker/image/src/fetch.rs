@@ -74,7 +74,8 @@ pub(super) struct Fetch<'a> {
 impl Fetch<'_> {
     /// Descends from a manifest or index to the configuration for a platform.
     pub(super) async fn resolve(&self, top: ManifestContent, wanted: &Platform) -> Result<ResolvedImage, ImageError> {
-        let (mut content, mut manifests) = (top, Vec::new());
+        let mut content = top;
+        let mut manifests = Vec::new();
         while manifests.len() <= limits::INDEX_DEPTH_MAX {
             let parsed = Document::parse(&content.bytes, &content.media_type)?;
             manifests.push(content);
@@ -135,19 +136,13 @@ impl Fetch<'_> {
             .leases
             .take([chain.clone(), archives].concat());
         let (layers, _leases): (Vec<_>, Vec<_>) = self.layers(&resolved, &chain).await?.into_iter().unzip();
-        let described = |ManifestContent {
-                             media_type,
-                             digest,
-                             bytes,
-                         }| {
-            (
-                Descriptor {
-                    media_type,
-                    digest,
-                    size: bytes.len() as u64,
-                },
-                bytes.to_vec(),
-            )
+        let described = |content: ManifestContent| {
+            let descriptor = Descriptor {
+                media_type: content.media_type,
+                digest: content.digest,
+                size: content.bytes.len() as u64,
+            };
+            (descriptor, content.bytes.to_vec())
         };
         let staged = StagedImage {
             config: resolved.config.to_vec(),
@@ -200,7 +195,8 @@ struct Layer<'a> {
 }
 
 impl Layer<'_> {
-    /// Returns the layer, and a lease on its archive if that is not the source's.
+    /// Gets the layer, waits for the one `below`, commits this one, and signals `done` to the one above. Returns the
+    /// layer, and a lease on its archive if that is not the source's.
     async fn install(
         self,
         below: Option<oneshot::Receiver<()>>,
@@ -228,13 +224,11 @@ impl Layer<'_> {
         self.report_status(status);
         // The top layer has no receiver.
         let _ = done.send(());
-        Ok((
-            StoredLayer {
-                blob: Some(blob),
-                ..stored
-            },
-            lease,
-        ))
+        let layer = StoredLayer {
+            blob: Some(blob),
+            ..stored
+        };
+        Ok((layer, lease))
     }
 
     /// Returns the archive if an image already has it for this layer, or has the tar that a push compressed to it.
@@ -255,7 +249,8 @@ impl Layer<'_> {
 
     /// Gets the archive of a layer that is already unpacked.
     async fn add_archive(&self) -> Result<LayerBlob, ImageError> {
-        let (installer, blob) = (self.fetch.installer, self.blob.clone());
+        let installer = self.fetch.installer;
+        let blob = self.blob.clone();
         let paths = &installer.store.inner.paths;
         if blob.is_present(paths) {
             return installer
@@ -274,13 +269,15 @@ impl Layer<'_> {
         let installer = self.fetch.installer;
         let file = self.download().await?;
         let slot = self.unpacks.acquire().await.map_err(|_| ImageError::Cancelled)?;
-        let (progress_sender, id) = (self.fetch.progress.clone(), self.blob.digest.short().to_owned());
-        let (total, path) = (file.length, file.file.path().to_owned());
+        let progress_sender = self.fetch.progress.clone();
+        let id = self.blob.digest.short().to_owned();
+        let total = file.length;
+        let path = file.file.path().to_owned();
         let report =
             Arc::new(move |current| progress_sender.layer(&id, Status::Extracting(Counter { current, total })));
         // The archive reaches the disk while it is unpacked, so it adds nothing to the sync at the end of the pull.
         let write_back = installer.blocking(move |_| {
-            writeback::start(&File::open(&path).map_err(|e| ImageError::storage("open", &path, e))?);
+            writeback::start(&File::open(&path).map_err(|error| ImageError::storage("open", &path, error))?);
             Ok(())
         });
         let (staged, ()) = tokio::try_join!(
@@ -322,17 +319,12 @@ impl Layer<'_> {
                 DownloadEvent::Verifying => Status::VerifyingChecksum,
             });
         };
-        self.fetch
-            .source
-            .layer(
-                self.blob,
-                Target {
-                    file,
-                    path: temp.path(),
-                    report: &report,
-                },
-            )
-            .await?;
+        let target = Target {
+            file,
+            path: temp.path(),
+            report: &report,
+        };
+        self.fetch.source.layer(self.blob, target).await?;
         self.report_status(Status::DownloadComplete);
         Ok(Blob::whole(temp, total))
     }

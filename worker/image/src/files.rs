@@ -115,7 +115,7 @@ impl TempPath {
 
     /// Renames the path to `target` without syncing. A host crash may undo the rename or leave the content incomplete.
     pub(super) fn persist_unsynced(mut self, target: &Path) -> Result<(), ImageError> {
-        fs::rename(&self.path, target).map_err(|e| ImageError::storage("create", target, e))?;
+        fs::rename(&self.path, target).map_err(|error| ImageError::storage("create", target, error))?;
         self.persisted = true;
         Ok(())
     }
@@ -140,7 +140,7 @@ pub(super) fn discard(path: &Path) {
 pub(super) fn replace(path: &Path, bytes: &[u8], temp_path: PathBuf) -> Result<(), ImageError> {
     let temporary = TempPath::new(temp_path);
     state_file::replace_via(temporary.path(), path, bytes, Durability::Synced)
-        .map_err(|e| ImageError::storage("write", path, e))
+        .map_err(|error| ImageError::storage("write", path, error))
 }
 
 pub(super) fn create_private(path: &Path) -> io::Result<File> {
@@ -154,13 +154,13 @@ pub(super) fn create_private(path: &Path) -> io::Result<File> {
 
 pub(super) fn sync_parent_directory(path: &Path) -> Result<(), ImageError> {
     let directory = path.parent().unwrap_or(Path::new("/"));
-    shoal_fs::sync_directory(directory).map_err(|e| ImageError::storage("sync", directory, e))
+    shoal_fs::sync_directory(directory).map_err(|error| ImageError::storage("sync", directory, error))
 }
 
 /// Flushes the whole filesystem that contains the directory (syncfs).
 pub(super) fn sync_filesystem(directory: &Path) -> Result<(), ImageError> {
     let sync = || rustix::fs::syncfs(File::open(directory)?.as_fd()).map_err(io::Error::from);
-    sync().map_err(|e| ImageError::storage("sync", directory, e))
+    sync().map_err(|error| ImageError::storage("sync", directory, error))
 }
 
 /// Removes a file. A missing file is not an error.
@@ -178,12 +178,12 @@ pub(super) fn list_directory(directory: &Path) -> Result<Vec<String>, ImageError
             .map(|entry| Ok(entry?.file_name()))
             .collect::<io::Result<Vec<_>>>()
     };
-    let names = read().map_err(|e| ImageError::storage("list", directory, e))?;
+    let names = read().map_err(|error| ImageError::storage("list", directory, error))?;
     Ok(names.into_iter().filter_map(|name| name.into_string().ok()).collect())
 }
 
 fn create_private_directory(directory: &Path, force_mode: bool) -> Result<(), ImageError> {
-    let failed = |e| ImageError::storage("create", directory, e);
+    let failed = |error| ImageError::storage("create", directory, error);
     DirBuilder::new()
         .recursive(true)
         .mode(0o700)

@@ -85,7 +85,8 @@ mod tests {
                 let stream = blocks(path.clone(), content.len() as u64, compress);
                 stream.map_ok(|(bytes, _)| bytes.to_vec()).try_concat().await.unwrap()
             };
-            let (compressed, mut plain) = (read(true).await, Vec::new());
+            let compressed = read(true).await;
+            let mut plain = Vec::new();
             flate2::read::MultiGzDecoder::new(compressed.as_slice())
                 .read_to_end(&mut plain)
                 .unwrap();

@@ -33,7 +33,8 @@ impl ImageStore {
         let snapshot = self.snapshot();
         let mut images: Vec<_> = snapshot.images.values().filter(|image| image.has_archives()).collect();
         images.sort_by_key(|image| std::cmp::Reverse(image.stored.last_tag_time));
-        let (mut held, in_registry) = (Vec::new(), snapshot.registry_digests());
+        let mut held = Vec::new();
+        let in_registry = snapshot.registry_digests();
         for image in images {
             for digest in image.stored.documents() {
                 let platform = image.is_in_index(&digest).then(|| image.document.platform.clone());

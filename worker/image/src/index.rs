@@ -146,7 +146,7 @@ impl Snapshot {
         }
     }
 
-    /// Finds a usable image by name, ID or ID prefix.
+    /// Finds a usable image by name, ID or ID prefix. Also returns the name, if the text is one.
     pub(super) fn resolve(&self, text: &str) -> Result<(ImageId, Option<Reference>), ImageError> {
         let (id, name) = self.resolve_any(text)?;
         self.check_readable(&id)?;
@@ -154,9 +154,10 @@ impl Snapshot {
     }
 
     pub(super) fn check_readable(&self, id: &ImageId) -> Result<(), ImageError> {
-        self.unreadable
-            .get(id)
-            .map_or(Ok(()), |message| Err(ImageError::Unreadable(message.clone())))
+        match self.unreadable.get(id) {
+            Some(message) => Err(ImageError::Unreadable(message.clone())),
+            None => Ok(()),
+        }
     }
 
     /// Like [`Self::resolve`], but also finds unreadable images.
@@ -243,11 +244,9 @@ impl Snapshot {
         let mut referenced = Referenced::default();
         for image in self.images.values() {
             referenced.blobs.extend(image.stored.documents());
-            image
-                .stored
-                .layers
-                .iter()
-                .for_each(|layer| layer.add_references(&mut referenced));
+            for layer in &image.stored.layers {
+                layer.add_references(&mut referenced);
+            }
         }
         referenced
     }
@@ -411,7 +410,8 @@ impl Writer<'_> {
     pub(super) fn add_names(&mut self, id: &ImageId, names: &[Reference]) -> Result<(), ImageError> {
         let mut changed = false;
         for name in names {
-            changed |= self.next.names.insert(name.clone(), id.clone()).as_ref() != Some(id);
+            let previous = self.next.names.insert(name.clone(), id.clone());
+            changed |= previous.as_ref() != Some(id);
         }
         if changed {
             self.write_names()?;
@@ -492,7 +492,7 @@ impl Writer<'_> {
 }
 
 fn to_json<T: Serialize>(value: &T) -> Result<Vec<u8>, ImageError> {
-    serde_json::to_vec_pretty(value).map_err(|e| ImageError::malformed("index entry", e.to_string()))
+    serde_json::to_vec_pretty(value).map_err(|error| ImageError::malformed("index entry", error.to_string()))
 }
 
 fn unreadable_message(id: &ImageId, error: &ImageError) -> String {
@@ -513,10 +513,8 @@ pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     struct Header {
         version: u32,
     }
-    match serde_json::from_slice::<Header>(bytes)
-        .map_err(|error| error.to_string())?
-        .version
-    {
+    let header: Header = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+    match header.version {
         VERSION => serde_json::from_slice(bytes).map_err(|error| error.to_string()),
         version => Err(format!(
             "it has version {version}, but this shoald reads version {VERSION}: upgrade Shoal"
@@ -529,7 +527,7 @@ fn read_image(paths: &Paths, path: &Path, id: &ImageId) -> Result<Image, ImageEr
         path: path.into(),
         reason,
     };
-    let bytes = fs::read(path).map_err(|e| ImageError::storage("read", path, e))?;
+    let bytes = fs::read(path).map_err(|error| ImageError::storage("read", path, error))?;
     let mut stored: StoredImage = parse(&bytes).map_err(damaged)?;
     // An earlier release deletes these blobs as garbage.
     stored
@@ -540,10 +538,10 @@ fn read_image(paths: &Paths, path: &Path, id: &ImageId) -> Result<Image, ImageEr
     }
     if let Some(manifest) = &stored.manifest {
         let path = paths.blob(&manifest.digest);
-        fs::metadata(&path).map_err(|e| ImageError::storage("read", path, e))?;
+        fs::metadata(&path).map_err(|error| ImageError::storage("read", path, error))?;
     }
     let config_path = paths.blob(&stored.id.0);
-    let config = fs::read(&config_path).map_err(|e| ImageError::storage("read", &config_path, e))?;
+    let config = fs::read(&config_path).map_err(|error| ImageError::storage("read", &config_path, error))?;
     if !stored.id.0.verifies(&config) {
         return Err(ImageError::Damaged {
             path: config_path,
@@ -551,12 +549,8 @@ fn read_image(paths: &Paths, path: &Path, id: &ImageId) -> Result<Image, ImageEr
         });
     }
     let document = ConfigDocument::parse(&config)?;
-    if !document
-        .rootfs
-        .diff_ids
-        .iter()
-        .eq(stored.layers.iter().map(|layer| &layer.diff_id))
-    {
+    let stored_diff_ids = stored.layers.iter().map(|layer| &layer.diff_id);
+    if !stored_diff_ids.eq(&document.rootfs.diff_ids) {
         return Err(damaged("its layers do not match its configuration".into()));
     }
     for layer in &stored.layers {
@@ -570,13 +564,10 @@ fn read_names(path: &Path) -> Result<Vec<(Reference, ImageId)>, String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         bytes => bytes.map_err(|error| error.to_string())?,
     };
-    let names = parse::<RepositoriesFile>(&bytes)?.names.into_iter();
-    names
-        .map(|(name, id)| {
-            Ok((
-                Reference::parse(&name).map_err(|error| format!("{name:?}: {error}"))?,
-                id,
-            ))
-        })
-        .collect()
+    let mut names = Vec::new();
+    for (name, id) in parse::<RepositoriesFile>(&bytes)?.names {
+        let reference = Reference::parse(&name).map_err(|error| format!("{name:?}: {error}"))?;
+        names.push((reference, id));
+    }
+    Ok(names)
 }

@@ -166,7 +166,8 @@ impl Installer {
     pub(super) async fn create(&self, kind: &'static str) -> Result<(TempPath, tokio::fs::File), ImageError> {
         self.blocking(move |inner| {
             let temp = TempPath::new(inner.paths.temp_path(kind));
-            let file = files::create_private(temp.path()).map_err(|e| ImageError::storage("create", temp.path(), e))?;
+            let file = files::create_private(temp.path())
+                .map_err(|error| ImageError::storage("create", temp.path(), error))?;
             Ok((temp, file.into()))
         })
         .await
@@ -175,12 +176,13 @@ impl Installer {
     /// Writes an upload to a temporary file.
     pub(super) async fn receive(&self, mut upload: impl AsyncRead + Unpin) -> Result<Blob, ImageError> {
         let (temp, file) = self.create("archive").await?;
-        let failed = |e| ImageError::storage("write", temp.path(), e);
+        let failed = |error| ImageError::storage("write", temp.path(), error);
         let mut file = BufWriter::with_capacity(limits::WRITE_BUFFER_BYTES, file);
-        let (mut buffer, mut length) = (vec![0; limits::WRITE_BUFFER_BYTES], 0);
+        let mut buffer = vec![0; limits::WRITE_BUFFER_BYTES];
+        let mut length = 0;
         loop {
             let count = upload.read(&mut buffer).await;
-            let count = count.map_err(|e| ImageError::Archive(format!("the upload was interrupted: {e}")))?;
+            let count = count.map_err(|error| ImageError::Archive(format!("the upload was interrupted: {error}")))?;
             if count == 0 {
                 break;
             }
@@ -198,12 +200,13 @@ impl Installer {
             if blob.compression()? == archive::Compression::Plain {
                 return Ok(blob);
             }
-            let broken = |e: io::Error| ImageError::Archive(format!("it cannot be decompressed: {e}"));
+            let broken = |error: io::Error| ImageError::Archive(format!("it cannot be decompressed: {error}"));
             let temp = TempPath::new(inner.paths.temp_path("archive"));
-            let failed = |e| ImageError::storage("write", temp.path(), e);
+            let failed = |error| ImageError::storage("write", temp.path(), error);
             let mut stream = archive::decoder(open(&blob)?).map_err(broken)?;
             let mut out = files::create_private(temp.path()).map_err(failed)?;
-            let (mut buffer, mut length) = (vec![0; limits::WRITE_BUFFER_BYTES], 0);
+            let mut buffer = vec![0; limits::WRITE_BUFFER_BYTES];
+            let mut length = 0;
             while !cancel.is_cancelled() {
                 let count = stream.read(&mut buffer).map_err(broken)?;
                 if count == 0 {
@@ -223,19 +226,18 @@ impl Installer {
 
     /// Fails unless the file at `path` is an archive of the layer with this diff ID.
     pub(super) async fn verify(&self, path: PathBuf, diff_id: &Digest) -> Result<(), ImageError> {
-        let (cancel, diff_id) = (self.cancel.clone(), diff_id.clone());
+        let cancel = self.cancel.clone();
+        let diff_id = diff_id.clone();
         self.blocking(move |_| {
-            let stream = File::open(&path).map_err(|e| ImageError::storage("open", &path, e))?;
-            content::verify(
-                ProgressReader {
-                    stream,
-                    read: 0,
-                    reported: 0,
-                    report: Arc::new(|_| ()),
-                    cancel,
-                },
-                &diff_id,
-            )
+            let stream = File::open(&path).map_err(|error| ImageError::storage("open", &path, error))?;
+            let reader = ProgressReader {
+                stream,
+                read: 0,
+                reported: 0,
+                report: Arc::new(|_| ()),
+                cancel,
+            };
+            content::verify(reader, &diff_id)
         })
         .await
     }
@@ -257,7 +259,7 @@ impl Installer {
         self.blocking(move |inner| {
             let directory = TempPath::new(inner.paths.temp_path("layer"));
             let target = directory.path().join("diff");
-            fs::create_dir_all(&target).map_err(|e| ImageError::storage("create", &target, e))?;
+            fs::create_dir_all(&target).map_err(|error| ImageError::storage("create", &target, error))?;
             let source = ProgressReader {
                 stream: open(&blob)?,
                 read: 0,
@@ -280,7 +282,9 @@ impl Installer {
                     error
                 }
             })?;
-            diff_id.map_or(Ok(()), |expected| content::check_diff_id(&expected, &unpacked.diff_id))?;
+            if let Some(expected) = diff_id {
+                content::check_diff_id(&expected, &unpacked.diff_id)?;
+            }
             Ok(StagedLayer { directory, unpacked })
         })
         .await
@@ -333,10 +337,9 @@ impl Installer {
             let _lease = inner
                 .leases
                 .take(documents.iter().map(|(digest, _)| Digest::clone(digest)).chain(layers));
-            image
-                .layers
-                .iter()
-                .try_for_each(|layer| layers::check(&inner.paths, &layer.chain_id))?;
+            for layer in &image.layers {
+                layers::check(&inner.paths, &layer.chain_id)?;
+            }
             let is_synced = inner.is_synced(&image.layers);
             // Another job may find a file and refer to it at once, so its content is always synced.
             let durability = if is_synced {
@@ -378,18 +381,25 @@ impl Inner {
         bytes: &[u8],
         durability: Durability,
     ) -> Result<(), ImageError> {
-        let (path, temp) = (self.paths.blob(digest), TempPath::new(self.paths.temp_path("blob")));
+        let path = self.paths.blob(digest);
+        let temp = TempPath::new(self.paths.temp_path("blob"));
         if fs::read(&path).is_ok_and(|stored| stored == bytes) {
             return Ok(());
         }
         state_file::replace_via(temp.path(), &path, bytes, durability)
-            .map_err(|e| ImageError::storage("write", path, e))
+            .map_err(|error| ImageError::storage("write", path, error))
     }
 
     /// Returns the record to store for an image, which the store may already have.
     fn record_of(&self, snapshot: &Snapshot, id: &ImageId, image: &StagedImage) -> StoredImage {
         let known = snapshot.images.get(id).map(|known| &known.stored);
         let manifest = image.manifests.last().map(|(descriptor, _)| descriptor.clone());
+        let is_pulled_by_task = image.source == ImageSource::Registry(PullOrigin::Task);
+        let is_wanted_by_user = match known {
+            Some(known) => !known.collectible,
+            // An unreadable image may have been a user's.
+            None => snapshot.contains(id),
+        };
         let mut stored = StoredImage {
             version: VERSION,
             id: id.clone(),
@@ -397,8 +407,7 @@ impl Inner {
             other_manifests: Vec::new(),
             layers: image.layers.clone(),
             last_tag_time: time::OffsetDateTime::now_utc().unix_timestamp(),
-            collectible: image.source == ImageSource::Registry(PullOrigin::Task)
-                && known.map_or(!snapshot.contains(id), |known| known.collectible),
+            collectible: is_pulled_by_task && !is_wanted_by_user,
             parent: known.and_then(|known| known.parent.clone()),
         };
         let ImageSource::Local { parent } = &image.source else {
@@ -424,7 +433,7 @@ impl Inner {
 
 impl Blob {
     pub(super) fn compression(&self) -> Result<archive::Compression, ImageError> {
-        content::compression_of(open(self)?).map_err(|e| ImageError::storage("read", self.file.path(), e))
+        content::compression_of(open(self)?).map_err(|error| ImageError::storage("read", self.file.path(), error))
     }
 
     /// Creates a blob that spans a whole file.
@@ -445,7 +454,7 @@ pub(super) fn open(blob: &Blob) -> Result<io::Take<File>, ImageError> {
         Ok(file)
     };
     Ok(Read::take(
-        open().map_err(|e| ImageError::storage("open", path, e))?,
+        open().map_err(|error| ImageError::storage("open", path, error))?,
         blob.length,
     ))
 }

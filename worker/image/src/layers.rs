@@ -98,10 +98,8 @@ pub(super) fn compressed(paths: &Paths, chain_id: &Digest) -> Option<Descriptor>
 }
 
 pub(super) fn remember_compressed(paths: &Paths, chain_id: &Digest, descriptor: &Descriptor) {
-    let (temp, path) = (
-        TempPath::new(paths.temp_path("layer")),
-        directory(paths, chain_id).join(COMPRESSED),
-    );
+    let temp = TempPath::new(paths.temp_path("layer"));
+    let path = directory(paths, chain_id).join(COMPRESSED);
     let bytes = serde_json::to_vec(descriptor).unwrap_or_default();
     if let Err(error) = state_file::replace_via(temp.path(), &path, &bytes, Durability::Unsynced) {
         tracing::warn!(path = %path.display(), %error, "failed to record a pushed layer; the next push uploads it again");
@@ -138,8 +136,8 @@ impl LayerLocks {
 /// image references the layer. Unreferenced layers are removed when the store opens.
 pub(super) fn commit(paths: &Paths, tree: TempPath, file: &LayerFile) -> Result<(), ImageError> {
     let metadata_path = tree.path().join("layer.json");
-    let bytes = serde_json::to_vec(file).map_err(|e| ImageError::malformed("layer file", e.to_string()))?;
-    fs::write(&metadata_path, bytes).map_err(|e| ImageError::storage("write", &metadata_path, e))?;
+    let bytes = serde_json::to_vec(file).map_err(|error| ImageError::malformed("layer file", error.to_string()))?;
+    fs::write(&metadata_path, bytes).map_err(|error| ImageError::storage("write", &metadata_path, error))?;
     let target = directory(paths, &file.chain_id);
     // A directory without layer.json is not a layer, so nothing can be using it.
     files::discard(&target);
@@ -163,7 +161,8 @@ mod tests {
 
     #[test]
     fn chain_ids_follow_the_specification() {
-        let (a, b) = (Digest::sha256(b"a"), Digest::sha256(b"b"));
+        let a = Digest::sha256(b"a");
+        let b = Digest::sha256(b"b");
         let chain = chain_ids(&[a.clone(), b.clone()]);
         assert_eq!(chain, [a.clone(), Digest::sha256(format!("{a} {b}").as_bytes())]);
     }

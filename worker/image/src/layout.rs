@@ -276,7 +276,7 @@ impl Archive {
         let mut bytes = Vec::new();
         install::open(&blob)?
             .read_to_end(&mut bytes)
-            .map_err(|e| ImageError::storage("read", self.file.path(), e))?;
+            .map_err(|error| ImageError::storage("read", self.file.path(), error))?;
         Ok(bytes)
     }
 
@@ -285,7 +285,8 @@ impl Archive {
         if descriptor.digest.verifies(&bytes) {
             return Ok(bytes);
         }
-        let (expected, actual) = (descriptor.digest.to_string(), Digest::sha256(&bytes).to_string());
+        let expected = descriptor.digest.to_string();
+        let actual = Digest::sha256(&bytes).to_string();
         Err(ImageError::DigestMismatch { what, expected, actual })
     }
 }

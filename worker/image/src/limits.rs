@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use shoal_backoff::Backoff;
+
 /// Maximum size of a manifest or index. The distribution specification allows registries a 4 MiB limit.
 pub(super) const MANIFEST_BYTES_MAX: u64 = 4 << 20;
 /// Maximum size of an image configuration. It is held in memory, and real ones are a few KiB.
@@ -72,10 +74,11 @@ pub(super) const BLOB_HEADERS_TIMEOUT: Duration = Duration::from_secs(600);
 pub(super) const CONNECT_ATTEMPTS_MAX: u32 = 2;
 /// Maximum downloads of corrupt content. A retry fixes corruption in transit but not in the registry.
 pub(super) const CORRUPT_ATTEMPTS_MAX: u32 = 2;
-/// Initial delay between attempts. It doubles each time.
-pub(super) const BACKOFF_FIRST: Duration = Duration::from_millis(200);
-/// Maximum delay between attempts.
-pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// The delays between attempts, before jitter.
+pub(super) const REQUEST_BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(200),
+    longest: Duration::from_secs(5),
+};
 /// Maximum delay between attempts that a registry's Retry-After header can cause.
 pub(super) const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 /// Pause after a registry's first 429 response. It is short because some registries limit requests per second, and it

@@ -48,7 +48,8 @@ impl ImageStore {
         let mut records: Vec<ImageRecord> = snapshot.records().collect();
         records.retain_mut(|record| {
             let built = record.created_nanos().unwrap_or(0);
-            let (has_tag, has_digest) = (!record.repo_tags.is_empty(), !record.repo_digests.is_empty());
+            let has_tag = !record.repo_tags.is_empty();
+            let has_digest = !record.repo_digests.is_empty();
             before.is_none_or(|limit| built < limit)
                 && since.is_none_or(|limit| built > limit)
                 && filters
@@ -110,26 +111,32 @@ fn retain_matching_names(record: &mut ImageRecord, patterns: &[String]) -> bool 
 /// Go's `path.Match`: `*` and `?` stop at slashes.
 fn glob(pattern: &[u8], text: &[u8]) -> bool {
     // `star` holds the position of the last `*` and how far it has matched. Only the last one needs backtracking.
-    let (mut p, mut t, mut star) = (0, 0, None);
+    let mut pattern_at = 0;
+    let mut text_at = 0;
+    let mut star = None;
     loop {
-        match pattern.get(p) {
+        match pattern.get(pattern_at) {
             Some(b'*') => {
-                star = Some((p, t));
-                p += 1;
+                star = Some((pattern_at, text_at));
+                pattern_at += 1;
                 continue;
             }
-            None if t == text.len() => return true,
+            None if text_at == text.len() => return true,
             _ => {}
         }
-        match text.get(t).and_then(|&byte| match_byte(&pattern[p..], byte)) {
+        match text
+            .get(text_at)
+            .and_then(|&byte| match_byte(&pattern[pattern_at..], byte))
+        {
             Some(used) => {
-                p += used;
-                t += 1;
+                pattern_at += used;
+                text_at += 1;
             }
             None => match star {
-                Some((at, reached)) if text.get(reached).is_some_and(|&b| b != b'/') => {
+                Some((at, reached)) if text.get(reached).is_some_and(|&byte| byte != b'/') => {
                     star = Some((at, reached + 1));
-                    (p, t) = (at + 1, reached + 1);
+                    pattern_at = at + 1;
+                    text_at = reached + 1;
                 }
                 _ => return false,
             },
@@ -145,8 +152,9 @@ fn match_byte(pattern: &[u8], byte: u8) -> Option<usize> {
         b'[' => {
             let negated = pattern.get(1) == Some(&b'^');
             let start = if negated { 2 } else { 1 };
-            let end = start + 1 + pattern.get(start + 1..)?.iter().position(|&b| b == b']')?;
-            let (mut at, mut found) = (start, false);
+            let end = start + 1 + pattern.get(start + 1..)?.iter().position(|&byte| byte == b']')?;
+            let mut at = start;
+            let mut found = false;
             while at < end {
                 let is_range = pattern[at + 1] == b'-' && at + 2 < end;
                 let high = if is_range { pattern[at + 2] } else { pattern[at] };

@@ -130,7 +130,8 @@ impl Load {
 
     /// Returns the layer and a lease on its archive.
     async fn layer(&self, member: Blob, diff_id: Digest, chain: &[Digest]) -> Result<(StoredLayer, Lease), ImageError> {
-        let (installer, inner) = (&self.installer, &self.installer.store.inner);
+        let installer = &self.installer;
+        let inner = &self.installer.store.inner;
         let Some(chain_id) = chain.last() else {
             return Err(ImageError::Cancelled);
         };
@@ -152,7 +153,9 @@ impl Load {
                 layer
             }
             None => {
-                let (progress, id, total) = (self.progress.clone(), diff_id.short().to_owned(), file.length);
+                let progress = self.progress.clone();
+                let id = diff_id.short().to_owned();
+                let total = file.length;
                 let report = move |current| progress.layer(&id, Status::LoadingLayer(Counter { current, total }));
                 let staged = installer.unpack(file.clone(), Some(diff_id), Arc::new(report)).await?;
                 installer.commit_layer(staged, chain).await?
@@ -171,11 +174,9 @@ impl Load {
 /// Copies a layer out of the archive. An uncompressed one is not hashed, because unpacking verifies it against `diff_id`.
 fn copy_member(paths: &Paths, member: &Blob, diff_id: &Digest) -> Result<(Blob, LayerBlob), ImageError> {
     let temp = TempPath::new(paths.temp_path("blob"));
-    let failed = |e| ImageError::storage("write", temp.path(), e);
-    let (mut source, mut file) = (
-        install::open(member)?,
-        files::create_private(temp.path()).map_err(failed)?,
-    );
+    let failed = |error| ImageError::storage("write", temp.path(), error);
+    let mut source = install::open(member)?;
+    let mut file = files::create_private(temp.path()).map_err(failed)?;
     let blob = if member.compression()? == Compression::Plain {
         LayerBlob::plain(diff_id, io::copy(&mut source, &mut file).map_err(failed)?)
     } else {

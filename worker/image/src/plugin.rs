@@ -110,7 +110,8 @@ impl ImageStore {
         path: PathBuf,
     ) -> Result<UploadedPlugin, ImageError> {
         self.run_job(move |installer| async move {
-            let (upload, cancel) = (installer.receive(upload).await?, installer.cancel.clone());
+            let upload = installer.receive(upload).await?;
+            let cancel = installer.cancel.clone();
             let work = installer.blocking(move |_| {
                 let directory = create_directory(path)?;
                 let (config, layer) = split_upload(upload.file.path(), directory.path(), &cancel)?;
@@ -144,7 +145,7 @@ impl ImageStore {
             let path = directory.join(MANIFEST);
             let bytes = tokio::fs::read(&path)
                 .await
-                .map_err(|e| ImageError::storage("read", &path, e))?;
+                .map_err(|error| ImageError::storage("read", &path, error))?;
             let Document::Manifest(Manifest { config, layers }) = Document::parse(&bytes, "")? else {
                 return Err(ImageError::malformed(
                     "manifest",
@@ -160,7 +161,8 @@ impl ImageStore {
             let document: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
             let media_type = document["mediaType"].as_str().unwrap_or(OCI_MANIFEST);
             let tag = reference.tag().ok_or(ImageError::PushDigest)?.to_owned();
-            let (digest, size) = (Digest::sha256(&bytes), bytes.len() as u64);
+            let digest = Digest::sha256(&bytes);
+            let size = bytes.len() as u64;
             session.put_manifest(&tag, media_type, bytes.into()).await?;
             progress.overall(Status::PushedTag { tag, digest, size });
             Ok(())
@@ -175,7 +177,8 @@ impl ImageStore {
 impl RemotePlugin {
     /// Downloads and extracts the layers into the new directory `path`. Dropping the future cancels that.
     pub async fn download(self, path: PathBuf, out: mpsc::Sender<Progress>) -> Result<StagedPlugin, ImageError> {
-        let (store, progress) = (self.store.clone(), ProgressSender::default());
+        let store = self.store.clone();
+        let progress = ProgressSender::default();
         let reporter = progress.clone();
         progress
             .forward(
@@ -194,7 +197,8 @@ impl RemotePlugin {
         // Each blocking step owns the directory, so that a cancellation removes it only after the step has ended.
         let mut directory = installer.blocking(move |_| create_directory(path)).await?;
         for layer in &self.layers {
-            let (id, total) = (layer.digest.short(), layer.size);
+            let id = layer.digest.short();
+            let total = layer.size;
             progress.layer(id, Status::PullingFsLayer);
             let path = directory.path().join(layer.digest.hex());
             let file = File::options()
@@ -203,7 +207,7 @@ impl RemotePlugin {
                 .create(true)
                 .truncate(true)
                 .open(&path);
-            let file = file.map_err(|e| ImageError::storage("create", &path, e))?;
+            let file = file.map_err(|error| ImageError::storage("create", &path, error))?;
             let report = |event: DownloadEvent| {
                 let status = match event {
                     DownloadEvent::Bytes(current) => Status::Downloading(Counter { current, total }),
@@ -214,14 +218,16 @@ impl RemotePlugin {
             };
             self.session.fetch(layer, file.into(), &path, &report).await?;
             progress.layer(id, Status::DownloadComplete);
-            let (layer, cancel) = (layer.clone(), installer.cancel.clone());
+            let layer = layer.clone();
+            let cancel = installer.cancel.clone();
             let extracted =
                 installer.blocking(move |_| extract_layer(directory.path(), &layer, &cancel).map(|()| directory));
             directory = extracted.await?;
             progress.layer(id, Status::PullComplete);
         }
         progress.overall(Status::Digest(self.manifest.digest.clone()));
-        let (manifest, config) = (self.manifest.bytes, self.config);
+        let manifest = self.manifest.bytes;
+        let config = self.config;
         installer
             .blocking(move |_| write_documents(directory, &manifest, &config))
             .await
@@ -255,19 +261,20 @@ fn create_directory(path: PathBuf) -> Result<TempPath, ImageError> {
     DirBuilder::new()
         .mode(0o700)
         .create(&path)
-        .map_err(|e| ImageError::storage("create", &path, e))?;
-    let (rootfs, directory) = (path.join(PLUGIN_ROOTFS), TempPath::new(path));
+        .map_err(|error| ImageError::storage("create", &path, error))?;
+    let rootfs = path.join(PLUGIN_ROOTFS);
+    let directory = TempPath::new(path);
     let created =
         fs::create_dir(&rootfs).and_then(|()| fs::set_permissions(&rootfs, fs::Permissions::from_mode(0o755)));
     created
         .map(|()| directory)
-        .map_err(|e| ImageError::storage("create", rootfs, e))
+        .map_err(|error| ImageError::storage("create", rootfs, error))
 }
 
 fn write_documents(directory: TempPath, manifest: &[u8], config: &[u8]) -> Result<StagedPlugin, ImageError> {
     for (name, bytes) in [(MANIFEST, manifest), (PLUGIN_CONFIG, config)] {
         let path = directory.path().join(name);
-        fs::write(&path, bytes).map_err(|e| ImageError::storage("write", path, e))?;
+        fs::write(&path, bytes).map_err(|error| ImageError::storage("write", path, error))?;
     }
     Ok(StagedPlugin(directory))
 }
@@ -280,8 +287,9 @@ fn read_entries(
 ) -> Result<(), ImageError> {
     let stream = File::open(path)
         .and_then(archive::decoder)
-        .map_err(|e| ImageError::storage("read", path, e))?;
-    let (mut reader, mut bytes) = (TarReader::new(stream), 0_u64);
+        .map_err(|error| ImageError::storage("read", path, error))?;
+    let mut reader = TarReader::new(stream);
+    let mut bytes = 0_u64;
     while let Some(mut entry) = reader.next_entry().map_err(ArchiveError::from)? {
         bytes = bytes.saturating_add(entry.size);
         if bytes > limits::LAYER_BYTES_MAX {
@@ -304,7 +312,7 @@ fn split_upload(
     cancel: &CancellationToken,
 ) -> Result<(Vec<u8>, Descriptor), ImageError> {
     let path = directory.join("layer");
-    let failed = |e| ImageError::storage("write", &path, e);
+    let failed = |error| ImageError::storage("write", &path, error);
     let file = BufWriter::new(files::create_private(&path).map_err(failed)?);
     let hashing = HashingWriter {
         file,
@@ -312,13 +320,11 @@ fn split_upload(
         size: 0,
     };
     let mut writer = TarWriter::new(GzEncoder::new(hashing, Compression::new(3)));
-    let (mut config, mut has_rootfs) = (None, false);
+    let mut config = None;
+    let mut has_rootfs = false;
     let in_rootfs = |path: &[u8]| {
-        Some(
-            path.strip_prefix(PLUGIN_ROOTFS.as_bytes())?
-                .strip_prefix(b"/")?
-                .to_vec(),
-        )
+        let inner = path.strip_prefix(PLUGIN_ROOTFS.as_bytes())?.strip_prefix(b"/")?;
+        Some(inner.to_vec())
     };
     read_entries(upload, cancel, |mut entry, data| {
         if entry.path == PLUGIN_CONFIG.as_bytes() {
@@ -329,7 +335,8 @@ fn split_upload(
                 entry.link =
                     target.ok_or_else(|| invalid_entry(&entry, "it is a hard link to a file outside rootfs"))?;
             }
-            (entry.path, has_rootfs) = (inner, true);
+            entry.path = inner;
+            has_rootfs = true;
             writer.append(&entry, data)?;
         }
         Ok(())
@@ -363,21 +370,18 @@ fn read_config(entry: &Entry, data: &mut dyn Read) -> Result<Vec<u8>, ImageError
         )));
     }
     let mut bytes = Vec::new();
-    data.read_to_end(&mut bytes).map_err(|e| ArchiveError::Tar(e.into()))?;
+    data.read_to_end(&mut bytes)
+        .map_err(|error| ArchiveError::Tar(error.into()))?;
     Ok(bytes)
 }
 
 fn extract_layer(directory: &Path, layer: &Descriptor, cancel: &CancellationToken) -> Result<(), ImageError> {
     let rootfs = directory.join(PLUGIN_ROOTFS);
-    let root = Root::open(&rootfs).map_err(|e| ImageError::storage("open", &rootfs, e))?;
+    let root = Root::open(&rootfs).map_err(|error| ImageError::storage("open", &rootfs, error))?;
     let mut extractor = Extractor::new(&root, Path::new("/"), ExtractOptions::default());
     read_entries(&directory.join(layer.digest.hex()), cancel, |entry, data| {
-        if entry
-            .path
-            .rsplit(|byte| *byte == b'/')
-            .next()
-            .is_some_and(|name| name.starts_with(WHITEOUT))
-        {
+        let name = entry.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        if name.starts_with(WHITEOUT) {
             return Err(invalid_entry(
                 &entry,
                 "a plugin's layers cannot delete files: flatten them into one",
@@ -401,15 +405,19 @@ async fn push_blob(
     blob: &Descriptor,
     progress: &ProgressSender,
 ) -> Result<(), ImageError> {
-    let (id, total) = (blob.digest.short(), blob.size);
+    let id = blob.digest.short();
+    let total = blob.size;
     progress.layer(id, Status::Preparing);
     if session.has_blob(&blob.digest).await? {
         progress.layer(id, Status::LayerAlreadyExists);
         return Ok(());
     }
-    let (file, reporter, name) = (path.clone(), progress.clone(), id.to_owned());
+    let file = path.clone();
+    let reporter = progress.clone();
+    let name = id.to_owned();
     let open = move || {
-        let (reporter, name) = (reporter.clone(), name.clone());
+        let reporter = reporter.clone();
+        let name = name.clone();
         let counted = gzip::blocks(file.clone(), total, false).map_ok(move |(bytes, current)| {
             reporter.layer(&name, Status::Pushing(Counter { current, total }));
             bytes
@@ -473,7 +481,8 @@ mod tests {
             writer.append(&entry, content.as_bytes()).unwrap();
         }
         writer.finish().unwrap();
-        let (directory, cancel) = (create_directory(scratch.join("staged"))?, CancellationToken::new());
+        let directory = create_directory(scratch.join("staged"))?;
+        let cancel = CancellationToken::new();
         let (config, layer) = split_upload(&scratch.join("upload"), directory.path(), &cancel)?;
         extract_layer(directory.path(), &layer, &cancel)?;
         directory

@@ -185,7 +185,8 @@ impl ProgressSender {
     /// Runs `work` and forwards the messages to `out`, until all are sent or `out` is closed.
     pub(super) async fn forward<T>(&self, out: Option<mpsc::Sender<Progress>>, work: impl Future<Output = T>) -> T {
         let Some(out) = out else { return work.await };
-        let (listener, done) = (self.listen(), CancellationToken::new());
+        let listener = self.listen();
+        let done = CancellationToken::new();
         let work = async {
             let outcome = work.await;
             done.cancel();

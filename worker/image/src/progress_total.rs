@@ -51,8 +51,8 @@ impl PullTotals {
     pub fn sample(&mut self, since: Duration) -> PullState {
         let sum = |part: fn(&Counter) -> u64| self.layers.values().map(part).sum::<u64>();
         let bytes = Counter {
-            current: sum(|one| one.current),
-            total: sum(|one| one.total.max(one.current)),
+            current: sum(|layer| layer.current),
+            total: sum(|layer| layer.total.max(layer.current)),
         };
         // The count can decrease when a layer's download restarts.
         let received = bytes

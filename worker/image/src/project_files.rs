@@ -76,12 +76,8 @@ impl ImageStore {
     ) -> Result<(), ImageError> {
         self.run_job(move |installer| async move {
             // One upload of a stack at a time, so that together they cannot exceed its limit.
-            let _turn = installer
-                .store
-                .inner
-                .layer_locks
-                .acquire(&Digest::sha256(files.stack.as_bytes()))
-                .await;
+            let lock_key = Digest::sha256(files.stack.as_bytes());
+            let _turn = installer.store.inner.layer_locks.acquire(&lock_key).await;
             check_unused_size(&installer.store.snapshot(), &files.stack, &keep)?;
             let tar = installer.receive(archive.take(BYTES_MAX + 1)).await?;
             install(&installer, &files, tar).await
@@ -115,13 +111,7 @@ impl Inner {
 /// Returns the project files that `keep` does not name, and that no user has tagged.
 fn unused<'a>(snapshot: &'a Snapshot, keep: &[String]) -> Vec<&'a Image> {
     let mut images: Vec<&Image> = snapshot.images.values().map(AsRef::as_ref).collect();
-    images.retain(|image| {
-        image.document.config.labels.contains_key(OWNER_LABEL)
-            && snapshot
-                .names_of(&image.stored.id)
-                .map(Reference::name)
-                .eq([REPOSITORY])
-    });
+    images.retain(|image| owner_of(image).is_some() && has_no_other_name(snapshot, image));
     if !images.is_empty() {
         let keep = snapshot.find_all(keep);
         images.retain(|image| !keep.contains(&image.stored.id));
@@ -129,16 +119,22 @@ fn unused<'a>(snapshot: &'a Snapshot, keep: &[String]) -> Vec<&'a Image> {
     images
 }
 
+/// Returns the stack whose project files the image has.
+fn owner_of(image: &Image) -> Option<&str> {
+    image.document.config.labels.get(OWNER_LABEL).map(String::as_str)
+}
+
+fn has_no_other_name(snapshot: &Snapshot, image: &Image) -> bool {
+    snapshot
+        .names_of(&image.stored.id)
+        .map(Reference::name)
+        .eq([REPOSITORY])
+}
+
+/// Fails if the stack's unused project files already take more space than they may.
 fn check_unused_size(snapshot: &Snapshot, stack: &str, keep: &[String]) -> Result<(), ImageError> {
     let mut images = unused(snapshot, keep);
-    images.retain(|image| {
-        image
-            .document
-            .config
-            .labels
-            .get(OWNER_LABEL)
-            .is_some_and(|owner| owner == stack)
-    });
+    images.retain(|image| owner_of(image) == Some(stack));
     let archives = images
         .iter()
         .flat_map(|image| &image.stored.layers)
@@ -156,6 +152,7 @@ fn check_unused_size(snapshot: &Snapshot, stack: &str, keep: &[String]) -> Resul
     Ok(())
 }
 
+/// Checks a received archive, unpacks it as the only layer, and stores the image.
 async fn install(installer: &Installer, files: &ProjectFiles, tar: Blob) -> Result<(), ImageError> {
     if tar.length > BYTES_MAX {
         return Err(ImageError::Archive(format!(

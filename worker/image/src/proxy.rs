@@ -6,8 +6,12 @@ use std::{fmt, net::IpAddr};
 
 use hyper::{Uri, http::uri::Authority};
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::error::ImageError;
+
+/// The bytes to escape in a user name or password. `%` is not among them, because they may be escaped already.
+const ESCAPED_IN_CREDENTIALS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'%');
 
 /// Proxies for registry requests. An empty field is unset.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -110,8 +114,11 @@ fn exempt_host(entry: &str, port: u16) -> Option<&str> {
         .unwrap_or(entry);
     let host = match entry.rsplit_once(':') {
         // Any other colon belongs to an IPv6 address.
-        Some((host, only)) if host.ends_with(']') || !host.contains(':') => {
-            (only.parse() == Ok(port)).then_some(host)?
+        Some((host, entry_port)) if host.ends_with(']') || !host.contains(':') => {
+            if entry_port.parse() != Ok(port) {
+                return None;
+            }
+            host
         }
         _ => entry,
     };
@@ -150,16 +157,14 @@ fn normalize(url: &str) -> Option<String> {
     if !matches!(scheme.as_str(), "http://" | "https://") || authority.host().is_empty() || !has_valid_port {
         return None;
     }
-    let encode = |byte: u8| {
-        if byte.is_ascii_alphanumeric() || byte == b'%' {
-            char::from(byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
+    let Some(credentials) = credentials else {
+        return Some(format!("{scheme}{authority}"));
     };
-    let encode = |text: &str| text.bytes().map(encode).collect::<String>();
-    let credentials = credentials.map(|text| text.splitn(2, ':').map(encode).collect::<Vec<_>>().join(":") + "@");
-    Some(format!("{scheme}{}{authority}", credentials.unwrap_or_default()))
+    let encode = |text| utf8_percent_encode(text, ESCAPED_IN_CREDENTIALS);
+    Some(match credentials.split_once(':') {
+        Some((user, password)) => format!("{scheme}{}:{}@{authority}", encode(user), encode(password)),
+        None => format!("{scheme}{}@{authority}", encode(credentials)),
+    })
 }
 
 #[cfg(test)]

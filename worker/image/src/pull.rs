@@ -147,7 +147,8 @@ impl ImageStore {
     }
 
     fn spawn(&self, key: PullKey) -> Arc<RunningPull> {
-        let (progress_sender, cancel) = (ProgressSender::default(), self.inner.stop.child_token());
+        let progress_sender = ProgressSender::default();
+        let cancel = self.inner.stop.child_token();
         let (sender, outcome) = watch::channel(None);
         let running = Arc::new(RunningPull {
             progress: progress_sender.clone(),
@@ -186,7 +187,8 @@ struct Pull {
 
 impl Pull {
     async fn run(self) -> Result<PulledImage, ImageError> {
-        let (store, reference) = (&self.installer.store, &self.key.reference);
+        let store = &self.installer.store;
+        let reference = &self.key.reference;
         // Content under a digest is immutable, so the registry is not asked for a manifest.
         if let Some(digest) = reference.digest()
             && let Some(id) = self.reuse(store.resolve_local(reference)).await?
@@ -259,7 +261,11 @@ impl Pull {
         let has_archive = |layer: &StoredLayer| layer.blob.as_ref().is_some_and(|blob| blob.is_present(paths));
         let is_complete = self.key.options.origin == PullOrigin::Task
             || snapshot.images.get(id)?.stored.layers.iter().all(has_archive);
-        snapshot.record(id).filter(|_| is_named && is_complete)
+        if is_named && is_complete {
+            snapshot.record(id)
+        } else {
+            None
+        }
     }
 
     /// Returns the ID of a local image if it satisfies this pull. A user's pull exempts it from collection.
@@ -291,6 +297,7 @@ impl Pull {
             .is_none_or(|wanted| wanted.rank(platform).is_some())
     }
 
+    /// Reports the end of a successful pull as progress and as an event, and returns its outcome.
     fn done(&self, id: ImageId, digest: Digest, up_to_date: bool) -> PulledImage {
         let name = self.key.reference.familiar();
         self.progress.overall(Status::Digest(digest.clone()));
@@ -314,8 +321,10 @@ impl Pull {
     }
 
     async fn install(&self, session: &Session, content: ManifestContent) -> Result<PulledImage, ImageError> {
-        let (reference, options) = (&self.key.reference, &self.key.options);
-        let (source, top) = (RegistrySource { session, reference }, content.digest.clone());
+        let reference = &self.key.reference;
+        let options = &self.key.options;
+        let source = RegistrySource { session, reference };
+        let top = content.digest.clone();
         let fetch = Fetch {
             installer: &self.installer,
             progress: &self.progress,
@@ -324,12 +333,11 @@ impl Pull {
         let resolved = fetch
             .resolve(content, &options.platform.clone().unwrap_or_else(Platform::host))
             .await?;
-        if let Some(wanted) = options
-            .platform
-            .clone()
-            .filter(|_| !self.matches_platform(&resolved.document.platform))
+        if let Some(wanted) = options.platform.clone()
+            && !self.matches_platform(&resolved.document.platform)
         {
-            let (wanted, actual) = (Box::new(wanted), Box::new(resolved.document.platform));
+            let wanted = Box::new(wanted);
+            let actual = Box::new(resolved.document.platform);
             return Err(ImageError::PlatformMismatch {
                 reference: reference.familiar(),
                 wanted,

@@ -119,7 +119,8 @@ impl Push<'_> {
         self.session
             .put_manifest(&tag, &manifest.media_type, bytes.clone().into())
             .await?;
-        let (id, pinned) = (export.id.clone(), name.at_digest(manifest.digest.clone()));
+        let id = export.id.clone();
+        let pinned = name.at_digest(manifest.digest.clone());
         let pushed = manifest.clone();
         let named = self.store.blocking(move |inner| {
             // Garbage collection needs this lock too, so the manifest needs no lease.
@@ -197,7 +198,9 @@ impl Push<'_> {
             report(status);
             return Ok(expected);
         }
-        let (progress, id, total) = (self.progress.clone(), layer.diff_id.short().to_owned(), layer.blob.size);
+        let progress = self.progress.clone();
+        let id = layer.diff_id.short().to_owned();
+        let total = layer.blob.size;
         let count = move |current| progress.layer(&id, Status::Pushing(Counter { current, total }));
         let source = self.source(&layer.blob.digest, total, layer.blob.compress, count);
         let (digest, size) = self
@@ -261,7 +264,8 @@ impl Push<'_> {
         compress: bool,
         count: impl Fn(u64) + Send + Sync + 'static,
     ) -> BlobSource {
-        let (path, count) = (self.store.inner.paths.blob(digest), Arc::new(count));
+        let path = self.store.inner.paths.blob(digest);
+        let count = Arc::new(count);
         let file = path.clone();
         let open = move || {
             let count = Arc::clone(&count);

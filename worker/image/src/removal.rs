@@ -205,7 +205,8 @@ fn plan(
             });
         }
         if let (Some(container), false) = (user, force) {
-            let (reference, container) = (name.familiar(), short(container));
+            let reference = name.familiar();
+            let container = short(container);
             return Err(ImageError::NameInUse {
                 reference,
                 container,

@@ -163,10 +163,10 @@ impl ImageStore {
             {
                 return Err(ImageError::StillMounted(container.into()));
             }
-            outcome => ignore_not_found(outcome).map_err(|e| ImageError::storage("remove", &merged, e))?,
+            outcome => ignore_not_found(outcome).map_err(|error| ImageError::storage("remove", &merged, error))?,
         }
         for tree in [&upper, &work] {
-            shoal_fs::remove_tree(tree).map_err(|e| ImageError::storage("remove", tree, e))?;
+            shoal_fs::remove_tree(tree).map_err(|error| ImageError::storage("remove", tree, error))?;
         }
         files::remove_file(&directory.join(IMAGE_LINK))?;
         let images = self.inner.uses.lock().get(container).cloned().unwrap_or_default();
@@ -176,7 +176,7 @@ impl ImageStore {
         self.inner.uses.lock().remove(container);
         match fs::remove_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
-            outcome => ignore_not_found(outcome).map_err(|e| ImageError::storage("remove", &directory, e)),
+            outcome => ignore_not_found(outcome).map_err(|error| ImageError::storage("remove", &directory, error)),
         }
     }
 }

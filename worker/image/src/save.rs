@@ -74,7 +74,11 @@ impl ImageStore {
                     chunks: &chunks,
                 },
             ) {
-                Ok(()) => images.iter().for_each(|(image, _)| store.inner.emit("save", &image.id)),
+                Ok(()) => {
+                    for (image, _) in &images {
+                        store.inner.emit("save", &image.id);
+                    }
+                }
                 // This fails only if the client is gone.
                 Err(error) => drop(chunks.blocking_send(Err(error.into()))),
             }
@@ -98,8 +102,10 @@ impl ImageStore {
 }
 
 fn write_archive(paths: &Paths, images: &[Selected], out: ChunkWriter<'_>) -> Result<(), ArchiveError> {
-    let (mut blobs, mut manifests) = (BTreeMap::new(), BTreeMap::new());
-    let (mut index, mut entries) = (Vec::new(), Vec::new());
+    let mut blobs = BTreeMap::new();
+    let mut manifests = BTreeMap::new();
+    let mut index = Vec::new();
+    let mut entries = Vec::new();
     let mut repositories: BTreeMap<String, BTreeMap<&str, &str>> = BTreeMap::new();
     for (image, tags) in images {
         blobs.insert(&image.id.0, image.config_size);
@@ -109,7 +115,8 @@ fn write_archive(paths: &Paths, images: &[Selected], out: ChunkWriter<'_>) -> Re
             index.push(json!(manifest));
         }
         for name in tags {
-            let (mut entry, tag) = (json!(manifest), name.tag().unwrap_or_default());
+            let mut entry = json!(manifest);
+            let tag = name.tag().unwrap_or_default();
             entry["annotations"] = json!({NAME_ANNOTATION: name.to_string(), TAG_ANNOTATION: tag});
             index.push(entry);
             let top = image.layers.last().map(|layer| (tag, layer.blob.digest.hex()));

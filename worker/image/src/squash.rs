@@ -20,10 +20,12 @@ impl ImageStore {
         if chain.len() <= base.len() + 1 {
             return Ok(chain.clone());
         }
-        let (mut added, tree) = (chain.lower_dirs(), self.temp_dir()?);
+        let mut added = chain.lower_dirs();
+        let tree = self.temp_dir()?;
         let below = added.split_off(chain.len() - base.len());
         let merged = self.blocking(move |_| {
-            merge(&added, &below, tree.path()).map_err(|e| ImageError::storage("merge layers in", tree.path(), e))?;
+            merge(&added, &below, tree.path())
+                .map_err(|error| ImageError::storage("merge layers in", tree.path(), error))?;
             Ok(tree)
         });
         let tree = merged.await?;
@@ -42,7 +44,8 @@ fn merge(sources: &[PathBuf], below: &[PathBuf], target: &Path) -> io::Result<()
         }
     }
     for (name, versions) in versions {
-        let (top, target) = (&versions[0], target.join(&name));
+        let top = &versions[0];
+        let target = target.join(&name);
         let metadata = fs::symlink_metadata(top)?;
         let mut below: Vec<PathBuf> = below.iter().map(|directory| directory.join(&name)).collect();
         below.retain(|path| fs::symlink_metadata(path).is_ok());

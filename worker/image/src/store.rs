@@ -189,7 +189,8 @@ impl ImageStore {
         if name.digest().is_some() {
             return Err(ImageError::TagIsDigest);
         }
-        let (image, name) = (image.to_owned(), name.clone());
+        let image = image.to_owned();
+        let name = name.clone();
         self.blocking(move |inner| {
             let mut writer = inner.index.write();
             let (id, _) = writer.snapshot().resolve(&image)?;
@@ -300,7 +301,7 @@ impl Inner {
     pub(super) fn move_to_trash(&self, path: PathBuf) -> Result<files::TempPath, ImageError> {
         let trash_path = self.paths.temp_path("trash");
         shoal_fs::disk::reserve::retry(|| std::fs::rename(&path, &trash_path))
-            .map_err(|e| ImageError::storage("remove", path, e))?;
+            .map_err(|error| ImageError::storage("remove", path, error))?;
         Ok(files::TempPath::new(trash_path))
     }
 }

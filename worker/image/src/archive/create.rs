@@ -49,7 +49,7 @@ pub(crate) fn split(path: &[u8]) -> Result<PathComponents, EntryError> {
     }
     let mut parts = PathComponents::new();
     for part in path
-        .split(|&b| b == b'/')
+        .split(|&byte| byte == b'/')
         .filter(|part| !part.is_empty() && *part != b".")
     {
         if part != b".." {
@@ -148,7 +148,9 @@ fn ignore_unsupported_xattr(outcome: Result<(), Errno>, key: &[u8]) -> Result<()
     }
 }
 
-pub(crate) fn times((seconds, nanoseconds): (i64, u32)) -> Timestamps {
+/// Uses an entry's `mtime` for both the access and the modification time.
+pub(crate) fn times(mtime: (i64, u32)) -> Timestamps {
+    let (seconds, nanoseconds) = mtime;
     let time = Timespec {
         tv_sec: seconds,
         tv_nsec: nanoseconds.into(),

@@ -53,7 +53,8 @@ impl DirFd {
         let mut resolved = PathComponents::new();
         // The next component is last. Those above the first `own` come from symlinks.
         let mut pending: Vec<Vec<u8>> = parts.iter().rev().cloned().collect();
-        let (mut own, mut links) = (pending.len(), 0);
+        let mut own = pending.len();
+        let mut links = 0;
         while let Some(part) = pending.pop() {
             let is_from_link = pending.len() >= own;
             own = own.min(pending.len());
@@ -131,7 +132,8 @@ impl DirFd {
     }
 
     pub(crate) fn chown(&self, name: &[u8], uid: u32, gid: u32) -> Result<(), Errno> {
-        let (uid, gid) = (rustix::fs::Uid::from_raw(uid), rustix::fs::Gid::from_raw(gid));
+        let uid = rustix::fs::Uid::from_raw(uid);
+        let gid = rustix::fs::Gid::from_raw(gid);
         rustix::fs::chownat(&self.0, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)
     }
 

@@ -47,7 +47,8 @@ pub struct Extractor<'a> {
 
 /// Extracts an uncompressed archive into the existing directory `destination`. A failure leaves the entries before it.
 pub fn extract(tar: impl Read, root: &Root, destination: &Path, options: ExtractOptions) -> Result<(), ArchiveError> {
-    let (mut reader, mut extractor) = (TarReader::new(tar), Extractor::new(root, destination, options));
+    let mut reader = TarReader::new(tar);
+    let mut extractor = Extractor::new(root, destination, options);
     while let Some(entry) = reader.next_entry()? {
         extractor.add(&entry, &mut reader)?;
     }
@@ -96,9 +97,11 @@ impl<'a> Extractor<'a> {
         let Some(name) = parents.pop() else { return Ok(()) };
         let parent = self.open_parent(&parents).map_err(|error| failed(error.into()))?;
         let found = parent.lstat(&name).map_err(|error| failed(error.into()))?;
-        let (was_directory, is_dir) = (found.as_ref().map(is_directory), entry.kind == EntryKind::Directory);
+        let was_directory = found.as_ref().map(is_directory);
+        let is_dir = entry.kind == EntryKind::Directory;
         if self.options.no_overwrite_dir_non_dir && was_directory == Some(!is_dir) {
-            let [existing, new] = [!is_dir, is_dir].map(|it| if it { "directory" } else { "non-directory" });
+            let [existing, new] =
+                [!is_dir, is_dir].map(|is_directory| if is_directory { "directory" } else { "non-directory" });
             let path = self.path_of(&parents).join(as_path(&name)).display().to_string();
             return Err(ArchiveError::Overwrite { path, existing, new });
         }

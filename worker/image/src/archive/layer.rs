@@ -51,7 +51,8 @@ pub(super) fn walk_layer(
     let mut walk = walk.map_err(|error| ArchiveError::file(upper.as_os_str().as_encoded_bytes(), error))?;
     walk.next_entry()?;
     while let Some(found) = walk.next_entry()? {
-        let (kind, path) = (found.entry.kind, found.entry.path.clone());
+        let kind = found.entry.kind;
+        let path = found.entry.path.clone();
         if kind == EntryKind::CharDevice && found.entry.device == (0, 0) {
             let name_at = path.iter().rposition(|&byte| byte == b'/').map_or(0, |slash| slash + 1);
             visit(LayerEntry::Whiteout(
@@ -63,7 +64,8 @@ pub(super) fn walk_layer(
             walk.skip_directory();
             walk_merged(merged, &found.entry, &mut visit)?;
         } else {
-            let is_opaque = kind == EntryKind::Directory && found.overlay_xattr(OPAQUE)?.is_some_and(|it| it == b"y");
+            let is_opaque =
+                kind == EntryKind::Directory && found.overlay_xattr(OPAQUE)?.is_some_and(|value| value == b"y");
             visit(LayerEntry::Present(found))?;
             if is_opaque {
                 visit(LayerEntry::Whiteout(join(&path, OPAQUE_MARK)))?;

@@ -104,13 +104,16 @@ impl<R: Read> TarReader<R> {
         if size > limits::LAYER_BYTES_MAX {
             return Err(malformed(b"", "its size exceeds the limit"));
         }
-        (self.data, self.padding) = (size, padding);
+        self.data = size;
+        self.padding = padding;
         Ok(())
     }
 
     fn skip(&mut self) -> Result<(), TarError> {
-        let (data, rest) = (self.data, self.data + self.padding);
-        (self.data, self.padding) = (0, 0);
+        let data = self.data;
+        let rest = self.data + self.padding;
+        self.data = 0;
+        self.padding = 0;
         let skipped = io::copy(&mut self.source.by_ref().take(rest), &mut io::sink())?;
         self.position += skipped;
         // Some builders end the stream directly after the last file's data, and Docker accepts that.
@@ -181,7 +184,8 @@ impl Extension {
                 .and_then(|record| record.strip_suffix(b"\n"))
                 .ok_or_else(broken)?;
             let equals = record.iter().position(|&b| b == b'=').ok_or_else(broken)?;
-            let (key, value) = (&record[..equals], &record[equals + 1..]);
+            let key = &record[..equals];
+            let value = &record[equals + 1..];
             bytes = &bytes[length..];
             if key.starts_with(b"GNU.sparse.") {
                 return Err(malformed(

@@ -94,7 +94,9 @@ impl Root {
                 .map(|part| PathBuf::from(&part))
                 .collect::<Vec<_>>()
         };
-        let (mut resolved, mut pending, mut links) = (PathBuf::from("/"), reversed(path), 0);
+        let mut resolved = PathBuf::from("/");
+        let mut pending = reversed(path);
+        let mut links = 0;
         while let Some(part) = pending.pop() {
             if part == Path::new("..") {
                 resolved.pop();
@@ -135,11 +137,12 @@ impl Root {
         self.ensure_directory(path, owner, mode).map(drop)
     }
 
-    pub(super) fn ensure_directory(&self, path: &Path, (uid, gid): (u32, u32), mode: u32) -> io::Result<DirFd> {
+    pub(super) fn ensure_directory(&self, path: &Path, owner: (u32, u32), mode: u32) -> io::Result<DirFd> {
         match self.directory(path) {
             Err(Errno::NOENT) => {}
             opened => return Ok(opened?),
         }
+        let (uid, gid) = owner;
         let metadata = Entry {
             uid,
             gid,

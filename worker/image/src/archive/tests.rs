@@ -51,7 +51,8 @@ fn put(root: &Root, destination: &str, archive: LayerBuilder) -> Result<(), Arch
 
 /// Archives everything below `path`.
 fn get(root: &Root, path: &str) -> Vec<u8> {
-    let (mut walk, mut writer) = (root.walk(Path::new(path)).unwrap(), TarWriter::new(Vec::new()));
+    let mut walk = root.walk(Path::new(path)).unwrap();
+    let mut writer = TarWriter::new(Vec::new());
     walk.next_entry().unwrap();
     while let Some(found) = walk.next_entry().unwrap() {
         writer.append_found(found).unwrap();
@@ -200,7 +201,8 @@ fn directories_merge_and_other_entries_replace() {
 #[test]
 fn links_and_dots_stay_inside_the_root() {
     let scratch = Scratch::new();
-    let (root, outside) = (scratch.root("root"), scratch.directory("outside"));
+    let root = scratch.root("root");
+    let outside = scratch.directory("outside");
     fs::write(outside.join("secret"), "secret").unwrap();
     symlink(&outside, scratch.directory("root").join("absolute")).unwrap();
     put(
@@ -252,12 +254,11 @@ fn links_and_dots_stay_inside_the_root() {
 #[test]
 fn a_directory_that_is_swapped_for_a_symlink_never_leads_outside() {
     let scratch = Scratch::new();
-    let (root, outside) = (scratch.root("root"), scratch.directory("outside"));
+    let root = scratch.root("root");
+    let outside = scratch.directory("outside");
     fs::write(outside.join("secret"), "secret").unwrap();
-    let (directory, link) = (
-        scratch.directory("root/top/swapped"),
-        scratch.directory("root").join("link"),
-    );
+    let directory = scratch.directory("root/top/swapped");
+    let link = scratch.directory("root").join("link");
     symlink(&outside, &link).unwrap();
     let is_done = AtomicBool::new(false);
     let copy = || {
@@ -365,7 +366,8 @@ fn a_layer_reproduces_an_overlay_with_metacopy_and_redirects() {
     };
     let scratch = Scratch::new();
     check_layer(&scratch, |lower, upper, work| {
-        let (context, on) = (fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC).unwrap(), Path::new("on"));
+        let context = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC).unwrap();
+        let on = Path::new("on");
         for (key, value) in [
             ("lowerdir", lower),
             ("upperdir", upper),

@@ -138,8 +138,12 @@ impl Found {
 
     /// Opens the file if the entry has data.
     pub(super) fn data(&self) -> Result<Option<File>, ArchiveError> {
-        let opened = (self.entry.size > 0).then(|| self.open()).transpose();
-        opened.map_err(|error| ArchiveError::file(&self.entry.path, error))
+        if self.entry.size == 0 {
+            return Ok(None);
+        }
+        self.open()
+            .map(Some)
+            .map_err(|error| ArchiveError::file(&self.entry.path, error))
     }
 
     /// Reads one of overlayfs's own attributes, which the entry omits.
@@ -155,7 +159,9 @@ impl HardLinks {
         let entry = &mut found.entry;
         match self.0.entry(inode) {
             hash_map::Entry::Occupied(first) if *first.get() != entry.path => {
-                (entry.kind, entry.link, entry.size) = (EntryKind::HardLink, first.get().clone(), 0);
+                entry.kind = EntryKind::HardLink;
+                entry.link = first.get().clone();
+                entry.size = 0;
             }
             slot => {
                 slot.or_insert_with(|| entry.path.clone());
@@ -186,8 +192,11 @@ pub(crate) fn describe(handle: impl AsFd, stat: &Stat, path: Vec<u8>) -> Result<
     match kind {
         EntryKind::Symlink => entry.link = rustix::fs::readlinkat(&handle, "", Vec::new())?.into_bytes(),
         EntryKind::Directory => entry.xattrs = portable_xattrs(&handle)?,
-        EntryKind::File => (entry.size, entry.xattrs) = (stat.st_size.cast_unsigned(), portable_xattrs(&handle)?),
-        _ => {}
+        EntryKind::File => {
+            entry.size = stat.st_size.cast_unsigned();
+            entry.xattrs = portable_xattrs(&handle)?;
+        }
+        EntryKind::HardLink | EntryKind::CharDevice | EntryKind::BlockDevice | EntryKind::Fifo => {}
     }
     Ok(entry)
 }
@@ -257,25 +266,20 @@ pub(super) fn list(directory: impl AsFd) -> Result<Vec<Vec<u8>>, Errno> {
 /// Returns whether a file is in /proc, /sys or a similar file system. The kernel generates such a file for its reader,
 /// and the daemon may see more than the container.
 pub(super) fn is_kernel_file_system(handle: impl AsFd) -> Result<bool, Errno> {
-    use nix::sys::statfs::{
-        BPF_FS_MAGIC, CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC, DEBUGFS_MAGIC, PROC_SUPER_MAGIC, SECURITYFS_MAGIC,
-        SYSFS_MAGIC, TRACEFS_MAGIC, fstatfs,
-    };
-    let kind = fstatfs(handle)
-        .map_err(|error| Errno::from_raw_os_error(error as i32))?
-        .filesystem_type();
-    Ok([
-        PROC_SUPER_MAGIC,
-        SYSFS_MAGIC,
-        CGROUP_SUPER_MAGIC,
-        CGROUP2_SUPER_MAGIC,
-        DEBUGFS_MAGIC,
-        TRACEFS_MAGIC,
-        SECURITYFS_MAGIC,
-        BPF_FS_MAGIC,
-    ]
-    .contains(&kind))
+    Ok(KERNEL_FILE_SYSTEMS.contains(&rustix::fs::fstatfs(handle)?.f_type))
 }
+
+/// The magic numbers of the file systems whose files the kernel generates. See statfs(2).
+const KERNEL_FILE_SYSTEMS: [rustix::fs::FsWord; 8] = [
+    libc::PROC_SUPER_MAGIC,
+    libc::SYSFS_MAGIC,
+    libc::CGROUP_SUPER_MAGIC,
+    libc::CGROUP2_SUPER_MAGIC,
+    libc::DEBUGFS_MAGIC,
+    libc::TRACEFS_MAGIC,
+    libc::SECURITYFS_MAGIC,
+    libc::BPF_FS_MAGIC,
+];
 
 /// The kernel's size limit for a list of attribute names and for one value.
 const XATTR_BYTES_MAX: usize = 64 << 10;

@@ -92,7 +92,8 @@ impl<W: Write> TarWriter<W> {
             records.extend(pax_record(&[b"SCHILY.xattr.", key.as_slice()].concat(), value));
         }
         if !records.is_empty() {
-            let (pax, length) = (Entry::new(EntryKind::File, ""), records.len() as u64);
+            let pax = Entry::new(EntryKind::File, "");
+            let length = records.len() as u64;
             self.out
                 .write_all(header(&pax, b"PaxHeader", EntryType::XHeader, length)?.as_bytes())?;
             self.out.write_all(&records)?;

@@ -87,9 +87,11 @@ impl ImageStore {
                 .with(|users| Arc::clone(users.entry(name.clone()).or_default()));
             let directory = inner.paths.cache().join(&name);
             let mut record = DirectoryRecord::read(&inner.paths, &name);
-            record.iter_mut().for_each(|record| record.usage.touch());
+            if let Some(record) = &mut record {
+                record.usage.touch();
+            }
             let created = create(&inner.paths, &directory, &record.unwrap_or(new));
-            let is_new = created.map_err(|e| ImageError::storage("create", &directory, e))?;
+            let is_new = created.map_err(|error| ImageError::storage("create", &directory, error))?;
             Ok(CacheDirectory {
                 path: directory.join(DATA),
                 is_new,
@@ -122,7 +124,8 @@ impl DirectoryRecord {
 /// Writes the record, and returns whether the data directory had to be created.
 fn create(paths: &Paths, directory: &Path, record: &DirectoryRecord) -> io::Result<bool> {
     fs::create_dir_all(directory)?;
-    let (temp, bytes) = (TempPath::new(paths.temp_path("cache")), serde_json::to_vec(record)?);
+    let temp = TempPath::new(paths.temp_path("cache"));
+    let bytes = serde_json::to_vec(record)?;
     state_file::replace_via(temp.path(), &directory.join(RECORD), &bytes, Durability::Unsynced)?;
     let data = directory.join(DATA);
     match fs::create_dir(&data) {

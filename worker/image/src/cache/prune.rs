@@ -156,7 +156,8 @@ impl Inner {
         let items = self.cache_items()?;
         let used = items.iter().map(|item| item.entry.reclaimable()).sum();
         let mut excess = options.excess(used, self.disk_space()?.free);
-        let (mut pruned, mut keys) = (Vec::new(), BTreeSet::new());
+        let mut pruned = Vec::new();
+        let mut keys = BTreeSet::new();
         for item in items
             .into_iter()
             .filter(|item| options.allows(&item.entry) && matches(&item.entry))

@@ -101,11 +101,9 @@ impl StepCache {
     }
 
     pub(crate) fn add_references(&self, referenced: &mut Referenced) {
-        self.lock()
-            .by_key
-            .values()
-            .flat_map(|step| &step.layers)
-            .for_each(|layer| layer.add_references(referenced));
+        for layer in self.lock().by_key.values().flat_map(|step| &step.layers) {
+            layer.add_references(referenced);
+        }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Steps> {
@@ -186,7 +184,8 @@ impl Inner {
         steps.unsaved_since = None;
         drop(steps);
         let path = self.paths.build_cache();
-        let bytes = serde_json::to_vec(&file).map_err(|e| ImageError::malformed("build cache", e.to_string()))?;
+        let bytes =
+            serde_json::to_vec(&file).map_err(|error| ImageError::malformed("build cache", error.to_string()))?;
         let written = files::replace(&path, &bytes, self.paths.temp_path("cache"));
         if written.is_err() {
             self.steps.lock().unsaved_since = Some(Instant::now());

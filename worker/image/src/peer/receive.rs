@@ -8,7 +8,7 @@ use tokio::{
     sync::{Mutex, mpsc},
 };
 
-use super::wire::{self, CONFIG_TYPE, Reply, Request};
+use super::wire::{self, CONFIG_TYPE, PeerRequest, Reply};
 use crate::{
     config::PullOrigin,
     content::LayerBlob,
@@ -53,7 +53,8 @@ impl ImageStore {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let sender = ProgressSender::default();
-        let (peer, progress) = (Peer(Mutex::new(stream)), sender.clone());
+        let peer = Peer(Mutex::new(stream));
+        let progress = sender.clone();
         sender
             .forward(
                 out,
@@ -97,10 +98,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Peer<S> {
         }
         // A name with the digest of a manifest means that a registry has it.
         let is_named = in_registry || resolved.manifests.is_empty();
-        let name = wanted
-            .repository
-            .filter(|_| is_named)
-            .map(|repository| repository.at_digest(wanted.digest));
+        let name = match wanted.repository {
+            Some(repository) if is_named => Some(repository.at_digest(wanted.digest)),
+            Some(_) | None => None,
+        };
         let id = fetch
             .install(resolved, Vec::from_iter(name.clone()), wanted.origin)
             .await?;
@@ -108,13 +109,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Peer<S> {
             installer.store.inner.emit_transfer("pull", &id, name);
         }
         let mut stream = self.0.into_inner();
-        wire::write(&mut stream, &Request::Done).await?;
+        wire::write(&mut stream, &PeerRequest::Done).await?;
         Ok((id, stream))
     }
 
     async fn layers(&self, id: ImageId) -> Result<(Vec<LayerBlob>, bool), ImageError> {
         let mut stream = self.0.lock().await;
-        wire::write(&mut *stream, &Request::Layers(id.clone())).await?;
+        wire::write(&mut *stream, &PeerRequest::Layers(id.clone())).await?;
         match wire::read(&mut *stream, limits::PEER_STALL_TIMEOUT).await? {
             Reply::Layers { layers, in_registry } => Ok((layers, in_registry)),
             _ => Err(missing(&id.0)),
@@ -163,18 +164,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Source for Peer<S> {
             });
         }
         let mut hasher = Hasher::new(blob.digest.algorithm());
-        let (mut buffer, mut received) = (vec![0; limits::WRITE_BUFFER_BYTES], 0);
+        let mut buffer = vec![0; limits::WRITE_BUFFER_BYTES];
+        let mut received = 0;
         while received < size {
             let block = &mut buffer[..(size - received).min(limits::WRITE_BUFFER_BYTES as u64) as usize];
             wire::read_bytes(&mut *stream, block).await?;
             file.write_all(block)
                 .await
-                .map_err(|e| ImageError::storage("write", path, e))?;
+                .map_err(|error| ImageError::storage("write", path, error))?;
             hasher.update(block);
             received += block.len() as u64;
             report(DownloadEvent::Bytes(received));
         }
-        file.flush().await.map_err(|e| ImageError::storage("write", path, e))?;
+        file.flush()
+            .await
+            .map_err(|error| ImageError::storage("write", path, error))?;
         verify("layer", &blob.digest, hasher)
     }
 
@@ -188,7 +192,7 @@ async fn request_blob<S>(stream: &mut S, digest: &Digest, limit: u64) -> Result<
 where
     S: AsyncRead + AsyncWrite + Unpin + Send,
 {
-    wire::write(stream, &Request::Blob(digest.clone())).await?;
+    wire::write(stream, &PeerRequest::Blob(digest.clone())).await?;
     match wire::read(stream, limits::PEER_STALL_TIMEOUT).await? {
         Reply::Blob { media_type, size } if size <= limit => Ok((media_type, size)),
         Reply::Blob { .. } => Err(ImageError::TooLarge {

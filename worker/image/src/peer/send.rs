@@ -5,7 +5,7 @@ use std::pin::pin;
 use futures_util::TryStreamExt as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::wire::{self, CONFIG_TYPE, Reply, Request};
+use super::wire::{self, CONFIG_TYPE, PeerRequest, Reply};
 use crate::{digest::Digest, error::ImageError, gzip, index::StoredImage, limits, store::ImageStore};
 
 impl ImageStore {
@@ -18,7 +18,8 @@ impl ImageStore {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send,
     {
-        let (mut images, mut leases) = (Vec::new(), Vec::new());
+        let mut images = Vec::new();
+        let mut leases = Vec::new();
         for image in self.snapshot().sendable(digest) {
             // The image may have been removed since it was listed.
             if let Ok((image, lease)) = self.inner.lease_image(&image.stored.id) {
@@ -28,8 +29,8 @@ impl ImageStore {
         }
         let missing = loop {
             match wire::read(stream, limits::PEER_IDLE_TIMEOUT).await? {
-                Request::Done => return Ok(()),
-                Request::Layers(id) => {
+                PeerRequest::Done => return Ok(()),
+                PeerRequest::Layers(id) => {
                     let Some(image) = images.iter().find(|image| image.id == id) else {
                         break id.0;
                     };
@@ -37,7 +38,7 @@ impl ImageStore {
                     let in_registry = self.snapshot().registry_digests().contains(digest);
                     wire::write(stream, &Reply::Layers { layers, in_registry }).await?;
                 }
-                Request::Blob(wanted) => {
+                PeerRequest::Blob(wanted) => {
                     let Some(media_type) = images.iter().find_map(|image| media_type(image, &wanted)) else {
                         break wanted;
                     };

@@ -16,7 +16,7 @@ use crate::{
 pub(crate) const CONFIG_TYPE: &str = "application/vnd.oci.image.config.v1+json";
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Request {
+pub(crate) enum PeerRequest {
     Blob(Digest),
     Layers(ImageId),
     /// The image is installed. It has no reply.

@@ -7,6 +7,7 @@ use hyper::{
     HeaderMap, Method, StatusCode, Uri,
     header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE},
 };
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use shoal_syntax::go_json::decode_reply;
 
@@ -188,7 +189,9 @@ impl Authenticator<'_> {
             response,
             redirected_to,
         } = self.transport.follow(self.endpoint, url, &request).await?;
-        if let Some(target) = redirected_to.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
+        if let Some(target) = redirected_to
+            && response.status() == StatusCode::UNAUTHORIZED
+        {
             return Err(transport::withheld_credentials(&host, &target));
         }
         if !response.status().is_success() {
@@ -285,23 +288,13 @@ fn parameters(text: &str) -> Vec<(String, String)> {
 pub(super) fn query(pairs: &[(&str, &str)]) -> String {
     let filled = pairs.iter().filter(|(_, value)| !value.is_empty());
     filled
-        .map(|(key, value)| format!("{key}={}", escape(value)))
+        .map(|(key, value)| format!("{key}={}", utf8_percent_encode(value, ESCAPED_IN_QUERY)))
         .collect::<Vec<_>>()
         .join("&")
 }
 
-fn escape(text: &str) -> String {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_' | b'~');
-    text.bytes()
-        .map(|b| {
-            if plain(b) {
-                char::from(b).to_string()
-            } else {
-                format!("%{b:02X}")
-            }
-        })
-        .collect()
-}
+/// All bytes except the unreserved characters of RFC 3986.
+const ESCAPED_IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 #[cfg(test)]
 mod tests {

@@ -117,56 +117,15 @@ impl Fetch<'_> {
     /// Makes one request for the rest of the blob, starting where the previous one stopped.
     async fn attempt_download(&self, endpoint_index: usize, partial: &mut Partial<'_>) -> Result<(), Failure> {
         if partial.length < self.descriptor.size {
-            let mut headers = HeaderMap::new();
-            if partial.length > 0
-                && let Ok(range) = HeaderValue::from_str(&format!("bytes={}-", partial.length))
-            {
-                headers.insert(RANGE, range);
-            }
-            let offset = partial.length;
-            let response = match self
-                .session
-                .request(
-                    endpoint_index,
-                    (Method::GET, self.session.blob_path(&self.descriptor.digest)),
-                    headers,
-                    None,
-                )
-                .await
-            {
-                Err(Failure {
-                    error: ImageError::UnexpectedStatus { status: 416, .. },
-                    ..
-                }) => {
-                    // The registry rejected the range, so restart from the beginning.
-                    partial
-                        .restart(&self.descriptor.digest)
-                        .await
-                        .map_err(Failure::permanent)?;
-                    return Err(Failure::transient(self.truncated(endpoint_index, offset)));
-                }
-                outcome => outcome?,
-            };
-            let continues = response.status() == StatusCode::PARTIAL_CONTENT
-                && response
-                    .headers()
-                    .get(CONTENT_RANGE)
-                    .and_then(|value| value.to_str().ok())
-                    .is_some_and(|range| range.starts_with(&format!("bytes {offset}-")));
-            if offset > 0 && !continues {
-                partial
-                    .restart(&self.descriptor.digest)
-                    .await
-                    .map_err(Failure::permanent)?;
-            }
-            self.receive(endpoint_index, response.into_body(), partial).await?;
+            let body = self.request_rest(endpoint_index, partial).await?;
+            self.receive(endpoint_index, body, partial).await?;
         }
         (self.report)(DownloadEvent::Verifying);
         partial
             .file
             .flush()
             .await
-            .map_err(|e| Failure::permanent(ImageError::storage("write", partial.path, e)))?;
+            .map_err(|error| Failure::permanent(ImageError::storage("write", partial.path, error)))?;
         let actual = partial.hasher.clone().finish();
         if actual == self.descriptor.digest {
             return Ok(());
@@ -175,12 +134,48 @@ impl Fetch<'_> {
             .restart(&self.descriptor.digest)
             .await
             .map_err(Failure::permanent)?;
-        let (expected, actual) = (self.descriptor.digest.to_string(), actual.to_string());
+        let expected = self.descriptor.digest.to_string();
+        let actual = actual.to_string();
         Err(Failure::corrupt(ImageError::DigestMismatch {
             what: "layer",
             expected,
             actual,
         }))
+    }
+
+    /// Requests the bytes that `partial` lacks. Empties `partial` if the registry cannot continue there.
+    async fn request_rest(&self, endpoint_index: usize, partial: &mut Partial<'_>) -> Result<Incoming, Failure> {
+        let digest = &self.descriptor.digest;
+        let offset = partial.length;
+        let mut headers = HeaderMap::new();
+        if offset > 0
+            && let Ok(range) = HeaderValue::from_str(&format!("bytes={offset}-"))
+        {
+            headers.insert(RANGE, range);
+        }
+        let path = self.session.blob_path(digest);
+        let outcome = self
+            .session
+            .request(endpoint_index, Method::GET, path, headers, None)
+            .await;
+        if let Err(failure) = &outcome
+            && matches!(failure.error, ImageError::UnexpectedStatus { status: 416, .. })
+        {
+            // The registry rejected the range, so restart from the beginning.
+            partial.restart(digest).await.map_err(Failure::permanent)?;
+            return Err(Failure::transient(self.truncated(endpoint_index, offset)));
+        }
+        let response = outcome?;
+        let range = response
+            .headers()
+            .get(CONTENT_RANGE)
+            .and_then(|value| value.to_str().ok());
+        let continues = response.status() == StatusCode::PARTIAL_CONTENT
+            && range.is_some_and(|range| range.starts_with(&format!("bytes {offset}-")));
+        if offset > 0 && !continues {
+            partial.restart(digest).await.map_err(Failure::permanent)?;
+        }
+        Ok(response.into_body())
     }
 
     async fn receive(
@@ -189,7 +184,7 @@ impl Fetch<'_> {
         mut body: Incoming,
         partial: &mut Partial<'_>,
     ) -> Result<(), Failure> {
-        let registry = &self.session.endpoints[endpoint_index].0.authority;
+        let registry = &self.session.endpoint(endpoint_index).authority;
         let mut reported = partial.length;
         loop {
             let frame = match tokio::time::timeout(limits::STALL_TIMEOUT, body.frame()).await {
@@ -236,7 +231,7 @@ impl Fetch<'_> {
     }
 
     fn truncated(&self, endpoint_index: usize, actual: u64) -> ImageError {
-        tracing::debug!(registry = self.session.endpoints[endpoint_index].0.authority, digest = %self.descriptor.digest, actual, "layer download was truncated");
+        tracing::debug!(registry = self.session.endpoint(endpoint_index).authority, digest = %self.descriptor.digest, actual, "layer download was truncated");
         ImageError::SizeMismatch {
             what: "layer",
             expected: self.descriptor.size,
@@ -260,7 +255,7 @@ impl<'a> Partial<'a> {
         self.file
             .write_all(bytes)
             .await
-            .map_err(|e| ImageError::storage("write", self.path, e))?;
+            .map_err(|error| ImageError::storage("write", self.path, error))?;
         self.hasher.update(bytes);
         self.length += bytes.len() as u64;
         Ok(())
@@ -274,7 +269,9 @@ impl<'a> Partial<'a> {
             self.file.get_mut().rewind().await?;
             self.file.get_mut().set_len(0).await
         };
-        rewind.await.map_err(|e| ImageError::storage("write", self.path, e))
+        rewind
+            .await
+            .map_err(|error| ImageError::storage("write", self.path, error))
     }
 }
 

@@ -91,7 +91,8 @@ impl Service<Uri> for Connector {
             }
             Self::Proxy(proxy, to_proxy) => (proxy, to_proxy),
         };
-        let (address, is_proxied) = (proxy.uri().clone(), url.scheme_str() == Some("http"));
+        let address = proxy.uri().clone();
+        let is_proxied = url.scheme_str() == Some("http");
         let connecting = if is_proxied {
             to_proxy.call(address.clone())
         } else {

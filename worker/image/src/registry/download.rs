@@ -10,6 +10,7 @@ use hyper::{
     body::Incoming,
     header::{CONTENT_DISPOSITION, CONTENT_TYPE, LAST_MODIFIED},
 };
+use percent_encoding::percent_decode_str;
 use shoal_syntax::human::byte_size;
 use time::{OffsetDateTime, format_description::well_known::Rfc2822};
 use tokio::io::{AsyncWriteExt as _, BufWriter};
@@ -54,7 +55,11 @@ impl ImageStore {
     /// # Errors
     /// Fails if the URL is malformed, the server fails or is unreachable, or a disk operation fails.
     pub async fn download(&self, url: &str, to: &Path) -> Result<Downloaded, ImageError> {
-        let (text, auth) = split_credentials(url.split('#').next().unwrap_or_default());
+        let without_fragment = url.split('#').next().unwrap_or_default();
+        let (text, auth) = match split_credentials(without_fragment) {
+            Some((text, auth)) => (text, Some(auth)),
+            None => (without_fragment.to_owned(), None),
+        };
         let url = url::parse(&text, "").map_err(|_| failed(&text, "it is not a valid HTTP or HTTPS URL"))?;
         let mut transport = Transport::new(Arc::clone(&self.inner.registries), self.policy());
         transport.verifies_all = true;
@@ -128,7 +133,8 @@ impl Download<'_> {
         files::remove_file(self.to).map_err(Failure::permanent)?;
         let file = tokio::fs::File::from(files::create_private(self.to).map_err(unwritable)?);
         let mut file = BufWriter::with_capacity(limits::WRITE_BUFFER_BYTES, file);
-        let (mut hasher, mut size) = (Hasher::new(Algorithm::Sha256), 0);
+        let mut hasher = Hasher::new(Algorithm::Sha256);
+        let mut size = 0;
         loop {
             let frame = tokio::time::timeout(limits::STALL_TIMEOUT, body.frame()).await;
             let frame = frame.map_err(|_| Failure::transient(self.failed("the server stopped sending")))?;
@@ -164,32 +170,18 @@ fn failed(url: &str, reason: &str) -> ImageError {
     }
 }
 
-/// Separates `user:password@` from a URL.
-fn split_credentials(url: &str) -> (String, Option<RegistryAuth>) {
-    let split = || {
-        let (scheme, rest) = url.split_once("://")?;
-        let at = rest.split(['/', '?']).next()?.rfind('@')?;
-        let (user, password) = rest[..at].split_once(':').unwrap_or((&rest[..at], ""));
-        Some((
-            format!("{scheme}://{}", &rest[at + 1..]),
-            Some(RegistryAuth::basic(unescape(user), unescape(password))),
-        ))
-    };
-    split().unwrap_or_else(|| (url.to_owned(), None))
-}
-
-fn unescape(text: &str) -> String {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        let escaped = part
-            .split_at_checked(2)
-            .and_then(|(hex, rest)| Some((u8::from_str_radix(hex, 16).ok()?, rest)));
-        let (byte, rest) = escaped.unwrap_or((b'%', part));
-        bytes.push(byte);
-        bytes.extend(rest.as_bytes());
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+/// Separates `user:password@` from a URL. Returns `None` if it has no such part.
+fn split_credentials(url: &str) -> Option<(String, RegistryAuth)> {
+    let (scheme, rest) = url.split_once("://")?;
+    let authority = rest.split(['/', '?']).next()?;
+    let (user_info, _) = authority.rsplit_once('@')?;
+    let from_host = &rest[user_info.len() + 1..];
+    let (user, password) = user_info.split_once(':').unwrap_or((user_info, ""));
+    let auth = RegistryAuth::basic(
+        percent_decode_str(user).decode_utf8_lossy(),
+        percent_decode_str(password).decode_utf8_lossy(),
+    );
+    Some((format!("{scheme}://{from_host}"), auth))
 }
 
 fn file_name(headers: &HeaderMap) -> Option<String> {

@@ -98,7 +98,8 @@ impl ErrorResponse {
     /// Converts the response to an error. `repository` is the familiar name, and `wanted` is the requested manifest, if
     /// any.
     pub(super) fn error(&self, registry: &str, repository: &str, request: &str, wanted: Option<&str>) -> ImageError {
-        let (registry, detail) = (registry.to_owned(), self.detail.clone());
+        let registry = registry.to_owned();
+        let detail = self.detail.clone();
         match (self.status.as_u16(), self.code.as_str(), wanted) {
             (429, _, _) => ImageError::RateLimited { registry, detail },
             (401 | 403, _, _) | (404, "NAME_UNKNOWN", _) => ImageError::AccessDenied {

@@ -10,8 +10,14 @@ use std::{
 
 use crate::limits;
 
-/// A registry's authority and a user name, which is `None` for anonymous requests.
-pub(super) type Account = (String, Option<String>);
+/// Whose requests a registry counts.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Account {
+    /// The registry's authority.
+    pub(super) registry: String,
+    /// `None` for anonymous requests.
+    pub(super) username: Option<String>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct RateLimits {
@@ -75,7 +81,15 @@ mod tests {
 
     #[test]
     fn pauses_grow_until_a_download_succeeds() {
-        let (rate_limits, account) = (RateLimits::default(), ("r.test".to_owned(), None));
+        let rate_limits = RateLimits::default();
+        let account = Account {
+            registry: "r.test".to_owned(),
+            username: None,
+        };
+        let other_account = Account {
+            username: Some("user".to_owned()),
+            ..account.clone()
+        };
         let mut now = Instant::now();
         let mut pause_after = |retry_after: Option<u64>, is_reset: bool| {
             if is_reset {
@@ -85,10 +99,7 @@ mod tests {
             for _ in 0..2 {
                 rate_limits.record(account.clone(), "", retry_after.map(Duration::from_secs), now);
             }
-            assert_eq!(
-                rate_limits.remaining(&("r.test".to_owned(), Some("user".to_owned())), now),
-                None
-            );
+            assert_eq!(rate_limits.remaining(&other_account, now), None);
             let (pause, _) = rate_limits.remaining(&account, now).unwrap();
             now += pause;
             assert_eq!(rate_limits.remaining(&account, now), None);

@@ -11,8 +11,13 @@ use crate::{error::ImageError, limits};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Retry {
     Never,
-    /// Maximum total attempts, and the delay that the registry requested, if any.
-    UpTo(u32, Option<Duration>),
+    /// Retry with exponential backoff.
+    UpTo {
+        /// The total, including the first.
+        attempts: u32,
+        /// The delay that the registry requested, which replaces the backoff.
+        retry_after: Option<Duration>,
+    },
     /// The total attempts that the operator has set.
     Configured(u32),
 }
@@ -34,15 +39,16 @@ impl Failure {
 
     /// Waits out an outage of a registry that has already answered. `attempts` is the operator's limit.
     pub(super) fn during_transfer(mut self, attempts: Option<u32>) -> Self {
-        let Retry::UpTo(_, retry_after) = self.retry else {
+        let Retry::UpTo { retry_after, .. } = self.retry else {
             return self;
         };
         self.retry = match (&self.error, attempts) {
             (ImageError::DigestMismatch { .. } | ImageError::RateLimited { .. }, _) => self.retry,
             (_, Some(attempts)) => Retry::Configured(attempts),
-            (ImageError::Unreachable { .. } | ImageError::UnexpectedStatus { .. }, None) => {
-                Retry::UpTo(limits::TRANSFER_ATTEMPTS_MAX, retry_after)
-            }
+            (ImageError::Unreachable { .. } | ImageError::UnexpectedStatus { .. }, None) => Retry::UpTo {
+                attempts: limits::TRANSFER_ATTEMPTS_MAX,
+                retry_after,
+            },
             (_, None) => self.retry,
         };
         self
@@ -51,14 +57,20 @@ impl Failure {
     pub(super) fn corrupt(error: ImageError) -> Self {
         Self {
             error,
-            retry: Retry::UpTo(limits::CORRUPT_ATTEMPTS_MAX, None),
+            retry: Retry::UpTo {
+                attempts: limits::CORRUPT_ATTEMPTS_MAX,
+                retry_after: None,
+            },
         }
     }
 
     pub(super) fn transient(error: ImageError) -> Self {
         Self {
             error,
-            retry: Retry::UpTo(limits::ATTEMPTS_MAX, None),
+            retry: Retry::UpTo {
+                attempts: limits::ATTEMPTS_MAX,
+                retry_after: None,
+            },
         }
     }
 }
@@ -76,17 +88,22 @@ impl From<RequestError> for Failure {
         } else {
             limits::ATTEMPTS_MAX
         };
-        let is_transient = matches!(
-            failure.error,
-            ImageError::Unreachable { .. } | ImageError::Stalled { .. } | ImageError::RateLimited { .. }
-        ) || matches!(failure.error, ImageError::UnexpectedStatus { status, .. } if status >= 500);
+        let is_transient = match &failure.error {
+            ImageError::Unreachable { .. } | ImageError::Stalled { .. } | ImageError::RateLimited { .. } => true,
+            ImageError::UnexpectedStatus { status, .. } => *status >= 500,
+            _ => false,
+        };
+        let retry = if is_transient {
+            Retry::UpTo {
+                attempts,
+                retry_after: None,
+            }
+        } else {
+            Retry::Never
+        };
         Self {
             error: failure.error,
-            retry: if is_transient {
-                Retry::UpTo(attempts, None)
-            } else {
-                Retry::Never
-            },
+            retry,
         }
     }
 }
@@ -120,16 +137,16 @@ pub(super) async fn retrying<T, F: Future<Output = Result<T, Failure>>>(
 /// Returns the delay after the given failed attempt, or `None` if no attempts remain.
 pub(super) fn retry_delay(attempt: u32, retry: Retry) -> Option<Duration> {
     match retry {
-        Retry::UpTo(attempts, retry_after) if attempt < attempts => {
-            let doubled = limits::BACKOFF_FIRST
-                .saturating_mul(1 << (attempt - 1).min(16))
-                .min(limits::BACKOFF_MAX);
-            // Add jitter so that workers that failed together do not retry together.
-            let jittered = doubled.mul_f64(rand::rng().random_range(0.75..1.25));
-            Some(retry_after.map_or(jittered, |requested| requested.min(limits::RETRY_AFTER_MAX)))
-        }
+        Retry::UpTo { attempts, retry_after } if attempt < attempts => match retry_after {
+            Some(requested) => Some(requested.min(limits::RETRY_AFTER_MAX)),
+            None => {
+                // Add jitter so that workers that failed together do not retry together.
+                let jitter = rand::rng().random_range(0.75..1.25);
+                Some(limits::REQUEST_BACKOFF.delay(attempt - 1).mul_f64(jitter))
+            }
+        },
         Retry::Configured(attempts) if attempt < attempts => Some(limits::CONFIGURED_BACKOFF_STEP * attempt),
-        Retry::Never | Retry::UpTo(..) | Retry::Configured(_) => None,
+        Retry::Never | Retry::UpTo { .. } | Retry::Configured(_) => None,
     }
 }
 

@@ -47,7 +47,23 @@ pub(crate) struct Session {
     pub(super) has_answered: AtomicBool,
     auth: Option<RegistryAuth>,
     /// Mirrors first, the registry last.
-    pub(super) endpoints: Vec<(Endpoint, Mutex<Option<Grant>>)>,
+    pub(super) endpoints: Vec<SessionEndpoint>,
+}
+
+/// A registry or mirror, and the authorization that this session has for it.
+#[derive(Debug)]
+pub(super) struct SessionEndpoint {
+    pub(super) endpoint: Endpoint,
+    grant: Mutex<Option<Grant>>,
+}
+
+impl SessionEndpoint {
+    fn new(endpoint: Endpoint, grant: Option<Grant>) -> Self {
+        Self {
+            endpoint,
+            grant: Mutex::new(grant),
+        }
+    }
 }
 
 /// The answer to a challenge.
@@ -80,35 +96,30 @@ impl Session {
         } else {
             Vec::new()
         };
+        let mut endpoints = Vec::new();
+        if registry == "docker.io" {
+            endpoints.extend(Endpoint::for_mirrors(&policy).map(|mirror| SessionEndpoint::new(mirror, None)));
+        }
         let own = Endpoint::for_registry(registry, &policy, &addresses);
-        let mirrors: Vec<Endpoint> = if registry == "docker.io" {
-            Endpoint::for_mirrors(&policy).collect()
-        } else {
-            Vec::new()
-        };
-        let initial_authorization = auth.as_ref().and_then(|auth| {
-            (!auth.registry_token.is_empty())
-                .then(|| Authorization::bearer(&auth.registry_token))
-                .flatten()
-        });
-        let mut endpoints: Vec<_> = mirrors.into_iter().map(|mirror| (mirror, Mutex::new(None))).collect();
-        endpoints.push((
-            own,
-            Mutex::new(initial_authorization.map(|authorization| Grant {
-                authorization,
-                audience: None,
-            })),
-        ));
-        let (repository, familiar) = (reference.repository().to_owned(), reference.familiar_name());
+        endpoints.push(SessionEndpoint::new(own, auth.as_ref().and_then(initial_grant)));
         Self {
             transport: Transport::new(state, policy),
-            repository,
+            repository: reference.repository().to_owned(),
             scopes: Vec::new(),
-            familiar,
+            familiar: reference.familiar_name(),
             auth,
             endpoints,
             has_answered: AtomicBool::new(false),
         }
+    }
+
+    pub(super) fn endpoint(&self, endpoint_index: usize) -> &Endpoint {
+        &self.endpoints[endpoint_index].endpoint
+    }
+
+    /// Leaves only the registry itself, as the first endpoint.
+    pub(super) fn remove_mirrors(&mut self) {
+        self.endpoints.retain(|entry| !entry.endpoint.is_mirror);
     }
 
     /// Fetches the manifest or index for a tag or digest from the first endpoint that has it.
@@ -143,16 +154,9 @@ impl Session {
     /// Authenticates against the registry's `/v2/` endpoint, without a repository scope.
     pub(crate) async fn log_in(mut self) -> Result<(), ImageError> {
         self.repository.clear();
-        retrying(|| {
-            self.request(
-                self.endpoints.len() - 1,
-                (Method::GET, "/v2/".to_owned()),
-                HeaderMap::new(),
-                None,
-            )
-        })
-        .await
-        .map(drop)
+        let registry_index = self.endpoints.len() - 1;
+        retrying(|| self.request(registry_index, Method::GET, "/v2/".to_owned(), HeaderMap::new(), None)).await?;
+        Ok(())
     }
 
     /// Requests a manifest, unless the endpoint is rate limiting. Every pull and lookup starts with a manifest, so this
@@ -177,29 +181,35 @@ impl Session {
         }
         let path = format!("/v2/{}/manifests/{wanted}", self.repository);
         let familiar = reference.familiar();
-        self.request(endpoint_index, (method, path), headers, Some(&familiar))
-            .await
-            .map_err(|failure| {
-                let is_limited = matches!(failure.error, ImageError::RateLimited { .. });
-                self.rate_limit_failure(endpoint_index)
-                    .filter(|_| is_limited)
-                    .unwrap_or(failure)
-            })
+        let outcome = self
+            .request(endpoint_index, method, path, headers, Some(&familiar))
+            .await;
+        if let Err(failure) = &outcome
+            && matches!(failure.error, ImageError::RateLimited { .. })
+            && let Some(paused) = self.rate_limit_failure(endpoint_index)
+        {
+            return Err(paused);
+        }
+        outcome
     }
 
+    /// Returns a failure that says when requests resume, if they are paused after a 429 response.
     fn rate_limit_failure(&self, endpoint_index: usize) -> Option<Failure> {
         let account = self.account(endpoint_index);
         let (pause, detail) = self.transport.state.rate_limits.remaining(&account, Instant::now())?;
         let detail = format!("{detail} (requests resume in {:.0} s)", pause.as_secs_f64().ceil());
         let is_short = pause <= limits::RATE_LIMIT_WAIT_MAX;
         let retry = if is_short {
-            Retry::UpTo(limits::ATTEMPTS_MAX, Some(pause))
+            Retry::UpTo {
+                attempts: limits::ATTEMPTS_MAX,
+                retry_after: Some(pause),
+            }
         } else {
             Retry::Never
         };
         Some(Failure {
             error: ImageError::RateLimited {
-                registry: account.0,
+                registry: account.registry,
                 detail,
             },
             retry,
@@ -207,13 +217,17 @@ impl Session {
     }
 
     fn account(&self, endpoint_index: usize) -> Account {
-        let endpoint = &self.endpoints[endpoint_index].0;
-        let auth = self.auth.as_ref().filter(|_| !endpoint.is_mirror);
-        (endpoint.authority.clone(), auth.map(|auth| auth.username.clone()))
+        let endpoint = self.endpoint(endpoint_index);
+        // A mirror gets no credentials.
+        let auth = if endpoint.is_mirror { None } else { self.auth.as_ref() };
+        Account {
+            registry: endpoint.authority.clone(),
+            username: auth.map(|auth| auth.username.clone()),
+        }
     }
 
     async fn manifest_at(&self, endpoint_index: usize, reference: &Reference) -> Result<ManifestContent, Failure> {
-        let registry = self.endpoints[endpoint_index].0.authority.as_str();
+        let registry = self.endpoint(endpoint_index).authority.as_str();
         let response = self.request_manifest(endpoint_index, Method::GET, reference).await?;
         self.transport
             .state
@@ -275,16 +289,18 @@ impl Session {
         let response = self
             .request(
                 endpoint_index,
-                (Method::GET, self.blob_path(digest)),
+                Method::GET,
+                self.blob_path(digest),
                 HeaderMap::new(),
                 None,
             )
             .await?;
-        let registry = &self.endpoints[endpoint_index].0.authority;
+        let registry = &self.endpoint(endpoint_index).authority;
         let bytes = errors::read_body(registry, what, response.into_body(), limits::CONFIG_BYTES_MAX).await;
         let bytes = bytes.map_err(|error| Failure::from(RequestError::from(error)))?;
         if !digest.verifies(&bytes) {
-            let (expected, actual) = (digest.to_string(), Digest::sha256(&bytes).to_string());
+            let expected = digest.to_string();
+            let actual = Digest::sha256(&bytes).to_string();
             return Err(Failure::corrupt(ImageError::DigestMismatch { what, expected, actual }));
         }
         Ok(bytes)
@@ -292,7 +308,7 @@ impl Session {
 
     /// A mirror is not waited for, because the next endpoint has the blob too.
     pub(super) fn download_failure(&self, endpoint_index: usize, failure: Failure) -> Failure {
-        if self.endpoints[endpoint_index].0.is_mirror {
+        if self.endpoint(endpoint_index).is_mirror {
             return failure;
         }
         failure.during_transfer(self.transport.policy.download_attempts)
@@ -304,7 +320,7 @@ impl Session {
 
     /// Records an endpoint's error. The registry is tried last, so its error replaces those of mirrors.
     pub(super) fn record_error(&self, endpoint_index: usize, error: &ImageError, last: &mut Option<ImageError>) {
-        let endpoint = &self.endpoints[endpoint_index].0;
+        let endpoint = self.endpoint(endpoint_index);
         if endpoint.is_mirror {
             tracing::warn!(
                 mirror = endpoint.authority,
@@ -315,11 +331,12 @@ impl Session {
         *last = Some(error.clone());
     }
 
-    /// Sends an authorized request, given as a method and a path, to one endpoint. Records a 429 response.
+    /// Sends an authorized request to one endpoint, and records a 429 response. `wanted` names the image in errors.
     pub(super) async fn request(
         &self,
         endpoint_index: usize,
-        (method, path): (Method, String),
+        method: Method,
+        path: String,
         headers: HeaderMap,
         wanted: Option<&str>,
     ) -> Result<Response<Incoming>, Failure> {
@@ -344,7 +361,7 @@ impl Session {
         let outcome = self.authorized_request(endpoint_index, path, request, wanted).await;
         if let Err(Failure {
             error: ImageError::RateLimited { detail, .. },
-            retry: Retry::UpTo(_, retry_after),
+            retry: Retry::UpTo { retry_after, .. },
         }) = &outcome
         {
             self.transport
@@ -363,7 +380,7 @@ impl Session {
         mut request: RegistryRequest,
         wanted: Option<&str>,
     ) -> Result<Response<Incoming>, Failure> {
-        let (endpoint, slot) = &self.endpoints[endpoint_index];
+        let SessionEndpoint { endpoint, grant: slot } = &self.endpoints[endpoint_index];
         let mut used = slot.lock().await.clone();
         // A server that the registry merely points to gets no credentials, whatever it asks for.
         let mut answered = request
@@ -394,17 +411,9 @@ impl Session {
             let may_be_hidden = matches!(error_response.status.as_u16(), 401 | 403 | 404)
                 && challenge.is_none()
                 && redirected_to.is_none();
-            if may_be_hidden && !answered && used.is_none() && self.auth.is_some() && !endpoint.is_mirror {
-                let root = self
-                    .transport
-                    .send(endpoint, "/v2/", &RegistryRequest::default())
-                    .await?;
-                if root.redirected_to.is_none() {
-                    challenge = Challenge::from_headers(root.response.headers());
-                }
-                if let Some(Challenge::Bearer { scope, .. }) = &mut challenge {
-                    scope.clear();
-                }
+            let has_unused_credentials = used.is_none() && self.auth.is_some() && !endpoint.is_mirror;
+            if may_be_hidden && !answered && has_unused_credentials {
+                challenge = self.root_challenge(endpoint).await?;
             }
             if !answered && let Some(challenge) = challenge {
                 answered = true;
@@ -415,14 +424,31 @@ impl Session {
                     continue;
                 }
             }
-            if let Some(target) =
-                redirected_to.filter(|target| is_unauthorized && !shares_credentials(endpoint, target))
+            if is_unauthorized
+                && let Some(target) = redirected_to
+                && !shares_credentials(endpoint, &target)
             {
                 return Err(transport::withheld_credentials(&endpoint.authority, &target).into());
             }
             let request = format!("{} {path}", request.method);
             return Err(self.response_failure(endpoint, &error_response, &request, wanted));
         }
+    }
+
+    /// Returns the challenge of the registry's `/v2/` endpoint, without its scope. A redirect counts as no challenge.
+    async fn root_challenge(&self, endpoint: &Endpoint) -> Result<Option<Challenge>, Failure> {
+        let root = self
+            .transport
+            .send(endpoint, "/v2/", &RegistryRequest::default())
+            .await?;
+        if root.redirected_to.is_some() {
+            return Ok(None);
+        }
+        let mut challenge = Challenge::from_headers(root.response.headers());
+        if let Some(Challenge::Bearer { scope, .. }) = &mut challenge {
+            scope.clear();
+        }
+        Ok(challenge)
     }
 
     /// Answers a challenge. Concurrent requests that receive the same challenge share one token request.
@@ -436,7 +462,7 @@ impl Session {
         audience: Option<Uri>,
         used: Option<Grant>,
     ) -> Result<Option<Grant>, Failure> {
-        let (endpoint, slot) = &self.endpoints[endpoint_index];
+        let SessionEndpoint { endpoint, grant: slot } = &self.endpoints[endpoint_index];
         let mut current = slot.lock().await;
         if *current != used {
             return Ok(current.clone());
@@ -457,7 +483,7 @@ impl Session {
             endpoint,
             repository: &self.repository,
             scopes: &self.scopes,
-            auth: self.auth.as_ref().filter(|_| is_trusted),
+            auth: if is_trusted { self.auth.as_ref() } else { None },
         };
         let authorization =
             authenticator
@@ -491,12 +517,26 @@ impl Session {
             _ => response.error(&endpoint.authority, &self.familiar, request, wanted),
         };
         let retry = if response.is_transient() {
-            Retry::UpTo(limits::ATTEMPTS_MAX, response.retry_after)
+            Retry::UpTo {
+                attempts: limits::ATTEMPTS_MAX,
+                retry_after: response.retry_after,
+            }
         } else {
             Retry::Never
         };
         Failure { error, retry }
     }
+}
+
+/// Returns the grant for a bearer token that the user has supplied, which needs no challenge.
+fn initial_grant(auth: &RegistryAuth) -> Option<Grant> {
+    if auth.registry_token.is_empty() {
+        return None;
+    }
+    Some(Grant {
+        authorization: Authorization::bearer(&auth.registry_token)?,
+        audience: None,
+    })
 }
 
 /// Returns whether a registry that has moved to `url` still gets its credentials.

@@ -221,8 +221,11 @@ impl Transport {
 
     /// Returns whether a URL needs no valid certificate. An insecure endpoint covers the other ports of its host.
     pub(super) fn is_insecure(&self, endpoint: &Endpoint, url: &Uri) -> bool {
-        !self.verifies_all
-            && ((endpoint.insecure && endpoint.has_host_of(url)) || self.policy.is_insecure(authority_of(url), &[]))
+        if self.verifies_all {
+            return false;
+        }
+        let is_covered_by_endpoint = endpoint.insecure && endpoint.has_host_of(url);
+        is_covered_by_endpoint || self.policy.is_insecure(authority_of(url), &[])
     }
 
     async fn exchange(
@@ -240,33 +243,33 @@ impl Transport {
             .headers_mut()
             .insert(USER_AGENT, HeaderValue::from_static(AGENT));
         // Inside a tunnel, the header would reach the server.
-        let forwarder = proxy.filter(|_| !is_https(&url));
+        let forwarder = if is_https(&url) { None } else { proxy };
         if let Some(credentials) = forwarder.as_ref().and_then(Intercept::basic_auth) {
             request.headers_mut().insert(PROXY_AUTHORIZATION, credentials.clone());
         }
-        match (send_until_stalled(&client, request).await, forwarder) {
-            (Ok(Ok(response)), Some(proxy)) if response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
-                let error = ProxyError {
-                    proxy: proxy.uri().clone(),
-                    source: "proxy authorization required".into(),
-                };
-                Err(request_error(&url, error, true))
-            }
-            (Ok(Ok(response)), _) => Ok(response),
-            (Ok(Err(error)), _) => {
-                let at_connect = error.is_connect();
-                Err(request_error(&url, error, at_connect))
-            }
-            (Err(waited), _) => {
-                let (registry, seconds) = (authority_of(&url).to_owned(), waited.as_secs());
-                let error = ImageError::Stalled {
-                    registry,
+        let response = send_until_stalled(&client, request)
+            .await
+            .map_err(|failure| match failure {
+                SendError::Client(error) => {
+                    let at_connect = error.is_connect();
+                    request_error(&url, error, at_connect)
+                }
+                SendError::Stalled(waited) => RequestError::other(ImageError::Stalled {
+                    registry: authority_of(&url).to_owned(),
                     action: "waiting for its response",
-                    seconds,
-                };
-                Err(RequestError::other(error))
-            }
+                    seconds: waited.as_secs(),
+                }),
+            })?;
+        if let Some(proxy) = forwarder
+            && response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED
+        {
+            let error = ProxyError {
+                proxy: proxy.uri().clone(),
+                source: "proxy authorization required".into(),
+            };
+            return Err(request_error(&url, error, true));
         }
+        Ok(response)
     }
 
     async fn client(&self, endpoint: &Endpoint, url: &Uri, proxy: Option<Intercept>) -> Result<HttpClient, ImageError> {
@@ -330,11 +333,10 @@ impl Transport {
             authority
         };
         // A redirect could name the host `..`.
-        let roots = self
-            .policy
-            .certificate_directories
-            .iter()
-            .filter(|_| !name.starts_with('.'));
+        if name.starts_with('.') {
+            return Vec::new();
+        }
+        let roots = self.policy.certificate_directories.iter();
         roots.map(|root| root.join(name)).collect()
     }
 
@@ -381,11 +383,18 @@ impl Endpoint {
     }
 }
 
-/// Sends a request. Returns the time waited if the server neither takes more of the body nor responds.
+/// Why a request got no response.
+enum SendError {
+    Client(hyper_util::client::legacy::Error),
+    /// For this long, the server neither took more of the body nor responded.
+    Stalled(Duration),
+}
+
+/// Sends a request, and waits for the response for as long as the server takes data.
 async fn send_until_stalled(
     client: &HttpClient,
     request: Request<&RegistryRequest>,
-) -> Result<Result<Response<Incoming>, hyper_util::client::legacy::Error>, Duration> {
+) -> Result<Response<Incoming>, SendError> {
     let limit = if request.body().upload.is_some() {
         limits::UPLOAD_STALL_TIMEOUT
     } else if request.body().is_blob {
@@ -405,9 +414,9 @@ async fn send_until_stalled(
     let mut response = pin!(client.request(request));
     loop {
         tokio::select! {
-            outcome = &mut response => return Ok(outcome),
+            outcome = &mut response => return outcome.map_err(SendError::Client),
             () = activity.notified() => {}
-            () = tokio::time::sleep(limit) => return Err(limit),
+            () = tokio::time::sleep(limit) => return Err(SendError::Stalled(limit)),
         }
     }
 }

@@ -47,7 +47,7 @@ const REGISTRY: usize = 0;
 impl Session {
     /// Drops the mirrors, and asks for tokens that allow a push and a mount from the repository `source`.
     pub(crate) fn for_push(mut self, source: Option<&str>) -> Self {
-        self.endpoints.retain(|(endpoint, _)| !endpoint.is_mirror);
+        self.remove_mirrors();
         self.scopes.push(format!("repository:{}:pull,push", self.repository));
         self.scopes
             .extend(source.map(|source| format!("repository:{source}:pull")));
@@ -65,7 +65,7 @@ impl Session {
     pub(crate) async fn has_blob(&self, digest: &Digest) -> Result<bool, ImageError> {
         let head = || async {
             let outcome = self
-                .request(REGISTRY, (Method::HEAD, self.blob_path(digest)), HeaderMap::new(), None)
+                .request(REGISTRY, Method::HEAD, self.blob_path(digest), HeaderMap::new(), None)
                 .await;
             outcome.map_err(|failure| {
                 if self.has_answered.load(Ordering::Relaxed) {
@@ -193,7 +193,7 @@ impl Session {
         response: &Response<Incoming>,
         target: &str,
     ) -> Result<Route, Failure> {
-        let endpoint = &self.endpoints[endpoint_index].0;
+        let endpoint = self.endpoint(endpoint_index);
         let route = response
             .extensions()
             .get::<Route>()
@@ -210,7 +210,7 @@ impl Session {
     }
 
     fn violation(&self, reason: &str) -> Failure {
-        Failure::permanent(url::protocol(&self.endpoints[REGISTRY].0.authority, reason))
+        Failure::permanent(url::protocol(&self.endpoint(REGISTRY).authority, reason))
     }
 }
 
@@ -226,11 +226,9 @@ fn without_body(method: Method, location: Option<Route>) -> RegistryRequest {
 
 fn put_request(media_type: &str, bytes: Bytes, location: Option<Route>) -> RegistryRequest {
     let mut headers = HeaderMap::from_iter([(CONTENT_LENGTH, HeaderValue::from(bytes.len()))]);
-    headers.extend(
-        HeaderValue::from_str(media_type)
-            .ok()
-            .map(|value| (CONTENT_TYPE, value)),
-    );
+    if let Ok(value) = HeaderValue::from_str(media_type) {
+        headers.insert(CONTENT_TYPE, value);
+    }
     let upload: UploadBody = Arc::new(move || stream::iter([Ok(bytes.clone())]).boxed());
     RegistryRequest {
         method: Method::PUT,
@@ -243,18 +241,16 @@ fn put_request(media_type: &str, bytes: Bytes, location: Option<Route>) -> Regis
 
 /// Wraps a blob's body so that reading it to its end fills `sent`. A stored blob that has changed on disk fails there.
 fn hashed(source: &BlobSource, sent: &Sent) -> UploadBody {
-    let (open, sent, path, expected) = (
-        Arc::clone(&source.open),
-        Arc::clone(sent),
-        source.path.clone(),
-        source.digest.clone(),
-    );
+    let open = Arc::clone(&source.open);
+    let sent = Arc::clone(sent);
+    let path = source.path.clone();
+    let expected = source.digest.clone();
     Arc::new(move || {
-        let (sent, path, expected) = (Arc::clone(&sent), path.clone(), expected.clone());
-        let (mut hasher, mut size) = (
-            Hasher::new(expected.as_ref().map_or(Algorithm::Sha256, Digest::algorithm)),
-            0,
-        );
+        let sent = Arc::clone(&sent);
+        let path = path.clone();
+        let expected = expected.clone();
+        let mut hasher = Hasher::new(expected.as_ref().map_or(Algorithm::Sha256, Digest::algorithm));
+        let mut size = 0;
         let items = open().map(Some).chain(stream::iter([None])).filter_map(move |item| {
             let outcome = match item {
                 Some(Ok(bytes)) => {
@@ -296,9 +292,9 @@ mod tests {
         };
         let policy = Arc::new(RegistryPolicy::parse(&settings).unwrap());
         let session = Session::new(Arc::default(), policy, &Reference::parse("team/app").unwrap(), None).await;
-        assert!(session.endpoints[0].0.is_mirror);
+        assert!(session.endpoint(0).is_mirror);
         let session = session.for_push(Some("team/base"));
-        assert!(session.endpoints.len() == 1 && !session.endpoints[REGISTRY].0.is_mirror);
+        assert!(session.endpoints.len() == 1 && !session.endpoint(REGISTRY).is_mirror);
         assert_eq!(
             session.scopes,
             ["repository:team/app:pull,push", "repository:team/base:pull"]

@@ -28,14 +28,14 @@ pub(super) fn is_https(url: &Uri) -> bool {
 
 /// Returns whether `to` has the origin of `from`, or is its upgrade from HTTP to HTTPS on the default ports.
 pub(super) fn is_same_server(from: &Uri, to: &Uri) -> bool {
-    let service = |url: &Uri| {
-        (
-            is_https(url),
-            url.port_u16().unwrap_or(if is_https(url) { 443 } else { 80 }),
-        )
-    };
-    host_of(authority_of(from)).eq_ignore_ascii_case(host_of(authority_of(to)))
-        && (service(from) == service(to) || (service(from), service(to)) == ((false, 80), (true, 443)))
+    let is_same_host = host_of(authority_of(from)).eq_ignore_ascii_case(host_of(authority_of(to)));
+    let is_same_service = is_https(from) == is_https(to) && port_of(from) == port_of(to);
+    let is_upgrade = !is_https(from) && port_of(from) == 80 && is_https(to) && port_of(to) == 443;
+    is_same_host && (is_same_service || is_upgrade)
+}
+
+fn port_of(url: &Uri) -> u16 {
+    url.port_u16().unwrap_or(if is_https(url) { 443 } else { 80 })
 }
 
 /// Parses an HTTP or HTTPS URL. One with a user name is rejected, because that could pass for its host.
@@ -52,11 +52,9 @@ pub(super) fn parse(text: &str, registry: &str) -> Result<Uri, ImageError> {
 pub(super) fn resolve(base: &Uri, target: &str) -> String {
     let scheme = base.scheme_str().unwrap_or("https");
     let target = target.split('#').next().unwrap_or_default();
-    if target
-        .split(['/', '?'])
-        .next()
-        .is_some_and(|first| first.ends_with(':'))
-    {
+    let first_segment = target.split(['/', '?']).next().unwrap_or_default();
+    let has_scheme = first_segment.ends_with(':');
+    if has_scheme {
         return target.into();
     }
     if let Some(rest) = target.strip_prefix("//") {

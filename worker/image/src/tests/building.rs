@@ -20,7 +20,8 @@ use super::{
 };
 
 fn record(key: &str, base: &LayerChain, chain: &LayerChain) -> NewCacheRecord {
-    let (description, created) = (key.to_owned(), format!("time of {key}"));
+    let description = key.to_owned();
+    let created = format!("time of {key}");
     NewCacheRecord {
         key: Digest::sha256(key.as_bytes()),
         description,
@@ -114,7 +115,8 @@ async fn squashing_keeps_deletions_only_where_they_hide_something() {
 #[tokio::test(flavor = "multi_thread")]
 async fn cache_records_keep_only_their_own_layers_and_survive_a_restart() {
     let scratch = tempfile::tempdir().unwrap();
-    let (store, key) = (open(scratch.path()), Digest::sha256(b"run"));
+    let store = open(scratch.path());
+    let key = Digest::sha256(b"run");
     let base = load_base(&store).await;
     let chain = add_layer(&store, &base, LayerBuilder::default().file("made", "x"))
         .await

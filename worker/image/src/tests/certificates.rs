@@ -60,12 +60,12 @@ pub(super) fn acceptor((certificate, key): &Identity, clients: Option<&Certified
     ))
 }
 
-struct Host {
+struct TestHost {
     store: ImageStore,
     scratch: tempfile::TempDir,
 }
 
-impl Host {
+impl TestHost {
     async fn new(server: &Server, tls: TlsAcceptor, insecure: &[&str]) -> Self {
         server.put("web", "1", &image("web"));
         let scratch = tempfile::tempdir().unwrap();
@@ -117,7 +117,7 @@ async fn token_registry(realm: &'static str) -> Server {
 async fn ca_certificates_are_read_at_each_pull_and_cover_the_token_service() {
     let authority = authority();
     let server = token_registry("https://other.test/token").await;
-    let host = Host::new(&server, acceptor(&issue(&authority), None), &[]).await;
+    let host = TestHost::new(&server, acceptor(&issue(&authority), None), &[]).await;
     host.write("shoal/registry.test/ca.crt", authority.pem());
     for directory in ["shoal", "docker"] {
         let error = host.pull().await.unwrap_err();
@@ -132,7 +132,8 @@ async fn ca_certificates_are_read_at_each_pull_and_cover_the_token_service() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_trusted_self_signed_certificate_needs_the_right_name_and_dates() {
-    let (mut expired, mut early) = (ca_parameters("registry.test"), ca_parameters("registry.test"));
+    let mut expired = ca_parameters("registry.test");
+    let mut early = ca_parameters("registry.test");
     expired.not_after = rcgen::date_time_ymd(2001, 1, 1);
     early.not_before = rcgen::date_time_ymd(4000, 1, 1);
     for (parameters, expected) in [
@@ -142,7 +143,7 @@ async fn a_trusted_self_signed_certificate_needs_the_right_name_and_dates() {
         (early, Some("NotValidYet")),
     ] {
         let identity = self_signed(&parameters);
-        let host = Host::new(&Server::start().await, acceptor(&identity, None), &[]).await;
+        let host = TestHost::new(&Server::start().await, acceptor(&identity, None), &[]).await;
         host.write("shoal/registry.test:5000/ca.crt", self_signed(&parameters).0.pem());
         host.pull()
             .await
@@ -164,7 +165,7 @@ async fn a_client_certificate_is_presented_only_to_the_registrys_host() {
         ("https://other.test/token", false),
     ] {
         let server = token_registry(realm).await;
-        let host = Host::new(&server, acceptor(&issue(&authority), Some(&authority)), &[]).await;
+        let host = TestHost::new(&server, acceptor(&issue(&authority), Some(&authority)), &[]).await;
         host.write("docker/registry.test:5000/ca.crt", authority.pem());
         host.write("docker/registry.test:5000/client.cert", certificate.pem());
         host.write("docker/registry.test:5000/client.key", key.serialize_pem());
@@ -182,7 +183,8 @@ async fn a_client_certificate_is_presented_only_to_the_registrys_host() {
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_certificate_files_are_named() {
     let identity = self_signed(&ca_parameters("registry.test"));
-    let (certificate, other_key) = (identity.0.pem(), KeyPair::generate().unwrap().serialize_pem());
+    let certificate = identity.0.pem();
+    let other_key = KeyPair::generate().unwrap().serialize_pem();
     for (files, expected) in [
         (vec![("ca.crt", "text")], "ca.crt: it contains no certificate"),
         (
@@ -198,7 +200,7 @@ async fn bad_certificate_files_are_named() {
             "a.key: it is not the key of",
         ),
     ] {
-        let host = Host::new(&Server::start().await, acceptor(&identity, None), &[]).await;
+        let host = TestHost::new(&Server::start().await, acceptor(&identity, None), &[]).await;
         for (name, content) in files {
             host.write(&format!("shoal/registry.test:5000/{name}"), content);
         }
@@ -214,7 +216,7 @@ async fn an_insecure_registry_covers_other_ports_but_not_other_hosts() {
         ("https://registry.test:5001/token", true),
         ("https://other.test/token", false),
     ] {
-        let host = Host::new(
+        let host = TestHost::new(
             &token_registry(realm).await,
             acceptor(&identity, None),
             &["registry.test:5000"],
@@ -228,7 +230,7 @@ async fn an_insecure_registry_covers_other_ports_but_not_other_hosts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_untrusted_certificate_is_accepted_only_for_insecure_registries() {
     let identity = issue(&authority());
-    let host = Host::new(
+    let host = TestHost::new(
         &Server::start().await,
         acceptor(&identity, None),
         &["registry.test:5000"],
@@ -246,10 +248,11 @@ async fn an_untrusted_certificate_is_accepted_only_for_insecure_registries() {
 #[tokio::test(flavor = "multi_thread")]
 async fn system_certificates_are_trusted() {
     if let Ok(path) = std::env::var("SHOAL_TEST_SYSTEM_CERTIFICATES") {
-        let (authority, own) = (authority(), self_signed(&ca_parameters("registry.test")));
+        let authority = authority();
+        let own = self_signed(&ca_parameters("registry.test"));
         fs::write(path, authority.pem() + &own.0.pem()).unwrap();
         for identity in [issue(&authority), own] {
-            Host::new(&Server::start().await, acceptor(&identity, None), &[])
+            TestHost::new(&Server::start().await, acceptor(&identity, None), &[])
                 .await
                 .pull()
                 .await

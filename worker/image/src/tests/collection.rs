@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, fs};
 
-use nix::mount::{MsFlags, mount, umount};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use super::{
     super::{ImageId, ImageStore, PullOptions, PullOrigin},
@@ -26,7 +26,8 @@ async fn pull_for_task(store: &ImageStore, server: &Server, name: &str) -> Image
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_unused_images_that_tasks_alone_pulled_are_collected() {
-    let (server, scratch) = (Server::start().await, tempfile::tempdir().unwrap());
+    let server = Server::start().await;
+    let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path());
     let name = |name: &str| format!("{}/{name}", server.address);
     let pinned = |repository: &str| name(&format!("{repository}:1@{}", image(repository).digest()));
@@ -82,7 +83,8 @@ async fn only_unused_images_that_tasks_alone_pulled_are_collected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn collection_starts_at_the_threshold_and_stops_below_it() {
-    let (server, scratch) = (Server::start().await, tempfile::tempdir().unwrap());
+    let server = Server::start().await;
+    let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path());
     for name in ["a", "b", "c"] {
         pull_for_task(&store, &server, name).await;
@@ -100,7 +102,8 @@ async fn collection_starts_at_the_threshold_and_stops_below_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_that_a_task_has_just_obtained_survives_a_stale_list() {
-    let (server, scratch) = (Server::start().await, tempfile::tempdir().unwrap());
+    let server = Server::start().await;
+    let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path());
     for name in ["unused", "cached", "current"] {
         pull_for_task(&store, &server, name).await;
@@ -125,16 +128,17 @@ async fn an_image_that_a_task_has_just_obtained_survives_a_stale_list() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn collection_needs_no_free_space() {
-    let (server, scratch) = (Server::start().await, tempfile::tempdir().unwrap());
+    let server = Server::start().await;
+    let scratch = tempfile::tempdir().unwrap();
     let disk = scratch.path();
-    mount(Some("tmpfs"), disk, Some("tmpfs"), MsFlags::empty(), Some("size=1m")).unwrap();
+    mount("tmpfs", disk, "tmpfs", MountFlags::empty(), c"size=1m").unwrap();
     let id = pull_for_task(&open(disk), &server, "unused").await;
     let store = open(disk);
     let filled = fs::write(disk.join("fill"), vec![0; 1 << 20]);
     let pruned = store.collect_unused(85, Vec::new()).await;
     let names = fs::read_to_string(disk.join("image/repositories.json"));
     drop(store);
-    umount(disk).unwrap();
+    unmount(disk, UnmountFlags::empty()).unwrap();
     assert_eq!(filled.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
     assert!(pruned.unwrap().bytes > 0 && !names.unwrap().contains(id.as_str()));
 }

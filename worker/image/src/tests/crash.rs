@@ -1,14 +1,15 @@
 //! Tests that the store reopens consistently after being killed, or running out of space, at any point.
 
 use std::{
+    ffi::CString,
     io::{BufRead as _, BufReader, Cursor},
     path::Path,
     process::{Command, Stdio},
     time::Duration,
 };
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use rand::Rng as _;
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use super::{
     super::{
@@ -38,7 +39,9 @@ async fn build(store: &ImageStore, from: &ImageId) -> Result<(), ImageError> {
     let base = store.open_image(from).await?.0;
     let base = base.prefix(base.len() - 1);
     let chain = add_layer(store, &base, LayerBuilder::default().file("built", "x")).await?;
-    let (key, description, created) = (Digest::sha256(b"step"), String::new(), String::new());
+    let key = Digest::sha256(b"step");
+    let description = String::new();
+    let created = String::new();
     store
         .save_cache(vec![NewCacheRecord {
             key,
@@ -163,7 +166,7 @@ struct SmallDisk(tempfile::TempDir);
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        umount2(self.0.path(), MntFlags::MNT_DETACH).unwrap();
+        unmount(self.0.path(), UnmountFlags::DETACH).unwrap();
     }
 }
 
@@ -173,18 +176,17 @@ const DISK_PAGES: usize = 64;
 async fn store_is_consistent_wherever_the_disk_fills_up() {
     let server = Server::start().await;
     server.put("a", "1", &image("a"));
-    let (name, archive) = (
-        format!("{}/a:1", server.address),
-        old_docker_save(&image("b"), &["b:1"]),
-    );
+    let name = format!("{}/a:1", server.address);
+    let archive = old_docker_save(&image("b"), &["b:1"]);
     let disk = SmallDisk(tempfile::tempdir().unwrap());
-    let (root, options) = (disk.0.path(), format!("nr_blocks={DISK_PAGES}"));
+    let root = disk.0.path();
+    let options = format!("nr_blocks={DISK_PAGES}");
     mount(
-        Some("tmpfs"),
+        "tmpfs",
         root,
-        Some("tmpfs"),
-        MsFlags::empty(),
-        Some(options.as_str()),
+        "tmpfs",
+        MountFlags::empty(),
+        CString::new(options).unwrap().as_c_str(),
     )
     .unwrap();
     let page = usize::try_from(rustix::fs::statvfs(root).unwrap().f_frsize).unwrap();

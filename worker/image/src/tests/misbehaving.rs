@@ -446,9 +446,11 @@ async fn invalid_responses_are_rejected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abandoned_pull_stops_and_leaves_nothing() {
     let test_image = large_image();
-    let (blob, stalled) = (test_image.layers[0].1.clone(), Arc::new(tokio::sync::Notify::new()));
+    let blob = test_image.layers[0].1.clone();
+    let stalled = Arc::new(tokio::sync::Notify::new());
     let path = format!("/v2/web/blobs/{}", super::super::Digest::sha256(&blob));
-    let (notify, path_again) = (Arc::clone(&stalled), path.clone());
+    let notify = Arc::clone(&stalled);
+    let path_again = path.clone();
     let server = Server::with(move |request, _| {
         (request.path == path).then(|| {
             notify.notify_one();
@@ -464,10 +466,8 @@ async fn an_abandoned_pull_stops_and_leaves_nothing() {
     let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path());
     let name = format!("{}/web:1", server.address);
-    let (first, second) = (
-        tokio::spawn(abandonable(store.clone(), name.clone())),
-        tokio::spawn(abandonable(store.clone(), name)),
-    );
+    let first = tokio::spawn(abandonable(store.clone(), name.clone()));
+    let second = tokio::spawn(abandonable(store.clone(), name));
     stalled.notified().await;
     first.abort();
     assert!(first.await.unwrap_err().is_cancelled());
@@ -548,21 +548,25 @@ async fn shared_layer_is_fetched_once() {
             super::LayerBuilder::default().file("top", name).build(),
         ])
     };
-    let (a, b) = (make("a"), make("b"));
+    let a = make("a");
+    let b = make("b");
     let server = Server::start().await;
     server.put("a", "1", &a);
     server.put("b", "1", &b);
     let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path());
-    let (name_a, name_b) = (format!("{}/a:1", server.address), format!("{}/b:1", server.address));
+    let name_a = format!("{}/a:1", server.address);
+    let name_b = format!("{}/b:1", server.address);
     let (first, second) = tokio::join!(pull(&store, &name_a), pull(&store, &name_b));
-    let (first, second) = (first.unwrap(), second.unwrap());
+    let first = first.unwrap();
+    let second = second.unwrap();
     let base = super::super::Digest::sha256(&a.layers[0].1).to_string();
     assert_eq!(
         server.blob_requests().iter().filter(|digest| **digest == base).count(),
         1
     );
-    let (lower_a, lower_b) = (store.layers(&first.id).unwrap(), store.layers(&second.id).unwrap());
+    let lower_a = store.layers(&first.id).unwrap();
+    let lower_b = store.layers(&second.id).unwrap();
     assert_eq!(lower_a[1], lower_b[1]);
     store.remove(&name_a, false).await.unwrap();
     assert!(lower_b.iter().all(|layer| layer.is_dir()) && !lower_a[0].exists());

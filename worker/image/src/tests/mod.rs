@@ -114,7 +114,7 @@ async fn reload(store: &ImageStore, name: &str) -> (ImageStore, tempfile::TempDi
 fn names(directory: &Path) -> Vec<String> {
     let mut names: Vec<_> = std::fs::read_dir(directory)
         .unwrap()
-        .map(|e| e.unwrap().file_name().into_string().unwrap())
+        .map(|error| error.unwrap().file_name().into_string().unwrap())
         .collect();
     names.sort();
     names

@@ -10,7 +10,7 @@ use super::{
     super::{
         Digest, HeldImage, ImageError, ImageId, ImageStore, PullOrigin, PushOptions, Status, WantedImage,
         fixture::{LayerBuilder, OCI_INDEX, OCI_MANIFEST},
-        peer::wire::{self, Reply, Request},
+        peer::wire::{self, PeerRequest, Reply},
     },
     add_layer,
     archives::old_docker_save,
@@ -91,7 +91,8 @@ async fn a_built_image_is_copied_by_its_id_and_only_missing_layers_are_sent() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pushed_image_is_sent_under_both_of_its_digests() {
     let (registry, (builder, _a), (other, _b)) = (Registry::start(), host(), host());
-    let (id, name) = (build(&builder, &["base"]).await, reference(&registry.name("app:1")));
+    let id = build(&builder, &["base"]).await;
+    let name = reference(&registry.name("app:1"));
     builder.tag("app", &name).await.unwrap();
     builder.push(&name, PushOptions::default(), None).await.unwrap();
     let digest = builder.distribution(&name, None).await.unwrap().descriptor.digest;
@@ -117,7 +118,8 @@ async fn a_pushed_image_is_sent_under_both_of_its_digests() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_index_is_passed_on_and_protects_its_image_under_any_name() {
-    let (server, web) = (Server::start().await, image("web"));
+    let server = Server::start().await;
+    let web = image("web");
     let ((first, root), (second, _b), (third, _c)) = (host(), host(), host());
     let platform = json!({"os": "linux", "architecture": crate::Platform::host().architecture});
     let entry =
@@ -190,12 +192,13 @@ async fn an_image_without_archives_is_found_but_not_offered() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_blobs_of_other_images_are_not_served() {
     let (store, _root) = host();
-    let (shared, private) = (build(&store, &["shared"]).await, build(&store, &["private"]).await);
+    let shared = build(&store, &["shared"]).await;
+    let private = build(&store, &["private"]).await;
     let layer = store.inspect(private.as_str()).unwrap().diff_ids.remove(0);
     for request in [
-        Request::Blob(private.0.clone()),
-        Request::Blob(layer),
-        Request::Layers(private.clone()),
+        PeerRequest::Blob(private.0.clone()),
+        PeerRequest::Blob(layer),
+        PeerRequest::Layers(private.clone()),
     ] {
         let (mut near, mut far) = duplex(4096);
         wire::write(&mut far, &request).await.unwrap();

@@ -104,9 +104,11 @@ async fn a_registry_that_moved_to_another_host_is_used_anonymously() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_index_may_contain_an_index() {
-    let (server, test_image) = (Server::start().await, image("web"));
+    let server = Server::start().await;
+    let test_image = image("web");
     server.put("web", "plain", &test_image);
-    let (mut media_type, mut bytes) = (OCI_MANIFEST, test_image.manifest.clone());
+    let mut media_type = OCI_MANIFEST;
+    let mut bytes = test_image.manifest.clone();
     for tag in ["inner", "outer"] {
         let entry = json!({"mediaType": media_type, "digest": Digest::sha256(&bytes), "size": bytes.len()});
         (media_type, bytes) = (

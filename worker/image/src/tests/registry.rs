@@ -84,7 +84,8 @@ impl Registry {
 
     fn request(&self, method: &str, path: &str, media_type: &str, body: &[u8]) -> (u16, String) {
         let mut stream = TcpStream::connect(&self.address).unwrap();
-        let (address, length) = (&self.address, body.len());
+        let address = &self.address;
+        let length = body.len();
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: {address}\r\nContent-Type: {media_type}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n"
         );
@@ -406,7 +407,8 @@ async fn many_callers_share_one_pull() {
     let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path());
     let pulls = (0..20).map(|_| {
-        let (store, name) = (store.clone(), registry.name("web:1"));
+        let store = store.clone();
+        let name = registry.name("web:1");
         tokio::spawn(async move { pull_with_progress(&store, &name).await })
     });
     for outcome in futures_util::future::join_all(pulls).await {

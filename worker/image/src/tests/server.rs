@@ -109,7 +109,8 @@ impl Server {
         let server = self.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (server, tls) = (server.clone(), tls.clone());
+                let server = server.clone();
+                let tls = tls.clone();
                 tokio::spawn(async move { server.forward(BufReader::new(stream), authorization, tls).await });
             }
         });
@@ -254,7 +255,8 @@ async fn read_request(stream: &mut BufReader<impl Stream>) -> Option<RecordedReq
     let mut line = String::new();
     stream.read_line(&mut line).await.ok()?;
     let mut words = line.split(' ').map(str::to_owned);
-    let (method, path) = (words.next()?, words.next()?);
+    let method = words.next()?;
+    let path = words.next()?;
     let mut headers = HashMap::new();
     loop {
         let mut line = String::new();

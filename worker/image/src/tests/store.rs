@@ -1,12 +1,13 @@
 //! Tests of the store itself: names, removal, crash recovery, full disks and root filesystems.
 
 use std::{
+    ffi::CString,
     fs,
     os::unix::fs::{MetadataExt as _, PermissionsExt as _},
     path::Path,
 };
 
-use nix::mount::{MsFlags, mount, umount};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use super::{
     super::{ErrorKind, ImageError, ImageFilters, ImageId, ImageStore, Removed, fixture::TestImage},
@@ -278,11 +279,11 @@ async fn a_root_filesystem_mounts_and_shows_the_image() {
         rootfs.work.display()
     );
     mount(
-        Some("overlay"),
+        "overlay",
         &rootfs.merged,
-        Some("overlay"),
-        MsFlags::empty(),
-        Some(options.as_str()),
+        "overlay",
+        MountFlags::empty(),
+        CString::new(options).unwrap().as_c_str(),
     )
     .unwrap();
     let seen = std::panic::catch_unwind(|| {
@@ -295,7 +296,7 @@ async fn a_root_filesystem_mounts_and_shows_the_image() {
         )
     });
     let result = store.remove_rootfs("c1");
-    umount(&rootfs.merged).unwrap();
+    unmount(&rootfs.merged, UnmountFlags::empty()).unwrap();
     assert!(matches!(result, Err(ImageError::StillMounted(_))), "{result:?}");
     let (seen, mode, root_mode) = seen.unwrap();
     assert_eq!(
@@ -410,7 +411,7 @@ async fn full_disk_is_reported_and_leaves_nothing() {
     let scratch = tempfile::tempdir().unwrap();
     let disk = scratch.path().join("disk");
     fs::create_dir(&disk).unwrap();
-    mount(Some("tmpfs"), &disk, Some("tmpfs"), MsFlags::empty(), Some("size=3m")).unwrap();
+    mount("tmpfs", &disk, "tmpfs", MountFlags::empty(), c"size=3m").unwrap();
     let fits = TestImage::new(vec![
         super::LayerBuilder::default().file("small", vec![0; 100_000]).build(),
     ]);
@@ -435,7 +436,7 @@ async fn full_disk_is_reported_and_leaves_nothing() {
     .unwrap();
     let still = reopened.inspect(&format!("{}/fits:1", server.address));
     drop((store, reopened));
-    umount(&disk).unwrap();
+    unmount(&disk, UnmountFlags::empty()).unwrap();
     kept.unwrap();
     let error = result.unwrap_err();
     assert!(matches!(error, ImageError::DiskFull { .. }), "{error:?}");

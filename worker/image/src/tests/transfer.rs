@@ -47,7 +47,9 @@ pub(super) fn without_archives(root: &Path) -> ImageStore {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pulled_image_keeps_its_digest_through_save_load_and_push() {
-    let (registry, other, web) = (Registry::start(), Registry::start(), image("web"));
+    let registry = Registry::start();
+    let other = Registry::start();
+    let web = image("web");
     registry.push("web", "1", &web);
     let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path());
@@ -94,7 +96,8 @@ async fn a_pulled_image_keeps_its_digest_through_save_load_and_push() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_built_layer_is_compressed_and_sent_once() {
-    let (registry, scratch) = (Registry::start(), tempfile::tempdir().unwrap());
+    let registry = Registry::start();
+    let scratch = tempfile::tempdir().unwrap();
     let store = open(&scratch.path().join("builder"));
     let layer = LayerBuilder::default().file("large", b"text ".repeat(400_000));
     let chain = add_layer(&store, &store.empty_chain(), layer.clone()).await.unwrap();
@@ -161,7 +164,9 @@ async fn a_built_layer_is_compressed_and_sent_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_archives_are_fetched_again() {
-    let (server, scratch, web) = (Server::start().await, tempfile::tempdir().unwrap(), image("web"));
+    let server = Server::start().await;
+    let scratch = tempfile::tempdir().unwrap();
+    let web = image("web");
     server.put("web", "1", &web);
     let name = format!("{}/web:1", server.address);
     let id = pull(&open(scratch.path()), &name).await.unwrap().id;
@@ -201,7 +206,9 @@ async fn missing_archives_are_fetched_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_whose_archives_are_lost_never_changes_its_id_silently() {
-    let (registry, scratch, web) = (Registry::start(), tempfile::tempdir().unwrap(), image("web"));
+    let registry = Registry::start();
+    let scratch = tempfile::tempdir().unwrap();
+    let web = image("web");
     let root = scratch.path().join("old");
     open(&root)
         .load(Cursor::new(old_docker_save(&web, &["web:1"])))
@@ -270,7 +277,8 @@ async fn a_push_authenticates_retries_and_keeps_its_token_from_other_hosts() {
     })
     .await;
     let scratch = tempfile::tempdir().unwrap();
-    let (store, name) = (open(scratch.path()), format!("{}/app:1", server.address));
+    let store = open(scratch.path());
+    let name = format!("{}/app:1", server.address);
     create(&store, &store.empty_chain(), &name).await.unwrap();
 
     let error = push(&store, &name, PushOptions::default())
@@ -311,9 +319,9 @@ async fn tag_lists_are_paged_and_registries_are_searched() {
         _ => None,
     })
     .await;
-    ["1", "2"]
-        .into_iter()
-        .for_each(|tag| server.put("web", tag, &image(tag)));
+    for tag in ["1", "2"] {
+        server.put("web", tag, &image(tag));
+    }
     let scratch = tempfile::tempdir().unwrap();
     let store = open(scratch.path());
     store

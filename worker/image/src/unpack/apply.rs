@@ -47,13 +47,13 @@ pub(crate) fn unpack(
 ) -> Result<Unpacked, ImageError> {
     std::thread::scope(|scope| {
         let pipeline = Pipeline::start(scope, &mut stream, algorithm);
-        let pipeline = pipeline.map_err(|e| ImageError::storage("start the threads that unpack", target, e))?;
+        let pipeline = pipeline.map_err(|error| ImageError::storage("start the threads that unpack", target, error))?;
         create_entries(TarReader::new(pipeline), target)
     })
 }
 
 fn create_entries(mut reader: TarReader<Pipeline<'_>>, target: &Path) -> Result<Unpacked, ImageError> {
-    let root = DirFd::root(target).map_err(|e| ImageError::storage("open", target, e))?;
+    let root = DirFd::root(target).map_err(|error| ImageError::storage("open", target, error))?;
     let mut layer = Layer {
         root,
         target,
@@ -64,10 +64,10 @@ fn create_entries(mut reader: TarReader<Pipeline<'_>>, target: &Path) -> Result<
         bytes: 0,
         buffer: vec![0; COPY_BUFFER],
     };
-    while let Some(entry) = reader.next_entry().map_err(|e| layer.read_error(e))? {
+    while let Some(entry) = reader.next_entry().map_err(|error| layer.read_error(error))? {
         layer.apply(&entry, &mut reader)?;
     }
-    let pipeline = reader.drain().map_err(|e| layer.read_error(e))?;
+    let pipeline = reader.drain().map_err(|error| layer.read_error(error))?;
     layer.finish()?;
     let implicit_directories = layer.implicit_directories.into_iter().collect();
     Ok(Unpacked {

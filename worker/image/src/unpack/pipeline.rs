@@ -17,8 +17,11 @@ use crate::{
 /// Reads the stream. Dropping it stops the threads.
 #[derive(Debug)]
 pub(super) struct Pipeline<'scope> {
+    /// The block that is being read.
     block: Cursor<Vec<u8>>,
+    /// The next blocks, from the hashing thread.
     hashed: Receiver<io::Result<Vec<u8>>>,
+    /// Returns used blocks to the decoding thread.
     free: SyncSender<Vec<u8>>,
     hashing: ScopedJoinHandle<'scope, Digest>,
 }
@@ -68,7 +71,7 @@ impl Read for Pipeline<'_> {
 
 /// Sends the stream in blocks, until it ends or fails.
 fn fill(stream: &mut (dyn Read + Send), free: &Receiver<Vec<u8>>, filled: &SyncSender<io::Result<Vec<u8>>>) {
-    // The reader starts with one more.
+    // These new blocks are filled first, and then the returned ones. The reader starts with the remaining block.
     let new = std::iter::repeat_n(Vec::new(), UNPACK_BLOCKS_MAX - 1);
     for mut block in new.chain(free) {
         let outcome = read_block(stream, &mut block);
@@ -95,6 +98,7 @@ fn read_block(stream: &mut dyn Read, block: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
+/// Passes each block on after hashing it. Returns the digest once either channel is closed.
 fn hash(
     algorithm: Algorithm,
     filled: &Receiver<io::Result<Vec<u8>>>,

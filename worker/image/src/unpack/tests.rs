@@ -1,6 +1,7 @@
 //! Unpacks real layers as root. Covers every entry type, confinement of malicious layers and overlayfs whiteouts.
 
 use std::{
+    ffi::CString,
     fs,
     os::unix::fs::{FileTypeExt as _, MetadataExt as _},
     path::{Path, PathBuf},
@@ -439,7 +440,7 @@ fn whiteouts_are_converted_regardless_of_order() {
     assert_eq!(fs::read(root.join("refilled")).unwrap(), b"r");
     let names: std::collections::BTreeSet<_> = fs::read_dir(&root)
         .unwrap()
-        .map(|e| e.unwrap().file_name().into_string().unwrap())
+        .map(|error| error.unwrap().file_name().into_string().unwrap())
         .collect();
     assert!(!names.iter().any(|name| name.starts_with(".wh.")), "{names:?}");
     let implied: Vec<_> = unpacked
@@ -564,19 +565,19 @@ fn merged_overlay_matches_docker() {
         scratch.path("upper").display(),
         scratch.path("lower").display()
     );
-    nix::mount::mount(
-        Some("overlay"),
+    rustix::mount::mount(
+        "overlay",
         &merged,
-        Some("overlay"),
-        nix::mount::MsFlags::MS_RDONLY,
-        Some(options.as_str()),
+        "overlay",
+        rustix::mount::MountFlags::RDONLY,
+        CString::new(options).unwrap().as_c_str(),
     )
     .unwrap();
     let seen = std::panic::catch_unwind(|| {
         let list = |name: &str| {
             let mut names: Vec<_> = fs::read_dir(merged.join(name))
                 .unwrap()
-                .map(|e| e.unwrap().file_name().into_string().unwrap())
+                .map(|error| error.unwrap().file_name().into_string().unwrap())
                 .collect();
             names.sort();
             names.join(" ")
@@ -586,7 +587,7 @@ fn merged_overlay_matches_docker() {
             fs::metadata(merged.join("etc")).unwrap().mode() & 0o777,
         )
     });
-    nix::mount::umount(&merged).unwrap();
+    rustix::mount::unmount(&merged, rustix::mount::UnmountFlags::empty()).unwrap();
     let (lists, mode) = seen.unwrap();
     assert_eq!(lists, ["etc remade var", "kept new", "new", "new"].map(str::to_owned));
     assert_eq!(mode, 0o711);
