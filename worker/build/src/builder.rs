@@ -19,15 +19,15 @@ use crate::error::BuildError;
 use crate::events::Event;
 use crate::execute::{self, Built};
 use crate::git::{self, GitSource};
-use crate::host::{Host, blocking, joined};
 use crate::remote::is_http;
 use crate::request::{BuildRequest, ClientServices, Session};
+use crate::resources::{BuildResources, blocking, joined};
 use crate::{dockerfile, plan, spool};
 
 /// Builds images. Clones are handles to the same builder.
 #[derive(Debug, Clone)]
 pub struct Builder {
-    host: Arc<Host>,
+    resources: Arc<BuildResources>,
     stop: CancellationToken,
 }
 
@@ -35,21 +35,21 @@ impl Builder {
     #[must_use]
     pub fn new(engine: Engine, images: ImageStore) -> Self {
         Self {
-            host: Arc::new(Host::new(engine, images)),
+            resources: Arc::new(BuildResources::new(engine, images)),
             stop: CancellationToken::new(),
         }
     }
 
     #[must_use]
     pub fn images(&self) -> &ImageStore {
-        &self.host.images
+        &self.resources.images
     }
 
     /// Cancels all builds, including later ones, and waits for their cleanup.
     pub async fn close(&self) {
         self.stop.cancel();
-        self.host.tasks.close();
-        self.host.tasks.wait().await;
+        self.resources.tasks.close();
+        self.resources.tasks.wait().await;
     }
 
     /// Makes the checks of a request that need no image, which [`Self::build`] repeats. Does no I/O.
@@ -71,40 +71,33 @@ impl Builder {
         session: Arc<dyn Session>,
         events: mpsc::Sender<Event>,
     ) -> Result<Built, BuildError> {
-        let (name, cancel) = (request.dockerfile_name.clone(), self.stop.child_token());
+        let name = request.dockerfile_name.clone();
+        let cancel = self.stop.child_token();
         let _cancel_on_drop = cancel.clone().drop_guard();
-        let build = self.host.tasks.spawn(boxed(execute::build(
-            Arc::clone(&self.host),
-            request,
-            session,
-            events,
-            cancel,
-        )));
+        let build = execute::build(Arc::clone(&self.resources), request, session, events, cancel);
+        let build = self.resources.tasks.spawn(boxed(build));
         joined(build.await).map_err(|error| error.in_file(&name))
     }
 
     /// Stores a build's result as an image with these names. Equal results have the same ID.
     pub async fn export(&self, built: Built, tags: Vec<Reference>) -> Result<ImageId, BuildError> {
-        let (
-            images,
-            Built {
-                chain,
-                config,
-                unchanged,
-            },
-        ) = (&self.host.images, built);
+        let images = &self.resources.images;
+        let Built {
+            chain,
+            config,
+            unchanged,
+        } = built;
         let Some(id) = unchanged else {
             if config.history.is_empty() {
                 return Err(BuildError::invalid("No image was generated. Is your Dockerfile empty?"));
             }
-            return Ok(images
-                .create_image(NewImage {
-                    chain,
-                    config,
-                    parent: None,
-                    names: tags,
-                })
-                .await?);
+            let image = NewImage {
+                chain,
+                config,
+                parent: None,
+                names: tags,
+            };
+            return Ok(images.create_image(image).await?);
         };
         for tag in &tags {
             images.tag(id.as_str(), tag).await?;
@@ -115,8 +108,9 @@ impl Builder {
     /// Reads a context from a tar archive, which may be compressed. Any other content becomes the file `Dockerfile`.
     pub async fn read_context(&self, archive: BoxStream<'static, io::Result<Bytes>>) -> Result<Context, BuildError> {
         let archive = archive.take_until(self.stop.clone().cancelled_owned()).boxed();
-        let (host, input) = (Arc::clone(&self.host), SyncIoBridge::new(StreamReader::new(archive)));
-        blocking(move || spool::read(input, host.temp_file()?)).await
+        let resources = Arc::clone(&self.resources);
+        let input = SyncIoBridge::new(StreamReader::new(archive));
+        blocking(move || spool::read(input, resources.temp_file()?)).await
     }
 
     /// Fetches a context from a Git repository, or as [`Self::read_context`] does from any other URL.
@@ -133,7 +127,7 @@ impl Builder {
             source.keep_git_dir |= keep_git_dir;
             let fetched = self
                 .stop
-                .run_until_cancelled(git::fetch(&self.host, &source, client))
+                .run_until_cancelled(git::fetch(&self.resources, &source, client))
                 .await;
             return fetched.unwrap_or_else(|| Err(BuildError::cancelled()));
         }
@@ -143,8 +137,8 @@ impl Builder {
                 "unsupported remote build context {url:?}: {remedy}"
             )));
         }
-        let (file, _) = self.host.download(url).await?;
-        let host = Arc::clone(&self.host);
-        blocking(move || spool::read(file, host.temp_file()?)).await
+        let (file, _) = self.resources.download(url).await?;
+        let resources = Arc::clone(&self.resources);
+        blocking(move || spool::read(file, resources.temp_file()?)).await
     }
 }

@@ -1,5 +1,9 @@
 //! Recognizes the URLs that `ADD` and remote contexts can name. No I/O.
 
+use std::borrow::Cow;
+
+use percent_encoding::percent_decode_str;
+
 pub(crate) fn is_http(source: &str) -> bool {
     source.starts_with("http://") || source.starts_with("https://")
 }
@@ -7,7 +11,8 @@ pub(crate) fn is_http(source: &str) -> bool {
 /// Returns whether Docker would clone this source.
 pub(crate) fn is_git(source: &str) -> bool {
     let has_git_scheme = ["git://", "ssh://"].iter().any(|scheme| source.starts_with(scheme));
-    has_git_scheme || is_scp_style(source) || (is_http(source) && without_query(source).ends_with(".git"))
+    let is_http_repository = is_http(source) && without_query(source).ends_with(".git");
+    has_git_scheme || is_scp_style(source) || is_http_repository
 }
 
 /// Returns whether the daemon fetches this source itself.
@@ -57,14 +62,13 @@ pub(crate) fn file_name(url: &str) -> String {
 
 /// Returns `None` if an escape is malformed, or the result cannot be a path.
 pub(crate) fn percent_decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok().filter(|byte| *byte != 0)?);
-        bytes.extend_from_slice(rest.as_bytes());
+    let begins_with_hex_pair =
+        |rest: &str| matches!(rest.as_bytes(), [high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit());
+    let is_well_formed = text.split('%').skip(1).all(begins_with_hex_pair);
+    if !is_well_formed || text.contains("%00") {
+        return None;
     }
-    String::from_utf8(bytes).ok()
+    percent_decode_str(text).decode_utf8().ok().map(Cow::into_owned)
 }
 
 fn without_query(url: &str) -> &str {

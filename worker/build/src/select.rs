@@ -126,11 +126,10 @@ pub(crate) fn digest(tree: &dyn Tree, selections: &[Selection]) -> Result<[u8; 3
             ];
             field(numbers.map(u32::to_le_bytes).as_flattened());
             field(&entry.xattrs.len().to_le_bytes());
-            entry
-                .xattrs
-                .iter()
-                .flat_map(|(name, value)| [name, value])
-                .for_each(|bytes| field(bytes));
+            for (name, value) in &entry.xattrs {
+                field(name);
+                field(value);
+            }
             if entry.kind == EntryKind::File {
                 field(&tree.digest(&path).map_err(unreadable(&path))?);
             }
@@ -146,7 +145,9 @@ pub(crate) fn resolve(tree: &dyn Tree, path: &[u8]) -> Result<Option<Entry>, Bui
             .map(<[u8]>::to_vec)
             .collect::<Vec<_>>()
     };
-    let (mut pending, mut resolved, mut links) = (components(path), Vec::new(), 0);
+    let mut pending = components(path);
+    let mut resolved = Vec::new();
+    let mut links = 0;
     while let Some(name) = pending.pop() {
         let next = match name.as_slice() {
             b"" | b"." => continue,
@@ -226,13 +227,15 @@ fn expand_wildcards(tree: &dyn Tree, path: &str) -> Result<Vec<Vec<u8>>, BuildEr
     Ok(matches.into_iter().map(|entry| entry.path).collect())
 }
 
+/// Returns the selected entries below the directory `top`, parents first, with paths relative to it.
 fn walk(tree: &dyn Tree, top: &[u8], excludes: &Matcher, include: Option<&Pattern>) -> Result<Vec<Entry>, BuildError> {
     let children = |path: &[u8]| {
         let directory = join(top, path);
         let names = tree.names(&directory).map_err(unreadable(&directory))?;
         Ok::<_, BuildError>(names.iter().rev().map(|name| join(path, name)).collect::<Vec<_>>())
     };
-    let (mut pending, mut entries) = (children(&[])?, Vec::new());
+    let mut pending = children(&[])?;
+    let mut entries = Vec::new();
     // Directories that are listed only if something inside them is.
     let mut unconfirmed = HashSet::new();
     while let Some(path) = pending.pop() {
@@ -240,13 +243,11 @@ fn walk(tree: &dyn Tree, top: &[u8], excludes: &Matcher, include: Option<&Patter
             continue;
         };
         let text = String::from_utf8_lossy(&path);
-        let (is_included, is_excluded) = (
-            include.is_none_or(|pattern| pattern.matches_path_or_parent(&text)),
-            excludes.excludes(&text),
-        );
-        let descends = entry.kind == EntryKind::Directory
-            && (is_included || include.is_some_and(|pattern| pattern.may_match_below(&text)))
-            && (!is_excluded || excludes.has_exceptions_below(&text));
+        let is_included = include.is_none_or(|pattern| pattern.matches_path_or_parent(&text));
+        let is_excluded = excludes.excludes(&text);
+        let may_include_below = || is_included || include.is_some_and(|pattern| pattern.may_match_below(&text));
+        let may_keep_below = || !is_excluded || excludes.has_exceptions_below(&text);
+        let descends = entry.kind == EntryKind::Directory && may_include_below() && may_keep_below();
         if descends {
             pending.extend(children(&path)?);
         }
@@ -289,7 +290,9 @@ impl Tree for Root {
     }
 
     fn digest(&self, path: &[u8]) -> io::Result<[u8; 32]> {
-        let (mut file, mut hasher, mut buffer) = (self.open_file(&rooted(path))?, Sha256::new(), vec![0; BUFFER_BYTES]);
+        let mut file = self.open_file(&rooted(path))?;
+        let mut hasher = Sha256::new();
+        let mut buffer = vec![0; BUFFER_BYTES];
         loop {
             match file.read(&mut buffer)? {
                 0 => return Ok(hasher.finalize().into()),
@@ -360,7 +363,10 @@ mod tests {
         for name in ["[id]", "a*?"] {
             let found = select(&files, &Query::literal(name)).unwrap();
             assert_eq!(
-                found.iter().map(|one| one.name.as_slice()).collect::<Vec<_>>(),
+                found
+                    .iter()
+                    .map(|selection| selection.name.as_slice())
+                    .collect::<Vec<_>>(),
                 [name.as_bytes()]
             );
         }
@@ -384,13 +390,11 @@ mod tests {
     #[test]
     fn the_digest_covers_exactly_the_selected_names_and_content() {
         let digest_of = |files: &[&str]| {
-            let (context, query) = (
-                context(files).unwrap(),
-                Query {
-                    path: "d".to_owned(),
-                    ..Query::default()
-                },
-            );
+            let context = context(files).unwrap();
+            let query = Query {
+                path: "d".to_owned(),
+                ..Query::default()
+            };
             digest(&context, &select(&context, &query).unwrap()).unwrap()
         };
         let original = digest_of(&["d/a=1", "d/b=2"]);

@@ -65,7 +65,8 @@ impl Spool {
 
     /// Adds an entry, whose size becomes that of `data`.
     pub(crate) fn add(&mut self, entry: Entry, mut data: impl Read) -> Result<(), BuildError> {
-        let (id, mut hasher) = (self.length, Sha256::new());
+        let id = self.length;
+        let mut hasher = Sha256::new();
         loop {
             let count = data.read(&mut self.buffer).map_err(unreadable)?;
             if count == 0 {

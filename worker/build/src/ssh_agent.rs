@@ -12,9 +12,9 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::BuildError;
-use crate::host::Host;
 use crate::limits::SSH_CONNECTIONS_MAX;
 use crate::request::ClientServices;
+use crate::resources::BuildResources;
 
 /// Dropping it closes the socket and its connections.
 pub(crate) struct AgentSocket {
@@ -26,14 +26,14 @@ pub(crate) struct AgentSocket {
 impl AgentSocket {
     /// Returns `None` if the client has no agent with this ID.
     pub(crate) async fn open(
-        host: &Host,
+        resources: &BuildResources,
         client: Arc<dyn ClientServices>,
         id: &str,
     ) -> Result<Option<Self>, BuildError> {
         if !client.has_ssh_agent(id).await? {
             return Ok(None);
         }
-        let directory = host.images.temp_dir()?;
+        let directory = resources.images.temp_dir()?;
         let handle = File::open(directory.path()).map_err(BuildError::io(CREATE))?;
         let listener = UnixListener::bind(short_path(&handle)).map_err(BuildError::io(CREATE))?;
         let forwarder = shoal_spawn::spawn(forward(listener, client, id.to_owned()));

@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::http::uri::PathAndQuery;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use prost::Message;
 use shoal_boxed_async::boxed_async;
 use shoal_image::RegistryAuth;
@@ -122,22 +123,19 @@ impl Client {
             )
             .await
             .map_err(|status| call_error(&format!("get the credentials for {registry}"), &status))?;
-        Ok(found
-            .filter(|found| !found.secret.is_empty())
-            .map(|CredentialsResponse { username, secret }| {
-                if username.is_empty() {
-                    RegistryAuth {
-                        identity_token: secret,
-                        ..RegistryAuth::default()
-                    }
-                } else {
-                    RegistryAuth {
-                        username,
-                        password: secret,
-                        ..RegistryAuth::default()
-                    }
-                }
-            }))
+        let Some(CredentialsResponse { username, secret }) = found else {
+            return Ok(None);
+        };
+        if secret.is_empty() {
+            return Ok(None);
+        }
+        if username.is_empty() {
+            return Ok(Some(RegistryAuth {
+                identity_token: secret,
+                ..RegistryAuth::default()
+            }));
+        }
+        Ok(Some(RegistryAuth::basic(username, secret)))
     }
 }
 
@@ -215,26 +213,21 @@ pub(super) fn append_metadata(
         .iter()
         .map(AsRef::as_ref)
         .all(|value| value.trim() == value && !value.contains(char::is_control));
-    let escape = |byte: u8| {
-        if byte.is_ascii_alphanumeric() {
-            char::from(byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
-    };
-    let encode = |value: &str| {
-        if is_plain {
-            value.to_owned()
-        } else {
-            value.bytes().map(escape).collect()
-        }
-    };
-    let texts = values.iter().map(|value| (key, encode(value.as_ref())));
-    for (key, text) in texts.chain((!is_plain).then(|| (encoded_key, "1".to_owned()))) {
+    let mut append = |key: &'static str, text: &str| {
         // Only control characters are refused.
         if let Ok(value) = text.as_bytes().try_into() {
             metadata.append(key, value);
         }
+    };
+    for value in values.iter().map(AsRef::as_ref) {
+        if is_plain {
+            append(key, value);
+        } else {
+            append(key, &utf8_percent_encode(value, NON_ALPHANUMERIC).to_string());
+        }
+    }
+    if !is_plain {
+        append(encoded_key, "1");
     }
 }
 

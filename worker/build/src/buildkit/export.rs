@@ -22,7 +22,7 @@ use super::limits::{CHUNK_BYTES, QUEUE_LENGTH};
 use super::listing::to_stat;
 use super::wire::session::packet::Kind;
 use super::wire::session::{Chunk, Packet};
-use crate::host::blocking;
+use crate::resources::blocking;
 use crate::{BuildError, ErrorKind};
 
 /// Sends the files as a tar archive. `output` is the position among the client's outputs.
@@ -49,12 +49,15 @@ pub(super) async fn send_directory(client: &Client, output: usize, chain: &Layer
     let root = mount(chain).await?;
     let (packets, queue) = mpsc::channel(QUEUE_LENGTH);
     let call = start_call(client, output, queue);
-    let (listed_root, stats) = (Arc::clone(&root), packets.clone());
+    let listed_root = Arc::clone(&root);
+    let stats = packets.clone();
     let (mut requests, paths) = tokio::try_join!(call, blocking(move || send_listing(&listed_root, &stats)))?;
     while let Some(request) = requests.message().await.map_err(|status| failed(status.message()))? {
         match (request.kind(), paths.get(request.id as usize)) {
             (Kind::Request, Some(path)) => {
-                let (root, path, packets) = (Arc::clone(&root), path.clone(), packets.clone());
+                let root = Arc::clone(&root);
+                let path = path.clone();
+                let packets = packets.clone();
                 blocking(move || send_file(&root, &path, request.id, &packets).map_err(failed)).await?;
             }
             (Kind::Finish, _) => {

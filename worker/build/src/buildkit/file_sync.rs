@@ -21,7 +21,7 @@ use super::wire::session::Packet;
 use super::wire::session::packet::Kind;
 use crate::context::{Context, ContextEntry};
 use crate::error::BuildError;
-use crate::host::blocking;
+use crate::resources::blocking;
 use crate::spool::SpoolFile;
 
 const ACTION: &str = "transfer files from the client";

@@ -81,7 +81,8 @@ fn to_entry(stat: &Stat) -> Result<Entry, &'static str> {
         return Err("the path is not a clean relative path");
     }
     let found = TYPE_BITS.iter().find(|(_, bits)| *bits == stat.mode & TYPE_MASK);
-    let mut entry = Entry::new(found.ok_or("the file type is not supported")?.0, stat.path.to_vec());
+    let (kind, _) = found.ok_or("the file type is not supported")?;
+    let mut entry = Entry::new(*kind, stat.path.to_vec());
     let special = SPECIAL_BITS.iter().filter(|(_, go)| stat.mode & go != 0);
     entry.mode = special.fold(stat.mode & 0o777, |mode, (unix, _)| mode | unix);
     entry.mtime = (
@@ -102,7 +103,7 @@ fn to_entry(stat: &Stat) -> Result<Entry, &'static str> {
     let kept = stat
         .xattrs
         .iter()
-        .filter(|one| one.name.starts_with(b"user.") || one.name == "security.capability");
+        .filter(|xattr| xattr.name.starts_with(b"user.") || xattr.name == "security.capability");
     entry.xattrs = kept.map(|xattr| (xattr.name.to_vec(), xattr.value.to_vec())).collect();
     // They arrive in random order, and are part of cache keys.
     entry.xattrs.sort();
@@ -120,18 +121,16 @@ pub(super) fn to_stat(entry: Entry) -> Stat {
         name: name.into(),
         value: value.into(),
     };
+    let (seconds, nanos) = entry.mtime;
+    let (device_major, device_minor) = entry.device;
     Stat {
         mode: special.fold(type_bits | entry.mode & 0o777, |mode, (_, go)| mode | go),
         path: entry.path.into(),
         size: entry.size.cast_signed(),
-        mtime_nanos: entry
-            .mtime
-            .0
-            .saturating_mul(NANOS_PER_SECOND)
-            .saturating_add(entry.mtime.1.into()),
+        mtime_nanos: seconds.saturating_mul(NANOS_PER_SECOND).saturating_add(nanos.into()),
         link: entry.link.into(),
-        device_major: entry.device.0.into(),
-        device_minor: entry.device.1.into(),
+        device_major: device_major.into(),
+        device_minor: device_minor.into(),
         xattrs: entry.xattrs.into_iter().map(xattr).collect(),
     }
 }

@@ -19,15 +19,15 @@ use super::listing::Listed;
 
 const PACK: &str = "pack";
 
-type Shared = Arc<tokio::sync::Mutex<Mirror>>;
+type MirrorLock = Arc<tokio::sync::Mutex<Mirror>>;
 
 /// The mirrors by key, most recently used first.
 #[derive(Debug, Default)]
-pub(super) struct Mirrors(Mutex<VecDeque<(String, Shared)>>);
+pub(super) struct Mirrors(Mutex<VecDeque<(String, MirrorLock)>>);
 
 impl Mirrors {
     /// Returns the mirror for `key`. If all are taken, it reuses the least recently used one.
-    pub(super) fn get(&self, key: &str) -> Shared {
+    pub(super) fn get(&self, key: &str) -> MirrorLock {
         let mut mirrors = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // The position is past the end while there is room for another mirror.
         let position = mirrors
@@ -36,13 +36,13 @@ impl Mirrors {
             .unwrap_or(MIRRORS_MAX - 1);
         let mirror = match mirrors.remove(position) {
             Some((_, mirror)) => mirror,
-            None => Arc::new(
-                Mirror {
+            None => {
+                let mirror = Mirror {
                     number: mirrors.len(),
                     ..Mirror::default()
-                }
-                .into(),
-            ),
+                };
+                Arc::new(mirror.into())
+            }
         };
         mirrors.push_front((key.to_owned(), Arc::clone(&mirror)));
         mirror
@@ -76,7 +76,8 @@ impl Mirror {
         let pack = match options.open(&path) {
             Ok(pack) if self.reuse(key, entries) => pack,
             existing => {
-                (self.length, self.files) = (0, Vec::new());
+                self.length = 0;
+                self.files = Vec::new();
                 if existing.is_ok() {
                     std::fs::remove_file(&path)?;
                 }
@@ -106,7 +107,8 @@ impl Mirror {
             return false;
         }
         for (stored, listed) in unchanged {
-            (listed.offset, listed.digest) = (stored.offset, Some(stored.digest));
+            listed.offset = stored.offset;
+            listed.digest = Some(stored.digest);
         }
         true
     }
@@ -144,13 +146,12 @@ impl Mirror {
 
 /// Places the files that must be transferred one after another from `start`, and returns where they end.
 pub(super) fn reserve(start: u64, entries: &mut [Listed]) -> u64 {
-    entries
-        .iter_mut()
-        .filter(|listed| listed.needs_content())
-        .fold(start, |offset, listed| {
-            listed.offset = offset;
-            offset + listed.entry.size
-        })
+    let mut end = start;
+    for listed in entries.iter_mut().filter(|listed| listed.needs_content()) {
+        listed.offset = end;
+        end += listed.entry.size;
+    }
+    end
 }
 
 /// Identifies one version of one file. Returns `None` if there is no content, or if a change could go unnoticed.
@@ -204,7 +205,8 @@ mod tests {
 
     #[test]
     fn only_changed_files_are_transferred() {
-        let (mut mirror, directory) = (Mirror::default(), tempfile::tempdir().unwrap());
+        let mut mirror = Mirror::default();
+        let directory = tempfile::tempdir().unwrap();
         let mut sync = |key, files: &[_]| sync(&mut mirror, directory.path(), key, files);
         assert_eq!(sync("k", &[("a", 100, 1), ("b", 10, 1)]), "a@0 b@100");
         assert_eq!(sync("k", &[("a", 100, 1), ("b", 10, 1)]), "");

@@ -49,7 +49,7 @@ impl BuildKit {
     pub fn new(builder: Builder) -> Self {
         let services = Arc::new(Services::new(builder));
         Self {
-            posted: PostedBuilds::new(services.shared.clone()),
+            posted: PostedBuilds::new(services.state.clone()),
             services,
         }
     }
@@ -61,7 +61,7 @@ impl BuildKit {
 
     /// Returns the services of a session, waiting a limited time for it to open.
     pub async fn session(&self, id: &str) -> Result<Arc<dyn ClientServices>, BuildError> {
-        Ok(Arc::new(self.services.shared.session(id).await?))
+        Ok(Arc::new(self.services.state.session(id).await?))
     }
 
     /// Serves a client's calls until it closes the connection, which cancels its builds.

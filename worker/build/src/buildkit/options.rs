@@ -66,18 +66,13 @@ impl Options {
             return Err(llb::unsupported());
         }
         let mut options = Self::default();
-        options.sources.url = solve
-            .llb_inputs
-            .get("context")
-            .map(|input| llb::context_url(input))
-            .transpose()?;
-        if options
-            .sources
-            .url
-            .as_deref()
-            .is_some_and(|url| !matches!(GitSource::of_context(url), Ok(Some(_))))
-        {
-            return Err(llb::unsupported());
+        if let Some(input) = solve.llb_inputs.get("context") {
+            let url = llb::context_url(input)?;
+            let is_git = matches!(GitSource::of_context(&url), Ok(Some(_)));
+            if !is_git {
+                return Err(llb::unsupported());
+            }
+            options.sources.url = Some(url);
         }
         options.request.dockerfile_name = "Dockerfile".to_owned();
         options.request.allow_host_network = solve.entitlements.iter().any(|name| name == "network.host");
@@ -267,7 +262,8 @@ fn extra_host(text: &str) -> Option<String> {
     } else {
         address.to_string()
     };
-    (!name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic())).then(|| format!("{address} {name}"))
+    let is_name_valid = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic());
+    is_name_valid.then(|| format!("{address} {name}"))
 }
 
 /// Parses `NAME=SOFT[:HARD]`.

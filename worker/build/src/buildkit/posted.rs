@@ -19,7 +19,7 @@ use super::options::{Options, Output, SourceOptions, output};
 use super::progress::Progress;
 use super::rendezvous::Rendezvous;
 use super::solve::solve;
-use super::sources::Shared;
+use super::sources::BuildKitState;
 use super::wire::control::Plugin;
 use crate::{BuildError, BuildRequest, Context, ErrorKind};
 
@@ -52,7 +52,7 @@ pub enum Report {
 /// The running builds. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct PostedBuilds {
-    shared: Shared,
+    state: BuildKitState,
     running: Rendezvous<Running>,
 }
 
@@ -63,9 +63,9 @@ struct Running {
 }
 
 impl PostedBuilds {
-    pub(super) fn new(shared: Shared) -> Self {
+    pub(super) fn new(state: BuildKitState) -> Self {
         Self {
-            shared,
+            state,
             running: Rendezvous::new("build"),
         }
     }
@@ -75,7 +75,7 @@ impl PostedBuilds {
         let outputs = outputs(&build)?;
         let mut sources = SourceOptions::default();
         match build.remote.as_str() {
-            "" => sources.archive = Some(Arc::new(self.shared.builder.read_context(body).await?)),
+            "" => sources.archive = Some(Arc::new(self.state.builder.read_context(body).await?)),
             "client-session" | UPLOAD => {}
             url => sources.url = Some(url.to_owned()),
         }
@@ -99,7 +99,7 @@ impl PostedBuilds {
         let announced = self.running.find(id).await.map_err(refused)?.uploads.try_send(upload);
         announced.map_err(|_| BuildError::invalid(format!("the build {id:?} expects no context")))?;
         sender
-            .send(self.shared.builder.read_context(archive).await)
+            .send(self.state.builder.read_context(archive).await)
             .map_err(|_| BuildError::cancelled())
     }
 
@@ -155,7 +155,7 @@ impl PostedBuilds {
                 outputs,
                 warnings: Vec::new(),
             };
-            let solved = solve(&self.shared, &session_id, options, progress).await;
+            let solved = solve(&self.state, &session_id, options, progress).await;
             let mut metadata = solved.map_err(|status| BuildError::new(ErrorKind::System, status.message()))?;
             Ok(metadata.remove("containerimage.digest"))
         };

@@ -65,7 +65,8 @@ impl Progress {
 
     /// Reports the builder's events until it has finished. Warnings appear under `definition`.
     pub(super) async fn relay(&self, mut events: mpsc::Receiver<Event>, definition: &Vertex) {
-        let (mut steps, mut pulls) = (HashMap::new(), HashMap::new());
+        let mut steps = HashMap::new();
+        let mut pulls = HashMap::new();
         while let Some(event) = events.recv().await {
             match event {
                 Event::Pull { image, progress } => {
@@ -127,7 +128,7 @@ impl Vertex {
             total: total.cast_signed(),
             time: now(),
             started: self.message.started,
-            completed: now().filter(|_| is_done),
+            completed: if is_done { now() } else { None },
         };
         self.send(StatusResponse {
             statuses: vec![status],

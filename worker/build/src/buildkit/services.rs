@@ -21,7 +21,7 @@ use super::options::{HOST_GATEWAY, Options};
 use super::progress::Progress;
 use super::rendezvous::Rendezvous;
 use super::solve::plain_status;
-use super::sources::Shared;
+use super::sources::BuildKitState;
 use super::wire::control::control_server::Control;
 use super::wire::control::{
     Chunk, DiskUsageRequest, DiskUsageResponse, Empty, InfoResponse, Platform, PruneRequest, SolveRequest,
@@ -41,7 +41,7 @@ type Replies<T> = BoxStream<'static, Result<T, Status>>;
 
 #[derive(Debug)]
 pub(super) struct Services {
-    pub(super) shared: Shared,
+    pub(super) state: BuildKitState,
     builds: Rendezvous<PendingBuild>,
 }
 
@@ -64,24 +64,25 @@ enum GatewayCall {
 
 impl Services {
     pub(super) fn new(builder: Builder) -> Self {
-        let shared = Shared {
+        let state = BuildKitState {
             builder,
             sessions: Rendezvous::new("session"),
             mirrors: Arc::default(),
         };
         Self {
-            shared,
+            state,
             builds: Rendezvous::new("build"),
         }
     }
 
     pub(super) fn sessions(&self) -> &Rendezvous<Client> {
-        &self.shared.sessions
+        &self.state.sessions
     }
 
     /// Completes `request` from the client's gateway calls, and returns the stream of its `Status` call.
     async fn gather(&self, request: &mut SolveRequest) -> Result<Progress, Status> {
-        let ((gateway_calls, mut calls), (followers, mut follower)) = (mpsc::channel(1), mpsc::channel(1));
+        let (gateway_calls, mut calls) = mpsc::channel(1);
+        let (followers, mut follower) = mpsc::channel(1);
         let build = PendingBuild {
             gateway_calls,
             followers,
@@ -95,7 +96,8 @@ impl Services {
         while uses_gateway && let Some(call) = calls.recv().await {
             match call {
                 GatewayCall::Solve(solve) => {
-                    (request.frontend, request.frontend_options) = (solve.frontend, solve.options);
+                    request.frontend = solve.frontend;
+                    request.frontend_options = solve.options;
                     request.llb_inputs = solve.llb_inputs;
                 }
                 GatewayCall::Return(returned) => {
@@ -126,8 +128,8 @@ impl Services {
             return Err(plain_status(llb::unsupported()));
         }
         let opened = build.remote.get_or_try_init(|| async {
-            let client = self.shared.session(&build.session_id).await?;
-            let context = self.shared.builder.fetch_context(&url, false, Arc::new(client)).await?;
+            let client = self.state.session(&build.session_id).await?;
+            let context = self.state.builder.fetch_context(&url, false, Arc::new(client)).await?;
             Ok((url.clone(), Arc::new(context)))
         });
 
@@ -193,7 +195,7 @@ impl Control for Services {
         }
         let session_id = request.session_id.clone();
         let options = Options::parse(request).map_err(plain_status)?;
-        let metadata = solve::solve(&self.shared, &session_id, options, progress).await?;
+        let metadata = solve::solve(&self.state, &session_id, options, progress).await?;
         Ok(Response::new(SolveResponse { metadata }))
     }
 
@@ -218,7 +220,7 @@ impl Control for Services {
             .map_err(std::io::Error::other);
         let (writer, outgoing) = tokio::io::duplex(CHUNK_BYTES);
         let connection = tokio::io::join(StreamReader::new(incoming), writer);
-        let sessions = self.shared.sessions.clone();
+        let sessions = self.state.sessions.clone();
         // The task ends with the call, whose end closes the connection.
         shoal_spawn::spawn(async move { client::serve(&sessions, id, shared_key, connection).await });
         let chunks = ReaderStream::with_capacity(outgoing, CHUNK_BYTES).map_ok(|data| Chunk { data });
@@ -226,14 +228,14 @@ impl Control for Services {
     }
 
     async fn disk_usage(&self, request: Request<DiskUsageRequest>) -> Reply<DiskUsageResponse> {
-        let records = cache::usage(self.shared.builder.images(), &request.into_inner().filters).await?;
+        let records = cache::usage(self.state.builder.images(), &request.into_inner().filters).await?;
         Ok(Response::new(DiskUsageResponse { records }))
     }
 
     type PruneStream = Replies<UsageRecord>;
 
     async fn prune(&self, request: Request<PruneRequest>) -> Reply<Self::PruneStream> {
-        let removed = cache::prune(self.shared.builder.images(), request.into_inner()).await?;
+        let removed = cache::prune(self.state.builder.images(), request.into_inner()).await?;
         Ok(Response::new(stream::iter(removed).map(Ok).boxed()))
     }
 }
@@ -273,7 +275,8 @@ impl LlbBridge for Services {
     }
 
     async fn solve(&self, request: Request<gateway::SolveRequest>) -> Reply<gateway::SolveResponse> {
-        let (build_id, request) = (metadata(&request, BUILD_ID)?, request.into_inner());
+        let build_id = metadata(&request, BUILD_ID)?;
+        let request = request.into_inner();
         if request.frontend.is_empty() || !request.llb.is_empty() {
             self.open_remote(&build_id, &request.llb).await?;
         } else {

@@ -16,7 +16,7 @@ use super::export::{send_directory, send_tar};
 use super::limits::QUEUE_LENGTH;
 use super::options::{Options, Output};
 use super::progress::{Progress, Vertex};
-use super::sources::{Shared, Sources};
+use super::sources::{BuildKitState, Sources};
 
 use super::wire::gateway::{Detail, RpcStatus};
 use crate::{BuildError, Builder, Built, CacheMode};
@@ -25,7 +25,7 @@ use crate::{BuildError, Builder, Built, CacheMode};
 type Metadata = BTreeMap<String, String>;
 
 pub(super) async fn solve(
-    shared: &Shared,
+    state: &BuildKitState,
     session_id: &str,
     options: Options,
     progress: Progress,
@@ -38,8 +38,8 @@ pub(super) async fn solve(
     } = options;
     sources.ignores_mirrors = request.cache == CacheMode::Ignore;
     sources.keep_git_dir = request.keeps_git_dir();
-    let client = shared.session(session_id).await.map_err(plain_status)?;
-    let opened = Sources::open(shared.clone(), client.clone(), sources, progress.clone()).await;
+    let client = state.session(session_id).await.map_err(plain_status)?;
+    let opened = Sources::open(state.clone(), client.clone(), sources, progress.clone()).await;
     let mut sources = opened.map_err(plain_status)?;
 
     let name = request.dockerfile_name.clone();
@@ -54,12 +54,12 @@ pub(super) async fn solve(
     request.dockerfile.clone_from(&text);
 
     let (events, queue) = mpsc::channel(QUEUE_LENGTH);
-    let build = shared.builder.build(request, Arc::new(sources), events);
+    let build = state.builder.build(request, Arc::new(sources), events);
     let (built, ()) = tokio::join!(build, progress.relay(queue, &definition));
     let built = built.map_err(|error| located_status(error, &name, &text))?;
 
     let exporter = Exporter {
-        builder: &shared.builder,
+        builder: &state.builder,
         client: &client,
         built: &built,
     };

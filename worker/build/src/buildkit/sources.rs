@@ -19,8 +19,8 @@ use super::policy;
 use super::progress::{Progress, Vertex};
 use super::rendezvous::Rendezvous;
 use crate::git::GitSource;
-use crate::host::blocking;
 use crate::limits::DOCKERFILE_BYTES_MAX;
+use crate::resources::blocking;
 use crate::select::split_at_wildcard;
 use crate::{BuildError, Builder, ClientServices, Context, ErrorKind, Session, Source, is_url};
 
@@ -28,15 +28,15 @@ use crate::{BuildError, Builder, ClientServices, Context, ErrorKind, Session, So
 const CONTEXT: &str = "context";
 const DOCKERFILE: &str = "dockerfile";
 
-/// What all builds share.
+/// What all BuildKit builds share: the builder, the clients' sessions and the mirrors of their contexts.
 #[derive(Clone, Debug)]
-pub(super) struct Shared {
+pub(super) struct BuildKitState {
     pub(super) builder: Builder,
     pub(super) sessions: Rendezvous<Client>,
     pub(super) mirrors: Arc<Mirrors>,
 }
 
-impl Shared {
+impl BuildKitState {
     pub(super) async fn session(&self, id: &str) -> Result<Client, BuildError> {
         self.sessions
             .find(id)
@@ -47,7 +47,7 @@ impl Shared {
 
 /// The sources of one build.
 pub(super) struct Sources {
-    shared: Shared,
+    state: BuildKitState,
     client: Client,
     options: SourceOptions,
     progress: Progress,
@@ -60,17 +60,17 @@ pub(super) struct Sources {
 impl Sources {
     /// Fetches the main context at once if it is an archive, because it may hold the Dockerfile.
     pub(super) async fn open(
-        shared: Shared,
+        state: BuildKitState,
         client: Client,
         options: SourceOptions,
         progress: Progress,
     ) -> Result<Self, BuildError> {
         let policy = match options.policy_session_id.as_str() {
             "" => None,
-            id => Some(shared.session(id).await?),
+            id => Some(state.session(id).await?),
         };
         let mut sources = Self {
-            shared,
+            state,
             client,
             options,
             progress,
@@ -92,7 +92,7 @@ impl Sources {
             .start("[internal] load remote build context".to_owned())
             .await;
         let fetched = self
-            .shared
+            .state
             .builder
             .fetch_context(url, keep_git_dir, self.services())
             .await;
@@ -124,7 +124,7 @@ impl Sources {
 
     async fn list(&self, directory: &str, paths: &[String], excludes: &[String]) -> Result<Transfer, BuildError> {
         let client = match self.options.session_ids.get(directory) {
-            Some(id) => self.shared.session(id).await?,
+            Some(id) => self.state.session(id).await?,
             None => self.client.clone(),
         };
         Transfer::list(&client, directory, paths, excludes).await
@@ -177,7 +177,7 @@ impl Sources {
             path.is_empty()
                 || listed
                     .iter()
-                    .any(|it| is_directory(it) && it.entry.path == path.as_bytes())
+                    .any(|listed| is_directory(listed) && listed.entry.path == path.as_bytes())
         };
         let parents = paths
             .iter()
@@ -212,15 +212,17 @@ impl Sources {
             .unmatched_directories(directory, paths, &excludes, &transfer.entries)
             .await?;
         let key = self.mirror_key(directory, paths);
-        let mut mirror = self.shared.mirrors.get(&key).lock_owned().await;
+        let mut mirror = self.state.mirrors.get(&key).lock_owned().await;
         if self.options.ignores_mirrors {
             mirror.forget();
         }
-        let images = self.shared.builder.images();
+        let images = self.state.builder.images();
         let cache = images
             .cache_directory(CacheKind::Context, &mirror.number.to_string(), "build context")
             .await?;
-        let (mut entries, path, open_key) = (transfer.entries, cache.path().to_owned(), key.clone());
+        let mut entries = transfer.entries;
+        let path = cache.path().to_owned();
+        let open_key = key.clone();
         let pack;
         (mirror, pack, transfer.entries) = blocking(move || {
             let pack = mirror
@@ -230,10 +232,8 @@ impl Sources {
         })
         .await?;
 
-        let (received, path) = (
-            transfer.receive(pack, vertex, "transferring context:").await,
-            cache.path().to_owned(),
-        );
+        let received = transfer.receive(pack, vertex, "transferring context:").await;
+        let path = cache.path().to_owned();
         blocking(move || {
             let mut received = received.inspect_err(|_| mirror.discard(&path))?;
             mirror.remember(&key, &received.entries);

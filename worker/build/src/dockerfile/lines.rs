@@ -63,7 +63,8 @@ pub(super) fn split(text: &str, escape: char) -> Result<Vec<LogicalLine>, BuildE
     let mut physical = text.lines().map(|line| line.trim_end_matches('\r')).zip(1..);
     let mut lines = Vec::new();
     while let Some((first, number)) = physical.find(is_instruction) {
-        let (mut text, mut part) = (String::new(), first.trim_start());
+        let mut text = String::new();
+        let mut part = first.trim_start();
         while let Some(continued) = strip_continuation(part, escape) {
             text.push_str(continued);
             part = physical.find(is_instruction).map_or("", |(line, _)| line);
@@ -120,7 +121,8 @@ fn find_heredocs(text: &str) -> Vec<Heredoc> {
         };
         let name = delimiter.replace(['"', '\'', '\\'], "");
         let is_valid = !name.is_empty() && !name.contains('<');
-        let (marker, expands) = (word.start..end, name == delimiter);
+        let marker = word.start..end;
+        let expands = name == delimiter;
         is_valid.then_some(Heredoc {
             marker,
             name,

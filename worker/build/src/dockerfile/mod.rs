@@ -338,7 +338,8 @@ fn convert(parsed: &syntax::Instruction<'_>, line: &LogicalLine) -> Option<Kind>
                 |(_, heredoc)| Source::Heredoc(heredoc.clone()),
             ))
         };
-        let (sources, destination) = (sources.iter().map(source).collect::<Option<_>>()?, string(destination));
+        let sources = sources.iter().map(source).collect::<Option<_>>()?;
+        let destination = string(destination);
         Some(Kind::Copy {
             is_add,
             sources,

@@ -12,7 +12,9 @@ use crate::limits::{EXPANSION_BYTES_MAX, EXPANSION_DEPTH_MAX, PATTERN_BYTES_PER_
 
 /// Splits text at whitespace that is neither quoted nor escaped. The words keep their quotes.
 pub(crate) fn word_ranges(text: &str, escape: char) -> Vec<Range<usize>> {
-    let (mut words, mut start, mut quote) = (Vec::new(), None, None);
+    let mut words = Vec::new();
+    let mut start = None;
+    let mut quote = None;
     let mut chars = text.char_indices();
     while let Some((index, char)) = chars.next() {
         if char.is_whitespace() && quote.is_none() {

@@ -21,7 +21,8 @@ pub(super) async fn resolve(
     request: &BuildRequest,
     client: &Client,
 ) -> Result<(Plan, HashMap<ImageName, Base>), BuildError> {
-    let (mut configs, mut bases) = (HashMap::new(), HashMap::new());
+    let mut configs = HashMap::new();
+    let mut bases = HashMap::new();
     loop {
         let missing = match plan(file, request, &configs)? {
             Planned::Ready(plan) => return Ok((plan, bases)),

@@ -11,16 +11,18 @@ use shoal_image::{Digest, HistoryEntry, LayerChain, NewCacheRecord};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::BuildError;
-use crate::host::{Host, Lock, NamedLocks, Outcome};
 use crate::request::{BuildRequest, CacheMode};
+use crate::resources::{BuildResources, Lock, NamedLocks, Outcome};
 
+/// One build's view of the known results of steps.
 pub(super) struct Cache {
-    host: Arc<Host>,
+    resources: Arc<BuildResources>,
     cancel: CancellationToken,
+    /// Whether the build may use the build cache and the results of other builds.
     uses_records: bool,
     /// The history entries of the `--cache-from` images, each with the layers up to it.
     imported: Vec<(HistoryEntry, LayerChain)>,
-    /// Takes the place of [`Host::steps`] for the steps that must not use the results of other builds.
+    /// Takes the place of [`BuildResources::steps`] for the steps that must not use the results of other builds.
     private_steps: NamedLocks<Option<Outcome>>,
     /// The steps that ran. Their locks keep the results available until the records are saved.
     ran: Mutex<Vec<(NewCacheRecord, Lock<Option<Outcome>>)>>,
@@ -41,13 +43,15 @@ pub(super) fn history_comment(key: &Digest, result: &LayerChain) -> String {
 
 impl Cache {
     pub(super) async fn open(
-        host: Arc<Host>,
+        resources: Arc<BuildResources>,
         request: &BuildRequest,
         cancel: CancellationToken,
     ) -> Result<Self, BuildError> {
-        let (images, mut imported) = (&host.images, Vec::new());
+        let images = &resources.images;
+        let mut imported = Vec::new();
         for record in request.cache_from.iter().filter_map(|name| images.inspect(name).ok()) {
-            let ((chain, config), mut layers) = (images.open_image(&record.id).await?, 0);
+            let (chain, config) = images.open_image(&record.id).await?;
+            let mut layers = 0;
             for entry in config.history {
                 layers += usize::from(!entry.empty_layer);
                 if entry.comment.starts_with(COMMENT_PREFIX) {
@@ -55,14 +59,13 @@ impl Cache {
                 }
             }
         }
-        let (private_steps, ran) = Default::default();
         Ok(Self {
-            host,
+            resources,
             cancel,
             uses_records: request.cache == CacheMode::Use,
             imported,
-            private_steps,
-            ran,
+            private_steps: NamedLocks::default(),
+            ran: Mutex::default(),
         })
     }
 
@@ -70,12 +73,13 @@ impl Cache {
     pub(super) async fn get_or_run(
         &self,
         key: &Digest,
-        (base, description): (&LayerChain, &str),
+        base: &LayerChain,
+        description: &str,
         ignores_cache: bool,
         work: impl Future<Output = Result<Outcome, BuildError>>,
     ) -> Result<Outcome, BuildError> {
         let steps = if self.uses_records && !ignores_cache {
-            &self.host.steps
+            &self.resources.steps
         } else {
             &self.private_steps
         };
@@ -121,7 +125,7 @@ impl Cache {
 
     fn find(&self, key: &Digest, base: &LayerChain) -> Option<Outcome> {
         if self.uses_records
-            && let Some(hit) = self.host.images.cached(key, base)
+            && let Some(hit) = self.resources.images.cached(key, base)
         {
             return Some(Outcome {
                 chain: hit.chain,

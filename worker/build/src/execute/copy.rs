@@ -12,11 +12,11 @@ use super::{accounts, cache};
 use crate::context::{Context, ContextEntry, new_entry};
 use crate::error::{BuildError, ErrorKind};
 use crate::git;
-use crate::host::blocking;
 use crate::limits::SOURCE_DIGESTS_MAX;
 use crate::plan::{CopyFiles, CopySource, Origin};
 use crate::remote::file_name;
 use crate::request::Source;
+use crate::resources::blocking;
 use crate::select::{Query, Selection, Tree, digest, resolve, select};
 use crate::spool::{Spool, SpoolFile};
 
@@ -28,11 +28,19 @@ pub(super) struct Input {
     pub(super) files: Option<Files>,
 }
 
+/// The selected entries of a source, and the tree that has their content.
 pub(super) struct Files {
     pub(super) tree: Arc<dyn Tree>,
     pub(super) selections: Vec<Selection>,
     /// Keeps the layers of a mounted tree in the store.
     _layers: Option<LayerChain>,
+}
+
+/// One source of a `COPY` or `ADD`, ready to be written.
+struct OpenedSource {
+    files: Files,
+    /// Whether tar archives among the files are extracted.
+    unpack: bool,
 }
 
 /// Returns one input for each source.
@@ -65,13 +73,19 @@ pub(super) async fn inputs(job: &Job, copy: &CopyFiles) -> Result<Vec<Input>, Bu
     Ok(inputs)
 }
 
-/// Hashing the files of a stage takes as long as copying them, so the digest is remembered for its layers.
+/// Returns the input for files of a context, stage or image. Hashing the files of a stage takes as long as copying
+/// them, so the digest is remembered for its layers.
 pub(super) async fn files_input(job: &Job, from: &Origin, query: &Query) -> Result<Input, BuildError> {
     if matches!(from, Origin::Context(_)) {
         return hash(open_files(job, from, query).await?).await;
     }
     let key = cache::key(&(job.snapshot(from).await?.chain.id(), query))?;
-    let digests = || job.host.source_digests.lock().unwrap_or_else(PoisonError::into_inner);
+    let digests = || {
+        job.resources
+            .source_digests
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    };
     let known = digests().get(&key).copied();
     if let Some(digest) = known {
         return Ok(Input { digest, files: None });
@@ -85,6 +99,7 @@ pub(super) async fn files_input(job: &Job, from: &Origin, query: &Query) -> Resu
     Ok(input)
 }
 
+/// Writes the sources on top of `chain`, and returns the chain with the new layer.
 pub(super) async fn execute(
     job: &Job,
     chain: &LayerChain,
@@ -97,19 +112,18 @@ pub(super) async fn execute(
             source,
             CopySource::Files { unpack: true, .. } | CopySource::Url { unpack: true, .. }
         );
-        match input.files {
-            Some(files) => sources.push((files, unpack)),
-            None => sources.push((open(job, &copy.from, source).await?, unpack)),
-        }
+        let files = match input.files {
+            Some(files) => files,
+            None => open(job, &copy.from, source).await?,
+        };
+        sources.push(OpenedSource { files, unpack });
     }
     let _permit = job.permit().await?;
     let workspace = Workspace::new(job)?;
-    let (directories, lower, copy, cancel) = (
-        Arc::clone(&workspace),
-        chain.clone(),
-        copy.clone(),
-        job.client.cancel.clone(),
-    );
+    let directories = Arc::clone(&workspace);
+    let lower = chain.clone();
+    let copy = copy.clone();
+    let cancel = job.client.cancel.clone();
     let write = move || {
         let owner = copy
             .chown
@@ -137,8 +151,11 @@ pub(super) async fn create_directory(
     user: &str,
 ) -> Result<LayerChain, BuildError> {
     let workspace = Workspace::new(job)?;
-    let (directories, lower, cancel) = (Arc::clone(&workspace), chain.clone(), job.client.cancel.clone());
-    let (path, user) = (path.to_owned(), user.to_owned());
+    let directories = Arc::clone(&workspace);
+    let lower = chain.clone();
+    let cancel = job.client.cancel.clone();
+    let path = path.to_owned();
+    let user = user.to_owned();
     let create = move || {
         let (root, _) = directories.mount(&lower.lower_dirs(), UPPER)?;
         let writer = Writer::new(&root, &cancel);
@@ -178,9 +195,9 @@ pub(super) async fn stat(chain: &LayerChain, path: &str) -> Result<Option<Entry>
     blocking(move || resolve(&mount_read_only(&chain)?, path.as_bytes())).await
 }
 
-fn write_sources(writer: &Writer<'_>, copy: &CopyFiles, sources: &[(Files, bool)]) -> Result<(), BuildError> {
-    let count: usize = sources.iter().map(|(files, _)| files.selections.len()).sum();
-    for (files, unpack) in sources {
+fn write_sources(writer: &Writer<'_>, copy: &CopyFiles, sources: &[OpenedSource]) -> Result<(), BuildError> {
+    let count: usize = sources.iter().map(|source| source.files.selections.len()).sum();
+    for OpenedSource { files, unpack } in sources {
         for selection in &files.selections {
             if *unpack && writer.unpack(&*files.tree, selection, &copy.destination)? {
                 continue;
@@ -217,14 +234,14 @@ async fn open(job: &Job, from: &Origin, source: &CopySource) -> Result<Files, Bu
     let context = match source {
         CopySource::Files { query, .. } => return open_files(job, from, query).await,
         CopySource::Heredoc { name, text } => {
-            let mut spool = Spool::new(job.host.temp_file()?);
+            let mut spool = Spool::new(job.resources.temp_file()?);
             spool.add(new_entry(EntryKind::File, name.as_str()), text.as_bytes())?;
             spool.finish()?
         }
         CopySource::Git { source, excludes } => {
             let context = job
                 .client
-                .unless_cancelled(git::fetch(&job.host, source, job.client.session.services()))
+                .unless_cancelled(git::fetch(&job.resources, source, job.client.session.services()))
                 .await?;
             let query = Query {
                 excludes: excludes.clone(),
@@ -241,13 +258,11 @@ async fn open(job: &Job, from: &Origin, source: &CopySource) -> Result<Files, Bu
         }
         CopySource::Url { url, checksum, .. } => download(job, url, checksum.as_ref()).await?,
     };
-    let selections = select(
-        &context,
-        &Query {
-            path: "*".to_owned(),
-            ..Query::default()
-        },
-    )?;
+    let every_file = Query {
+        path: "*".to_owned(),
+        ..Query::default()
+    };
+    let selections = select(&context, &every_file)?;
     Ok(Files {
         tree: Arc::new(context),
         selections,
@@ -295,7 +310,7 @@ fn not_found(prefix: &'static str) -> impl FnOnce(BuildError) -> BuildError {
 
 /// Returns a context with the one file.
 async fn download(job: &Job, url: &str, checksum: Option<&Digest>) -> Result<Context, BuildError> {
-    let (file, downloaded) = job.client.unless_cancelled(job.host.download(url)).await?;
+    let (file, downloaded) = job.client.unless_cancelled(job.resources.download(url)).await?;
     if let Some(expected) = checksum.filter(|expected| **expected != downloaded.digest) {
         return Err(BuildError::invalid(format!(
             "digest mismatch {}: expected {expected}",

@@ -14,22 +14,24 @@ use super::mount_points::MountPoints;
 use crate::context::Context;
 use crate::error::BuildError;
 use crate::events::Event;
-use crate::host::Host;
 use crate::plan::{ImageName, Network, Origin, Plan};
 use crate::request::{BuildRequest, Session};
+use crate::resources::BuildResources;
 
 pub(super) struct Job {
-    pub(super) host: Arc<Host>,
+    pub(super) resources: Arc<BuildResources>,
     pub(super) request: BuildRequest,
     pub(super) client: Client,
     pub(super) plan: Plan,
     pub(super) cache: Cache,
     bases: HashMap<ImageName, Base>,
+    /// The stages that are done, by index.
     finished: watch::Sender<BTreeMap<usize, Snapshot>>,
+    /// The contexts by name. `None` is the main context.
     contexts: Mutex<HashMap<Option<String>, ContextCell>>,
     /// Namespaces that no step is using. Creating one costs more than a trivial step does.
     idle_networks: Mutex<Vec<(Network, StepNetwork)>>,
-    /// Those of the last `RUN` step, unless another step has taken them.
+    /// The mount points of the last `RUN` step, unless another step has taken them.
     mount_points: Mutex<Option<MountPoints>>,
 }
 
@@ -95,14 +97,15 @@ impl Client {
 
 impl Job {
     pub(super) fn new(
-        host: Arc<Host>,
+        resources: Arc<BuildResources>,
         request: BuildRequest,
         client: Client,
-        (plan, bases): (Plan, HashMap<ImageName, Base>),
+        plan: Plan,
+        bases: HashMap<ImageName, Base>,
         cache: Cache,
     ) -> Self {
         Self {
-            host,
+            resources,
             request,
             client,
             plan,
@@ -145,7 +148,7 @@ impl Job {
         };
         let base = base.unwrap_or_else(|| Base {
             id: None,
-            chain: self.host.images.empty_chain(),
+            chain: self.resources.images.empty_chain(),
         });
         let files_key = Digest::sha256(b"");
         let last_key = base.id.as_ref().map_or_else(|| files_key.clone(), |id| id.0.clone());
@@ -172,15 +175,14 @@ impl Job {
 
     /// Waits until one more step may run.
     pub(super) async fn permit(&self) -> Result<SemaphorePermit<'_>, BuildError> {
-        self.client
-            .unless_cancelled(async {
-                self.host
-                    .step_permits
-                    .acquire()
-                    .await
-                    .map_err(|_| BuildError::cancelled())
-            })
-            .await
+        let acquire = async {
+            self.resources
+                .step_permits
+                .acquire()
+                .await
+                .map_err(|_| BuildError::cancelled())
+        };
+        self.client.unless_cancelled(acquire).await
     }
 
     /// Returns the request's template for containers, on the given network.
@@ -202,29 +204,32 @@ impl Job {
                 });
             }
             Network::Default => {}
-            Network::None => (spec.network_mode, spec.networks) = ("none".to_owned(), Vec::new()),
-            Network::Host => (spec.network_mode, spec.networks) = ("host".to_owned(), Vec::new()),
+            Network::None => {
+                spec.network_mode = "none".to_owned();
+                spec.networks.clear();
+            }
+            Network::Host => {
+                spec.network_mode = "host".to_owned();
+                spec.networks.clear();
+            }
         }
         spec
     }
 
     /// Returns a namespace for one step, which must pass it to [`Self::return_network`].
     pub(super) async fn take_network(&self, network: Network) -> Result<StepNetwork, BuildError> {
-        let idle = {
-            let mut idle = self.idle_networks.lock().unwrap_or_else(PoisonError::into_inner);
-            idle.iter()
-                .position(|(known, _)| *known == network)
-                .map(|index| idle.swap_remove(index).1)
-        };
-        match idle {
-            Some(namespace) => Ok(namespace),
-            None => Ok(self
-                .host
-                .engine
-                .build_steps()
-                .open_step_network(&self.container_spec(network))
-                .await?),
+        if let Some(namespace) = self.take_idle_network(network) {
+            return Ok(namespace);
         }
+        let spec = self.container_spec(network);
+        Ok(self.resources.engine.build_steps().open_step_network(&spec).await?)
+    }
+
+    fn take_idle_network(&self, network: Network) -> Option<StepNetwork> {
+        let mut idle = self.idle_networks.lock().unwrap_or_else(PoisonError::into_inner);
+        let index = idle.iter().position(|(known, _)| *known == network)?;
+        let (_, namespace) = idle.swap_remove(index);
+        Some(namespace)
     }
 
     pub(super) fn return_network(&self, network: Network, namespace: StepNetwork) {
@@ -237,7 +242,7 @@ impl Job {
     pub(super) async fn close_networks(&self) {
         let idle = std::mem::take(&mut *self.idle_networks.lock().unwrap_or_else(PoisonError::into_inner));
         for (_, namespace) in idle {
-            if let Err(error) = self.host.engine.build_steps().close_step_network(namespace).await {
+            if let Err(error) = self.resources.engine.build_steps().close_step_network(namespace).await {
                 tracing::warn!(
                     error = &error as &dyn std::error::Error,
                     "failed to remove a build's network endpoint"

@@ -27,9 +27,9 @@ use self::job::{Client, Job, Snapshot};
 use crate::dockerfile;
 use crate::error::{BuildError, ErrorKind};
 use crate::events::{Event, Step};
-use crate::host::{Host, Outcome};
 use crate::plan::{Action, Origin, PlannedStep, Stage};
 use crate::request::{BuildRequest, Session};
+use crate::resources::{BuildResources, Outcome};
 
 /// The result of a build. Its layers stay in the store while it exists.
 #[derive(Debug, Clone)]
@@ -41,7 +41,7 @@ pub struct Built {
 }
 
 pub(crate) async fn build(
-    host: Arc<Host>,
+    resources: Arc<BuildResources>,
     request: BuildRequest,
     session: Arc<dyn Session>,
     events: mpsc::Sender<Event>,
@@ -54,16 +54,17 @@ pub(crate) async fn build(
     };
     let file = dockerfile::parse(&request.dockerfile)?;
     let (plan, bases) = client
-        .unless_cancelled(bases::resolve(&host.images, &file, &request, &client))
+        .unless_cancelled(bases::resolve(&resources.images, &file, &request, &client))
         .await?;
-    let cache = Cache::open(Arc::clone(&host), &request, client.cancel.clone()).await?;
-    let job = Job::new(host, request, client, (plan, bases), cache);
+    let cache = Cache::open(Arc::clone(&resources), &request, client.cancel.clone()).await?;
+    let job = Job::new(resources, request, client, plan, bases, cache);
     let built = run_stages(&job).await;
 
-    let (images, records) = (job.host.images.clone(), job.cache.records());
+    let images = job.resources.images.clone();
+    let records = job.cache.records();
     let may_leave_garbage = !records.is_empty() || built.is_err() || job.request.squash;
     let (saved, ()) = join(images.save_cache(records), job.close_networks()).await;
-    let tasks = job.host.tasks.clone();
+    let tasks = job.resources.tasks.clone();
     drop(job);
     if may_leave_garbage {
         tasks.spawn(boxed(async move {
@@ -75,7 +76,9 @@ pub(crate) async fn build(
             }
         }));
     }
-    built.and_then(|built| saved.map(|()| built).map_err(BuildError::from))
+    let built = built?;
+    saved?;
+    Ok(built)
 }
 
 async fn run_stages(job: &Job) -> Result<Built, BuildError> {
@@ -100,15 +103,13 @@ async fn run_stages(job: &Job) -> Result<Built, BuildError> {
             .map(|name| name.escape_debug().to_string())
             .collect::<Vec<_>>()
             .join(" ");
-        job.client
-            .send(Event::Warning(format!(
-                "One or more build-args [{names}] were not consumed"
-            )))
-            .await;
+        let warning = format!("One or more build-args [{names}] were not consumed");
+        job.client.send(Event::Warning(warning)).await;
     }
     assemble(job, target, snapshot).await
 }
 
+/// Makes the result from the target stage: squashes its layers if that was requested, and completes its configuration.
 async fn assemble(job: &Job, target: &Stage, snapshot: Snapshot) -> Result<Built, BuildError> {
     let Snapshot {
         mut chain,
@@ -127,9 +128,11 @@ async fn assemble(job: &Job, target: &Stage, snapshot: Snapshot) -> Result<Built
     if job.request.squash && chain.len() > base.chain.len() + 1 {
         chain = job
             .client
-            .unless_cancelled(async { Ok(job.host.images.squash(&base.chain, &chain).await?) })
+            .unless_cancelled(async { Ok(job.resources.images.squash(&base.chain, &chain).await?) })
             .await?;
-        history.iter_mut().for_each(|entry| entry.empty_layer = true);
+        for entry in &mut history {
+            entry.empty_layer = true;
+        }
         let comment = "merge the layers of the steps above".to_owned();
         history.push(HistoryEntry {
             created: created.clone(),
@@ -163,19 +166,15 @@ async fn run_stage(job: &Job, stage: &Stage) -> Result<Snapshot, BuildError> {
         job.client.check_cancelled()?;
         let step = Arc::new(planned.step.clone());
         job.client.send(Event::Started(Arc::clone(&step))).await;
-        match run_step(job, (stage, planned, &step), &snapshot).await {
+        match run_step(job, stage, planned, &step, &snapshot).await {
             Ok((key, outcome)) => {
                 let cached = outcome.cached;
                 advance(&mut snapshot, planned, &key, outcome);
                 job.client.send(Event::Finished { step, cached }).await;
             }
             Err(error) => {
-                job.client
-                    .send(Event::Failed {
-                        step,
-                        message: error.message.clone(),
-                    })
-                    .await;
+                let message = error.message.clone();
+                job.client.send(Event::Failed { step, message }).await;
                 return Err(error.at(planned.step.line));
             }
         }
@@ -194,7 +193,9 @@ fn origins(action: &Action) -> Vec<&Origin> {
 /// Computes a step's cache key, and runs the step unless its result is known.
 async fn run_step(
     job: &Job,
-    (stage, planned, step): (&Stage, &PlannedStep, &Arc<Step>),
+    stage: &Stage,
+    planned: &PlannedStep,
+    step: &Arc<Step>,
     before: &Snapshot,
 ) -> Result<(Digest, Outcome), BuildError> {
     let chain = &before.chain;
@@ -224,11 +225,12 @@ async fn run_step(
     };
     let outcome = job
         .cache
-        .get_or_run(&key, (chain, &step.text), stage.ignores_cache, work)
+        .get_or_run(&key, chain, &step.text, stage.ignores_cache, work)
         .await?;
     Ok((key, outcome))
 }
 
+/// Adds a finished step to the stage's snapshot.
 fn advance(snapshot: &mut Snapshot, planned: &PlannedStep, key: &Digest, outcome: Outcome) {
     snapshot.history.push(HistoryEntry {
         created: Some(outcome.created),

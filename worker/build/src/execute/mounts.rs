@@ -13,8 +13,8 @@ use super::job::Job;
 use super::workspace::Workspace;
 use super::write::Writer;
 use crate::error::{BuildError, ErrorKind};
-use crate::host::blocking;
 use crate::plan::{CacheMount, Mount, MountKind, SshMount};
+use crate::resources::blocking;
 use crate::select::Query;
 use crate::ssh_agent::AgentSocket;
 
@@ -97,12 +97,11 @@ impl<'a> Mounts<'a> {
 
     pub(super) async fn add_agent(&mut self, mount: &SshMount) -> Result<(), BuildError> {
         let client = &self.job.client;
-        match client
-            .unless_cancelled(AgentSocket::open(&self.job.host, client.session.services(), &mount.id))
-            .await?
-        {
+        let open = AgentSocket::open(&self.job.resources, client.session.services(), &mount.id);
+        match client.unless_cancelled(open).await? {
             Some(agent) => {
-                set_owner_and_mode(&agent.path(), mount.owner, mount.mode)?;
+                let (uid, gid) = mount.owner;
+                set_owner_and_mode(&agent.path(), uid, gid, mount.mode)?;
                 self.bind(&mount.target, &agent.path(), true);
                 self.agents.push(agent);
             }
@@ -149,13 +148,14 @@ impl<'a> Mounts<'a> {
             Writer::new(&root, &cancel).copy(&*files.tree, selection, "/source", false)?;
             let copy = directory.join("source");
             if selection.top.kind == EntryKind::Directory {
-                set_owner_and_mode(&copy, (selection.top.uid, selection.top.gid), selection.top.mode)?;
+                set_owner_and_mode(&copy, selection.top.uid, selection.top.gid, selection.top.mode)?;
             }
             Ok(copy)
         };
         blocking(copy).await
     }
 
+    /// Returns the directory of a cache mount. On first use, it is filled from the mount's seed if it has one.
     async fn open_cache(
         &mut self,
         cache: &CacheMount,
@@ -177,18 +177,19 @@ impl<'a> Mounts<'a> {
         let description = format!("cached mount {target:?} with id {id:?}");
         let directory = self
             .job
-            .host
+            .resources
             .images
             .cache_directory(CacheKind::Mount, &name, &description)
             .await?;
         let mut path = directory.path().to_owned();
         self.caches.push(directory);
         let Some((from, source)) = seed else {
-            return set_owner_and_mode(&path, cache.owner, *mode).map(|()| path);
+            set_owner_and_mode(&path, *uid, *gid, *mode)?;
+            return Ok(path);
         };
         // The content appears all at once, so that no step finds part of it.
         path.push("content");
-        let _filling = self.job.host.cache_locks.get(&name).lock_owned().await;
+        let _filling = self.job.resources.cache_locks.get(&name).lock_owned().await;
         if !path.exists() {
             let copy = self
                 .copy(open_files(self.job, from, &Query::literal(source)).await?)
@@ -199,7 +200,7 @@ impl<'a> Mounts<'a> {
     }
 }
 
-fn set_owner_and_mode(path: &Path, (uid, gid): (u32, u32), mode: u32) -> Result<(), BuildError> {
+fn set_owner_and_mode(path: &Path, uid: u32, gid: u32, mode: u32) -> Result<(), BuildError> {
     let changed =
         chown(path, Some(uid), Some(gid)).and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode)));
     changed.map_err(BuildError::io("set the owner and mode of a mount"))

@@ -17,9 +17,9 @@ use super::mounts::Mounts;
 use super::workspace::{UPPER, Workspace};
 use crate::error::{BuildError, ErrorKind};
 use crate::events::{Event, Step};
-use crate::host::blocking;
 use crate::limits::RELAY_QUEUE;
 use crate::plan::{MountKind, Origin, RunCommand};
+use crate::resources::blocking;
 use crate::select::Query;
 
 /// Returns one input for each mount with a source. That of a stage or an image covers all of its layers.
@@ -28,7 +28,7 @@ pub(super) async fn inputs(job: &Job, run: &RunCommand) -> Result<Vec<Input>, Bu
     for (from, source) in run.sources() {
         inputs.push(match from {
             Origin::Context(_) => files_input(job, from, &Query::literal(source)).await?,
-            _ => Input {
+            Origin::Scratch | Origin::Image(_) | Origin::Stage(_) => Input {
                 digest: digest_bytes(&cache::key(&job.snapshot(from).await?.chain.id())?),
                 files: None,
             },
@@ -74,38 +74,39 @@ pub(super) async fn execute(
     })
     .await?;
 
-    let exit = run_container(
-        job,
-        run,
-        BuildStep {
-            spec,
-            rootfs,
-            mounts: prepared,
-        },
-        step,
-    )
-    .await?;
-    let code = exit.code();
-    if code != 0 {
-        let command = run.args.join(" ");
-        let command = command
-            .split_once('\n')
-            .map_or(command.clone(), |(first, _)| format!("{first} ..."));
-        let cause = if exit.oom_killed {
-            ": it exceeded the memory limit"
-        } else {
-            ""
-        };
-        let message = format!("The command '{command}' returned a non-zero code: {code}{cause}");
-        return Err(BuildError::new(ErrorKind::Exit(code), message));
+    let container = BuildStep {
+        spec,
+        rootfs,
+        mounts: prepared,
+    };
+    let exit = run_container(job, run, container, step).await?;
+    if exit.code() != 0 {
+        return Err(command_failure(run, &exit));
     }
-    // They keep the step's workspace, which may hold large copies for bind mounts.
+    // The next step can reuse the mount points. They keep this step's workspace, so they are dropped if that may hold
+    // large copies for bind mounts.
     if run.sources().next().is_none() {
         job.replace_mount_points(Some(mount_points));
     }
     workspace.commit(job, chain).await
 }
 
+fn command_failure(run: &RunCommand, exit: &ExitStatus) -> BuildError {
+    let code = exit.code();
+    let mut command = run.args.join(" ");
+    if let Some((first_line, _)) = command.split_once('\n') {
+        command = format!("{first_line} ...");
+    }
+    let cause = if exit.oom_killed {
+        ": it exceeded the memory limit"
+    } else {
+        ""
+    };
+    let message = format!("The command '{command}' returned a non-zero code: {code}{cause}");
+    BuildError::new(ErrorKind::Exit(code), message)
+}
+
+/// Runs the step's container, and sends its output to the client.
 async fn run_container(
     job: &Job,
     run: &RunCommand,
@@ -125,7 +126,7 @@ async fn run_container(
                 .await;
         }
     };
-    let steps = job.host.engine.build_steps();
+    let steps = job.resources.engine.build_steps();
     let running = steps.run_build_step(container, &network, sender, job.client.cancel.cancelled());
     let (exit, ()) = join(running, relay).await;
     job.return_network(run.network, network);
@@ -173,10 +174,11 @@ async fn container_spec(job: &Job, run: &RunCommand) -> Result<ContainerSpec, Bu
             spec.env.push(format!("{name}={value}"));
         }
         if let Some(path) = secret.target.clone() {
+            let (uid, gid) = secret.owner;
             spec.files.push(MemoryFile {
                 path,
-                uid: secret.owner.0,
-                gid: secret.owner.1,
+                uid,
+                gid,
                 mode: secret.mode,
                 data,
             });
@@ -189,11 +191,12 @@ async fn container_spec(job: &Job, run: &RunCommand) -> Result<ContainerSpec, Bu
 async fn lock_caches(job: &Job, run: &RunCommand) -> Vec<OwnedMutexGuard<()>> {
     let ids = run.mounts.iter().filter_map(|mount| match &mount.kind {
         MountKind::Cache(cache) if cache.is_exclusive => Some(cache.id.clone()),
-        _ => None,
+        MountKind::Cache(_) | MountKind::Bind { .. } | MountKind::Tmpfs { .. } => None,
     });
-    let (ids, mut guards) = (ids.collect::<BTreeSet<_>>(), Vec::new());
+    let ids = ids.collect::<BTreeSet<_>>();
+    let mut guards = Vec::new();
     for id in ids {
-        guards.push(job.host.cache_locks.get(&id).lock_owned().await);
+        guards.push(job.resources.cache_locks.get(&id).lock_owned().await);
     }
     guards
 }

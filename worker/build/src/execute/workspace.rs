@@ -26,11 +26,11 @@ pub(super) const UPPER: &str = "upper";
 
 impl Workspace {
     pub(super) fn new(job: &Job) -> Result<Arc<Self>, BuildError> {
-        let directory = job.host.images.temp_dir()?;
+        let directory = job.resources.images.temp_dir()?;
         Ok(Arc::new(Self {
             path: directory.path().to_owned(),
             directory: Some(directory),
-            tasks: job.host.tasks.clone(),
+            tasks: job.resources.tasks.clone(),
         }))
     }
 
@@ -44,7 +44,8 @@ impl Workspace {
 
     /// Mounts the layers under a new upper directory, and returns both. The mount ends when the root is dropped.
     pub(super) fn mount(&self, layers: &[PathBuf], name: &str) -> Result<(Root, PathBuf), BuildError> {
-        let (directory, work) = (self.create(name)?, self.create(&format!("{name}.work"))?);
+        let directory = self.create(name)?;
+        let work = self.create(&format!("{name}.work"))?;
         let upper = Upper {
             directory: &directory,
             work: &work,
@@ -64,7 +65,7 @@ impl Workspace {
             return Ok(chain.clone());
         }
         job.client
-            .unless_cancelled(async { Ok(job.host.images.commit_upper(chain, upper).await?) })
+            .unless_cancelled(async { Ok(job.resources.images.commit_upper(chain, upper).await?) })
             .await
     }
 }

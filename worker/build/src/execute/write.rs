@@ -54,11 +54,14 @@ impl<'a> Writer<'a> {
             ..self.options()
         };
         let mut extractor = Extractor::new(self.root, Path::new("/"), options);
+        // The first path that was written of each file with several hard links.
         let mut links = HashMap::new();
         let mut add = |entry: &Entry, source: &[u8], path: Vec<u8>| {
             self.check_cancelled()?;
             let mut entry = Entry { path, ..entry.clone() };
-            if let Some(chmod) = self.chmod.filter(|_| entry.kind != EntryKind::Symlink) {
+            if let Some(chmod) = self.chmod
+                && entry.kind != EntryKind::Symlink
+            {
                 entry.mode = chmod.apply(entry.mode, entry.kind == EntryKind::Directory);
             }
             if entry.kind != EntryKind::File {
@@ -66,17 +69,17 @@ impl<'a> Writer<'a> {
             }
             let inode = tree.inode(source).map_err(unreadable(source))?;
             if let Some(first) = inode.and_then(|inode| links.get(&inode)).cloned() {
-                return Ok(extractor.add(
-                    &Entry {
-                        kind: EntryKind::HardLink,
-                        link: first,
-                        size: 0,
-                        ..entry
-                    },
-                    io::empty(),
-                )?);
+                let link = Entry {
+                    kind: EntryKind::HardLink,
+                    link: first,
+                    size: 0,
+                    ..entry
+                };
+                return Ok(extractor.add(&link, io::empty())?);
             }
-            links.extend(inode.map(|inode| (inode, entry.path.clone())));
+            if let Some(inode) = inode {
+                links.insert(inode, entry.path.clone());
+            }
             Ok::<_, BuildError>(extractor.add(&entry, tree.open(source).map_err(unreadable(source))?)?)
         };
         if top.kind != EntryKind::Directory {
@@ -235,7 +238,8 @@ mod tests {
 
     #[test]
     fn destinations_follow_dockers_rules_and_stay_inside_the_root() {
-        let (files, outer) = (context(&["a=a", "dir/lib/b=b"]).unwrap(), tempfile::tempdir().unwrap());
+        let files = context(&["a=a", "dir/lib/b=b"]).unwrap();
+        let outer = tempfile::tempdir().unwrap();
         let root = outer.path().join("root");
         fs::create_dir_all(root.join("usr/lib")).unwrap();
         symlink("/usr/lib", root.join("lib")).unwrap();
@@ -275,7 +279,8 @@ mod tests {
 
     #[test]
     fn hard_links_and_owners_of_a_stage_are_kept_and_only_archives_are_unpacked() {
-        let (source, root) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let source = tempfile::tempdir().unwrap();
+        let root = tempfile::tempdir().unwrap();
         let mut archive = TarWriter::new(Vec::new());
         archive
             .append(
@@ -305,7 +310,8 @@ mod tests {
 
     #[test]
     fn an_archive_that_cannot_be_extracted_is_not_copied_instead() {
-        let (source, root) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let source = tempfile::tempdir().unwrap();
+        let root = tempfile::tempdir().unwrap();
         let mut archive = TarWriter::new(Vec::new());
         archive.append(&Entry::new(EntryKind::File, "c"), io::empty()).unwrap();
         let mut bytes = archive.finish().unwrap();

@@ -20,29 +20,26 @@ use tokio::process::{Child, Command};
 use super::source::{GitSource, is_hexadecimal};
 use crate::context::Context;
 use crate::error::{BuildError, ErrorKind};
-use crate::host::{Host, blocking};
 use crate::limits::{GIT_OUTPUT_BYTES_MAX, GIT_TIMEOUT};
 use crate::paths::join;
 use crate::remote::{is_http, redact};
 use crate::request::ClientServices;
+use crate::resources::{BuildResources, blocking};
 use crate::select::{Query, Tree, select, unreadable};
 use crate::spool::Spool;
 use crate::ssh_agent::AgentSocket;
 
 /// Dropping the future kills `git`.
 pub(crate) async fn fetch(
-    host: &Host,
+    resources: &BuildResources,
     source: &GitSource,
     client: Arc<dyn ClientServices>,
 ) -> Result<Context, BuildError> {
-    let directory = host.images.temp_dir()?;
+    let directory = resources.images.temp_dir()?;
     let mut git = Git::new(directory.path().join("checkout"))?;
-    git.environment.extend(
-        host.images
-            .proxy_variables()
-            .into_iter()
-            .map(|(name, value)| (name.into(), value.into())),
-    );
+    for (name, value) in resources.images.proxy_variables() {
+        git.environment.push((name.into(), value.into()));
+    }
     if let Some(header) = authorization(source, &*client).await? {
         let scheme = source.remote.split(':').next().unwrap_or_default();
         let section = format!("http.{scheme}://{}/", source.authority());
@@ -53,19 +50,18 @@ pub(crate) async fn fetch(
             .push((format!("{section}.followRedirects"), "false".to_owned()));
     }
     // A submodule may need the agent even if the repository does not.
-    let agent = AgentSocket::open(host, client, "default").await?;
-    git.environment.extend(
-        agent
-            .as_ref()
-            .map(|agent| ("SSH_AUTH_SOCK".into(), agent.short_path().into())),
-    );
+    let agent = AgentSocket::open(resources, client, "default").await?;
+    if let Some(agent) = &agent {
+        git.environment
+            .push(("SSH_AUTH_SOCK".into(), agent.short_path().into()));
+    }
     let in_repository = |error: BuildError| BuildError {
         message: format!("failed to fetch {}: {}", source.remote, error.message),
         ..error
     };
     git.check_out(source).await.map_err(in_repository)?;
 
-    let file = host.temp_file()?;
+    let file = resources.temp_file()?;
     let owned = source.clone();
     let read = blocking(move || {
         let context = read_checkout(&git.directory, &owned, file);
@@ -246,14 +242,11 @@ fn read_checkout(directory: &Path, source: &GitSource, file: File) -> Result<Con
     } else {
         vec!["**/.git".to_owned()]
     };
-    let selection = select(
-        &root,
-        &Query {
-            excludes,
-            ..Query::literal(&source.subdirectory)
-        },
-    )?
-    .pop();
+    let query = Query {
+        excludes,
+        ..Query::literal(&source.subdirectory)
+    };
+    let selection = select(&root, &query)?.pop();
     let Some(selection) = selection.filter(|selection| selection.top.kind == EntryKind::Directory) else {
         return Err(BuildError::invalid(format!(
             "{:?} is not a directory",

@@ -16,7 +16,8 @@ use crate::paths::absolute;
 /// # Errors
 /// Fails if an instruction is malformed or would change files. The configuration may then be partly changed.
 pub fn apply_changes(config: &mut ImageConfig, changes: &[String]) -> Result<(), BuildError> {
-    let (mut editor, budget) = (Editor::default(), Budget::default());
+    let mut editor = Editor::default();
+    let budget = Budget::default();
     for instruction in parse_instructions(&changes.join("\n"), '\\')? {
         let Kind::Config(setting) = &instruction.kind else {
             return Err(BuildError::invalid(format!(
@@ -52,10 +53,7 @@ impl Editor {
         scope: &Scope,
     ) -> Result<String, BuildError> {
         let config = &mut image.config;
-        let set = |field: &mut String, value: String| {
-            field.clone_from(&value);
-            value
-        };
+
         Ok(match setting {
             Setting::Cmd(command) => {
                 self.has_cmd = true;
@@ -75,12 +73,13 @@ impl Editor {
                 set_variable(&mut config.env, name, value);
             })?,
             Setting::Label(text) => assign("LABEL", text, scope, |name, value| {
-                drop(config.labels.insert(name.to_owned(), value.to_owned()))
+                config.labels.insert(name.to_owned(), value.to_owned());
             })?,
             Setting::Expose(words) => {
                 let text = scope.expand(&words.join(" "))?;
-                text.split_whitespace()
-                    .try_for_each(|word| ports(word).map(|new| add(&mut config.exposed_ports, new)))?;
+                for word in text.split_whitespace() {
+                    add_sorted(&mut config.exposed_ports, ports(word)?);
+                }
                 format!("EXPOSE {text}")
             }
             Setting::Volume(words) => {
@@ -91,7 +90,7 @@ impl Editor {
                 if paths.iter().any(String::is_empty) {
                     return Err(BuildError::invalid("VOLUME specified can not be an empty string"));
                 }
-                add(&mut config.volumes, paths.clone());
+                add_sorted(&mut config.volumes, paths.clone());
                 format!("VOLUME {paths:?}")
             }
             Setting::Healthcheck(command) => {
@@ -104,17 +103,21 @@ impl Editor {
             }
             Setting::Shell(words) => format!("SHELL {:?}", config.shell.insert(words.clone())),
             Setting::StopSignal(word) => {
-                format!(
-                    "STOPSIGNAL {}",
-                    set(&mut config.stop_signal, signal(scope.expand(word)?)?)
-                )
+                config.stop_signal = signal(scope.expand(word)?)?;
+                format!("STOPSIGNAL {}", config.stop_signal)
             }
-            Setting::User(word) => format!("USER {}", set(&mut config.user, scope.expand(word)?)),
+            Setting::User(word) => {
+                config.user = scope.expand(word)?;
+                format!("USER {}", config.user)
+            }
             Setting::Workdir(word) => {
-                let path = absolute(&config.working_dir, &scope.expand(word)?);
-                format!("WORKDIR {}", set(&mut config.working_dir, path))
+                config.working_dir = absolute(&config.working_dir, &scope.expand(word)?);
+                format!("WORKDIR {}", config.working_dir)
             }
-            Setting::Maintainer(name) => format!("MAINTAINER {}", set(&mut image.author, name.clone())),
+            Setting::Maintainer(name) => {
+                image.author.clone_from(name);
+                format!("MAINTAINER {name}")
+            }
         })
     }
 }
@@ -151,7 +154,8 @@ fn assign(keyword: &str, text: &str, scope: &Scope, mut set: impl FnMut(&str, &s
     };
     let mut history = keyword.to_owned();
     for (name, value) in pairs.map_err(BuildError::invalid)? {
-        let (name, value) = (scope.expand(name)?, scope.expand(value)?);
+        let name = scope.expand(name)?;
+        let value = scope.expand(value)?;
         if name.is_empty() {
             return Err(BuildError::invalid(format!("{keyword} names can not be blank")));
         }
@@ -169,7 +173,8 @@ fn set_variable(env: &mut Vec<String>, name: &str, value: &str) {
     }
 }
 
-fn add(set: &mut Vec<String>, new: Vec<String>) {
+/// Adds values to a list, and leaves it sorted and without duplicates.
+fn add_sorted(set: &mut Vec<String>, new: Vec<String>) {
     *set = set.drain(..).chain(new).collect::<BTreeSet<_>>().into_iter().collect();
 }
 

@@ -99,11 +99,12 @@ struct SourceOptions {
 pub(super) fn plan_copy(
     stage: &mut StagePlanner<'_>,
     instruction: &Instruction,
-    (is_add, sources, destination): (bool, &[Source], &str),
+    is_add: bool,
+    sources: &[Source],
+    destination: &str,
     scope: &Scope,
 ) -> Result<(String, Action), BuildError> {
-    let text = |name| instruction.flag(name).map(|value| scope.expand(value)).transpose();
-    let text = |name| Ok::<_, BuildError>(text(name)?.filter(|value| !value.is_empty()));
+    let text = |name| expanded_flag(instruction, name, scope);
     let boolean = |name| text(name)?.map(|value| parse_bool(name, &value)).transpose();
     let options = SourceOptions {
         is_add,
@@ -125,7 +126,9 @@ pub(super) fn plan_copy(
     Matcher::new(&options.excludes)?;
     let mut history = vec![if is_add { "ADD" } else { "COPY" }.to_owned()];
     for name in ["from", "chown", "chmod"] {
-        history.extend(text(name)?.map(|value| format!("--{name}={value}")));
+        if let Some(value) = text(name)? {
+            history.push(format!("--{name}={value}"));
+        }
     }
     let mut planned = Vec::new();
     for source in sources {
@@ -160,7 +163,9 @@ pub(super) fn plan_copy(
         )));
     }
     let destination = scope.expand(destination)?;
-    instruction.flag("from").map(check_literal_source).transpose()?;
+    if let Some(from) = instruction.flag("from") {
+        check_literal_source(from)?;
+    }
     let copy = CopyFiles {
         from: stage.source(text("from")?.as_deref())?,
         sources: planned,
@@ -171,6 +176,15 @@ pub(super) fn plan_copy(
         replaces: is_linked || stage.request().is_classic,
     };
     Ok((format!("{} {destination}", history.join(" ")), Action::Copy(copy)))
+}
+
+/// Returns a flag's value with its variables expanded. An empty value counts as none.
+fn expanded_flag(instruction: &Instruction, name: &str, scope: &Scope) -> Result<Option<String>, BuildError> {
+    let Some(value) = instruction.flag(name) else {
+        return Ok(None);
+    };
+    let expanded = scope.expand(value)?;
+    Ok(if expanded.is_empty() { None } else { Some(expanded) })
 }
 
 impl SourceOptions {
@@ -199,9 +213,11 @@ impl SourceOptions {
             });
         }
         // With --parents, the directories after `/./` are kept, or all of them.
-        let (path, include) = match word.split_once("/./").unwrap_or(("", word)) {
-            (path, kept) if self.parents => (path, Some(relative(kept)).filter(|kept| !kept.is_empty())),
-            _ => (word, None),
+        let (path, include) = if self.parents {
+            let (path, kept) = word.split_once("/./").unwrap_or(("", word));
+            (path, Some(relative(kept)).filter(|kept| !kept.is_empty()))
+        } else {
+            (word, None)
         };
         let query = Query {
             path: relative(path),
@@ -216,6 +232,10 @@ impl SourceOptions {
 }
 
 fn parse_checksum(text: &str) -> Result<Digest, BuildError> {
-    let digest = text.parse().ok().filter(|_| text.starts_with("sha256:"));
-    digest.ok_or_else(|| BuildError::invalid(format!("invalid checksum {text:?}: use sha256: and 64 hex digits")))
+    match text.parse() {
+        Ok(digest) if text.starts_with("sha256:") => Ok(digest),
+        Ok(_) | Err(_) => Err(BuildError::invalid(format!(
+            "invalid checksum {text:?}: use sha256: and 64 hex digits"
+        ))),
+    }
 }

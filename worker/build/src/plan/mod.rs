@@ -107,7 +107,8 @@ struct Inputs<'a> {
     budget: Budget,
 }
 
-/// Errors and missing images count only in the stages that the target needs. Memory counts in all.
+/// Plans the stages up to the target. Errors and missing images count only in the stages that the target needs, but the
+/// memory budget covers all.
 pub(crate) fn plan(
     file: &Dockerfile,
     request: &BuildRequest,
@@ -133,7 +134,8 @@ pub(crate) fn plan(
         let draft = Draft::plan(&inputs, &drafts)?;
         drafts.push(draft);
     }
-    let (mut needed, mut missing) = (BTreeSet::from([target]), HashMap::new());
+    let mut needed = BTreeSet::from([target]);
+    let mut missing = HashMap::new();
     for (index, draft) in drafts.iter().enumerate().rev() {
         let uses = if needed.contains(&index) {
             draft.uses.as_slice()
@@ -142,9 +144,13 @@ pub(crate) fn plan(
         };
         for (origin, line) in uses {
             match origin {
-                Origin::Stage(earlier) => drop(needed.insert(*earlier)),
-                Origin::Image(name) if !images.contains_key(name) => drop(missing.insert(name.clone(), *line)),
-                _ => {}
+                Origin::Stage(earlier) => {
+                    needed.insert(*earlier);
+                }
+                Origin::Image(name) if !images.contains_key(name) => {
+                    missing.insert(name.clone(), *line);
+                }
+                Origin::Image(_) | Origin::Scratch | Origin::Context(_) => {}
             }
         }
     }
@@ -152,12 +158,16 @@ pub(crate) fn plan(
     if !missing.is_empty() {
         return Ok(Planned::Needs(missing));
     }
-    let drafts = drafts
-        .into_iter()
-        .enumerate()
-        .filter(|(index, _)| needed.contains(index));
-    let finish = |(index, draft): (usize, Draft)| draft.error.map_or(Ok((index, draft.stage)), Err);
-    let mut stages = drafts.map(finish).collect::<Result<_, _>>()?;
+    let mut stages = BTreeMap::new();
+    for (index, draft) in drafts.into_iter().enumerate() {
+        if !needed.contains(&index) {
+            continue;
+        }
+        if let Some(error) = draft.error {
+            return Err(error);
+        }
+        stages.insert(index, draft.stage);
+    }
     number_steps(&mut stages);
     Ok(Planned::Ready(Plan {
         stages,
@@ -168,7 +178,8 @@ pub(crate) fn plan(
 impl Plan {
     /// Returns the paths that the steps read from a context, or none if they read all of it.
     pub(crate) fn context_paths(&self, name: Option<&str>) -> Vec<String> {
-        let (context, mut paths) = (Origin::Context(name.map(str::to_owned)), BTreeSet::new());
+        let context = Origin::Context(name.map(str::to_owned));
+        let mut paths = BTreeSet::new();
         for planned in self.stages.values().flat_map(|stage| &stage.steps) {
             match &planned.action {
                 Action::Copy(copy) if copy.from == context => {
@@ -178,7 +189,7 @@ impl Plan {
                     let sources = run.sources().filter(|(from, _)| **from == context);
                     paths.extend(sources.map(|(_, source)| Query::literal(source).path));
                 }
-                _ => {}
+                Action::Copy(_) | Action::None | Action::Workdir { .. } => {}
             }
         }
         if paths.contains("") {
@@ -207,14 +218,18 @@ fn no_such_target(file: &Dockerfile, name: &str) -> BuildError {
     ))
 }
 
+/// Returns the predefined arguments, and those that the Dockerfile declares before its first `FROM`.
 fn global_args(
     file: &Dockerfile,
     request: &BuildRequest,
     target: usize,
     budget: &Budget,
 ) -> Result<BTreeMap<String, String>, BuildError> {
-    request.platform.iter().try_for_each(check_platform)?;
-    let (host, mut globals) = (Platform::host(), BTreeMap::new());
+    if let Some(platform) = &request.platform {
+        check_platform(platform)?;
+    }
+    let host = Platform::host();
+    let mut globals = BTreeMap::new();
     for (prefix, platform) in [("BUILD", &host), ("TARGET", request.platform.as_ref().unwrap_or(&host))] {
         let Platform {
             os,
@@ -234,7 +249,9 @@ fn global_args(
         file.stages[target].name.clone().unwrap_or_else(|| "default".to_owned()),
     );
     for (name, value) in &mut globals {
-        request.args.get(name).inspect(|given| value.clone_from(given));
+        if let Some(given) = request.args.get(name) {
+            value.clone_from(given);
+        }
     }
     for instruction in &file.global_args {
         let Kind::Arg(text) = &instruction.kind else { continue };
@@ -246,11 +263,11 @@ fn global_args(
     Ok(globals)
 }
 
-fn unused_args(
-    Inputs {
+/// Returns the request's build arguments that no `ARG` declares.
+fn unused_args(inputs: &Inputs<'_>) -> Vec<String> {
+    let Inputs {
         file, request, globals, ..
-    }: &Inputs<'_>,
-) -> Vec<String> {
+    } = inputs;
     let instructions = file
         .stages
         .iter()
@@ -268,22 +285,31 @@ fn unused_args(
         .collect()
 }
 
+/// Numbers every step within the build. `FROM` and the steps that change files also get a position within their stage.
 fn number_steps(stages: &mut BTreeMap<usize, Stage>) {
-    let (total, mut numbers) = (stages.values().map(|stage| 1 + stage.steps.len()).sum(), 1..);
+    let total = stages.values().map(|stage| 1 + stage.steps.len()).sum();
+    let mut number = 0;
     for stage in stages.values_mut() {
-        let shown = 1 + stage
+        let positions = 1 + stage
             .steps
             .iter()
             .filter(|planned| planned.action != Action::None)
             .count();
-        let steps = stage
-            .steps
-            .iter_mut()
-            .map(|planned| (&mut planned.step, planned.action != Action::None));
-        let mut position = 0;
-        for ((step, is_shown), number) in [(&mut stage.from, true)].into_iter().chain(steps).zip(&mut numbers) {
-            position += usize::from(is_shown);
-            (step.number, step.total, step.position) = (number, total, is_shown.then_some((position, shown)));
+        let mut position = 1;
+        number += 1;
+        stage.from.number = number;
+        stage.from.total = total;
+        stage.from.position = Some((position, positions));
+        for planned in &mut stage.steps {
+            number += 1;
+            planned.step.number = number;
+            planned.step.total = total;
+            planned.step.position = if planned.action == Action::None {
+                None
+            } else {
+                position += 1;
+                Some((position, positions))
+            };
         }
     }
 }

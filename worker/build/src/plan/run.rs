@@ -237,7 +237,8 @@ fn add_mount(stage: &mut StagePlanner<'_>, run: &mut RunCommand, text: &str) -> 
         .or(fields.boolean("readonly")?.map(|read_only| !read_only));
     let directory = target.clone().unwrap_or_else(|| run.working_dir.clone());
     let has_default_target = matches!(kind.as_str(), "secret" | "ssh");
-    if directory == "/" && (target.is_some() || !has_default_target) {
+    let is_mounted_at_directory = target.is_some() || !has_default_target;
+    if is_mounted_at_directory && directory == "/" {
         return Err(BuildError::invalid(
             "invalid mount target \"/\": give the mount another target",
         ));
@@ -332,9 +333,14 @@ fn secret(fields: &mut Fields, target: Option<String>) -> Result<Secret, BuildEr
         .or_else(|| target.as_deref().map(base_name));
     let id = id.ok_or_else(|| BuildError::invalid("invalid secret mount: give it an id or a target"))?;
     let variable = fields.take("env");
+    // A secret that goes into a variable gets a file only if the mount names one.
+    let target = match target {
+        None if variable.is_none() => Some(absolute("/run/secrets", &base_name(&id))),
+        target => target,
+    };
     Ok(Secret {
         is_required: fields.boolean("required")?.unwrap_or(false),
-        target: target.or_else(|| variable.is_none().then(|| absolute("/run/secrets", &base_name(&id)))),
+        target,
         owner: fields.owner()?,
         mode: fields.number("mode", 8)?.unwrap_or(0o400),
         id,
@@ -356,9 +362,14 @@ impl Fields {
                 "rw" => "readwrite",
                 key => key,
             };
-            let value = value.or(matches!(key, "readonly" | "readwrite" | "required").then_some("true"));
-            let malformed = || BuildError::invalid(format!("invalid field '{field}' must be a key=value pair"));
-            Ok((key.to_owned(), value.ok_or_else(malformed)?.to_owned()))
+            let is_boolean = matches!(key, "readonly" | "readwrite" | "required");
+            match value {
+                Some(value) => Ok((key.to_owned(), value.to_owned())),
+                None if is_boolean => Ok((key.to_owned(), "true".to_owned())),
+                None => Err(BuildError::invalid(format!(
+                    "invalid field '{field}' must be a key=value pair"
+                ))),
+            }
         };
         text.split(',').map(field).collect::<Result<_, _>>().map(Self)
     }

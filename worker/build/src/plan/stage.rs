@@ -20,7 +20,8 @@ use crate::request::CacheMode;
 impl Draft {
     /// Plans the stage that follows `earlier`. Fails only if the budget is used up: the draft holds any other error.
     pub(super) fn plan(inputs: &Inputs<'_>, earlier: &[Self]) -> Result<Self, BuildError> {
-        let (source, request) = (&inputs.file.stages[earlier.len()], inputs.request);
+        let source = &inputs.file.stages[earlier.len()];
+        let request = inputs.request;
         let name = source
             .name
             .clone()
@@ -51,7 +52,8 @@ impl Draft {
             args: BTreeMap::new(),
             history_bytes: 0,
         };
-        let (platform, line) = (request.platform.clone(), source.from.line);
+        let platform = request.platform.clone();
+        let line = source.from.line;
         let mut planner = StagePlanner {
             inputs,
             earlier,
@@ -61,7 +63,8 @@ impl Draft {
             line,
         };
         planner.draft.error = planner.plan().err().map(|error| error.at(planner.line));
-        let (budget, draft) = (&inputs.budget, planner.draft);
+        let budget = &inputs.budget;
+        let draft = planner.draft;
         let charged = budget.charge_for(&(&draft.stage.config, &draft.args, &draft.error));
         charged
             .and_then(|()| budget.charge(draft.history_bytes))
@@ -118,7 +121,8 @@ impl StagePlanner<'_> {
     }
 
     fn plan_base(&mut self) -> Result<(), BuildError> {
-        let (inputs, source) = (self.inputs, &self.inputs.file.stages[self.earlier.len()]);
+        let inputs = self.inputs;
+        let source = &self.inputs.file.stages[self.earlier.len()];
         let scope = Scope::new(inputs.file.escape, &inputs.globals, &[], &inputs.budget);
         let name = scope.expand(&source.base)?;
         if name.is_empty() {
@@ -149,14 +153,14 @@ impl StagePlanner<'_> {
         match &base {
             Origin::Scratch => {}
             Origin::Image(name) => {
-                inputs
-                    .images
-                    .get(name)
-                    .inspect(|config| self.draft.stage.config.clone_from(config));
+                if let Some(config) = inputs.images.get(name) {
+                    self.draft.stage.config.clone_from(config);
+                }
             }
             Origin::Stage(index) => {
                 let parent = &self.earlier[*index];
-                (self.draft.stage.config, self.draft.args) = (parent.stage.config.clone(), parent.args.clone());
+                self.draft.stage.config = parent.stage.config.clone();
+                self.draft.args = parent.args.clone();
                 self.draft.history_bytes = parent.history_bytes;
             }
             Origin::Context(_) => {
@@ -179,7 +183,7 @@ impl StagePlanner<'_> {
                 is_add,
                 sources,
                 destination,
-            } => plan_copy(self, instruction, (*is_add, sources, destination), &scope)?,
+            } => plan_copy(self, instruction, *is_add, sources, destination, &scope)?,
             Kind::Config(setting) => {
                 let created_by = self
                     .editor
@@ -188,18 +192,15 @@ impl StagePlanner<'_> {
                     self.draft.args.remove(&name);
                 }
                 let config = &self.config().config;
-                let workdir = || Action::Workdir {
-                    path: config.working_dir.clone(),
-                    user: config.user.clone(),
+                let action = if matches!(setting, Setting::Workdir(_)) {
+                    Action::Workdir {
+                        path: config.working_dir.clone(),
+                        user: config.user.clone(),
+                    }
+                } else {
+                    Action::None
                 };
-                (
-                    created_by,
-                    if matches!(setting, Setting::Workdir(_)) {
-                        workdir()
-                    } else {
-                        Action::None
-                    },
-                )
+                (created_by, action)
             }
         };
         let text = if matches!(action, Action::Copy(_)) {
@@ -240,7 +241,9 @@ impl StagePlanner<'_> {
                 .env
                 .iter()
                 .any(|entry| entry.split('=').next() == Some(&name));
-            if !(request.is_classic && is_in_env) {
+            // In the classic builder, `ENV` wins over a later `ARG` of the same name.
+            let is_shadowed = request.is_classic && is_in_env;
+            if !is_shadowed {
                 self.draft.args.insert(name, value);
             }
         }
@@ -294,7 +297,9 @@ pub(super) fn arguments(
         };
         scope.budget.charge_for(&value)?;
         // A later default in the same instruction may use it.
-        scope.variables.extend(value.clone().map(|value| (name.clone(), value)));
+        if let Some(value) = &value {
+            scope.variables.insert(name.clone(), value.clone());
+        }
         declared.push((name, value));
     }
     Ok(declared)

@@ -8,7 +8,9 @@ use crate::select::Query;
 
 /// Plans with made-up images, and also returns their names in the rounds in which they were requested.
 fn plan_with(text: &str, request: &BuildRequest) -> Result<(Plan, Vec<Vec<String>>), BuildError> {
-    let (file, mut images, mut rounds) = (parse(text)?, HashMap::new(), Vec::new());
+    let file = parse(text)?;
+    let mut images = HashMap::new();
+    let mut rounds = Vec::new();
     loop {
         match plan(&file, request, &images)? {
             Planned::Ready(plan) => return Ok((plan, rounds)),
@@ -340,10 +342,14 @@ fn mounts_have_dockers_defaults() {
             ("/t".to_owned(), true, MountKind::Tmpfs { size: Some(2 << 20) }),
         ]
     );
-    let secrets = run
-        .secrets
-        .iter()
-        .map(|it| (it.id.as_str(), it.target.as_deref(), it.is_required, it.mode));
+    let secrets = run.secrets.iter().map(|secret| {
+        (
+            secret.id.as_str(),
+            secret.target.as_deref(),
+            secret.is_required,
+            secret.mode,
+        )
+    });
     assert_eq!(
         secrets.collect::<Vec<_>>(),
         [
@@ -563,7 +569,7 @@ fn ssh_mounts_are_numbered_and_the_first_is_the_default_agent() {
     let mounts: Vec<_> = run
         .ssh
         .iter()
-        .map(|it| (it.id.as_str(), it.target.as_str(), it.is_required, it.mode))
+        .map(|mount| (mount.id.as_str(), mount.target.as_str(), mount.is_required, mount.mode))
         .collect();
     assert_eq!(
         mounts,

@@ -14,7 +14,7 @@ use crate::error::BuildError;
 use crate::limits::CONCURRENT_STEPS_MAX;
 
 #[derive(Debug)]
-pub(crate) struct Host {
+pub(crate) struct BuildResources {
     pub(crate) engine: Engine,
     pub(crate) images: ImageStore,
     pub(crate) step_permits: Semaphore,
@@ -52,7 +52,7 @@ impl<T: Default> NamedLocks<T> {
     }
 }
 
-impl Host {
+impl BuildResources {
     pub(crate) fn new(engine: Engine, images: ImageStore) -> Self {
         Self {
             engine,
@@ -90,6 +90,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     joined(spawn_blocking(work).await)
 }
 
+/// Returns the result of a task. A panic in the task continues in the caller.
 pub(crate) fn joined<T>(outcome: Result<Result<T, BuildError>, tokio::task::JoinError>) -> Result<T, BuildError> {
     match outcome.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(outcome) => outcome,
