@@ -27,7 +27,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 pub(crate) use self::copies::Copies;
 pub use self::history::BackupEntry;
 pub use self::job::SwarmState;
-use self::job::{Host, Job};
+use self::job::{Job, JobResources};
 pub use self::peer_service::list_backups_on;
 pub(crate) use self::restic::Restic;
 pub use self::restic::has_restic;
@@ -38,7 +38,7 @@ use crate::limits::{DATA_JOB_PROGRESS_INTERVAL, SNAPSHOTS_AT_ONCE};
 #[derive(Debug)]
 pub(crate) struct JobRunner {
     node: NodeId,
-    host: Arc<Host>,
+    resources: Arc<JobResources>,
     jobs: watch::Sender<BTreeMap<DataJobId, Arc<Job>>>,
     senders: Arc<standby::Senders>,
 }
@@ -53,7 +53,7 @@ impl JobRunner {
             Arc::new(peer_service::BackupLister(copies.clone())),
         );
         copies.remove_leftovers();
-        let host = Arc::new(Host {
+        let resources = Arc::new(JobResources {
             engine,
             copies,
             peers,
@@ -62,7 +62,7 @@ impl JobRunner {
         });
         Self {
             node,
-            host,
+            resources,
             jobs,
             senders: Arc::default(),
         }
@@ -73,7 +73,7 @@ impl DataJobs for JobRunner {
     fn begin(&self, assignment: Arc<DataJobAssignment>, inputs: mpsc::Sender<Input>) -> BoxFuture<'static, Vec<Input>> {
         let id = assignment.job.id;
         let is_receiver = assignment.job.node != self.node;
-        let job = Arc::new(Job::new(Arc::clone(&self.host), assignment));
+        let job = Arc::new(Job::new(Arc::clone(&self.resources), assignment));
         let jobs = self.jobs.clone();
         jobs.send_modify(|jobs| drop(jobs.insert(id, Arc::clone(&job))));
         let senders = Arc::clone(&self.senders);
@@ -99,13 +99,13 @@ impl DataJobs for JobRunner {
 
 impl Drop for JobRunner {
     fn drop(&mut self) {
-        self.jobs
-            .send_replace(BTreeMap::new())
-            .values()
-            .for_each(|job| job.stop());
+        for job in self.jobs.send_replace(BTreeMap::new()).values() {
+            job.stop();
+        }
     }
 }
 
+/// Performs a job on a thread, and reports its progress to the core until it ends.
 async fn run(
     job: Arc<Job>,
     senders: Arc<standby::Senders>,
@@ -153,7 +153,7 @@ fn perform(job: &Job, senders: &Arc<standby::Senders>) -> Result<DataJobSuccess,
         DataWork::Publish { copy, suffix } => publish::publish(job, &job.lock_copy(*copy)?, suffix)?,
         DataWork::SetAside { suffix } => publish::set_aside(job, suffix)?,
         DataWork::Discard { copy } => job.lock_copy(*copy)?.remove()?,
-        DataWork::Release { copy } => job.host.copies.release_copy(&copy.to_string(), &job.cancel)?,
+        DataWork::Release { copy } => job.resources.copies.release_copy(&copy.to_string(), &job.cancel)?,
     }
     Ok(DataJobSuccess::default())
 }

@@ -26,6 +26,9 @@ use crate::limits::{HELPER_LOG_BYTES, HELPER_POLL, HELPER_RETRY, HELPER_TIMEOUT}
 /// No account has this ID by convention.
 const USER: u32 = 65_533;
 
+/// What the dynamic linker may need of the host.
+const LIBRARY_PATHS: [&str; 5] = ["/lib", "/lib64", "/usr/lib", "/usr/lib64", "/etc/ld.so.cache"];
+
 /// The containers of one helper.
 #[derive(Debug, Clone)]
 pub(crate) struct Helper {
@@ -36,6 +39,7 @@ pub(crate) struct Helper {
     command: &'static str,
     directory: PathBuf,
     program: PathBuf,
+    /// The earliest time for the next start, so that a helper that crashes is not restarted in a tight loop.
     next_start: Instant,
 }
 
@@ -52,7 +56,8 @@ impl Helper {
         }
     }
 
-    /// Returns what the names of containers have in common if they run this program file with these settings.
+    /// Returns the kind of the containers that run this program file with these settings. A kind is the prefix of their
+    /// names, by which a restarted daemon recognizes a container that it can adopt.
     pub(crate) fn kind(&self, settings: &str) -> io::Result<String> {
         let file = self.program.metadata()?;
         Ok(format!("{}-{:x}-{:x}-{settings}-", self.name, file.ino(), file.mtime()))
@@ -90,7 +95,8 @@ impl Helper {
         None
     }
 
-    /// Without `log`, the output goes to a small file in the exec root.
+    /// Starts a container of this kind, and connects to it. Without `log`, its output goes to a small file in the exec
+    /// root.
     pub(crate) async fn start(&mut self, kind: &str, log: Option<LogSpec>) -> io::Result<(ContainerId, Channel)> {
         sleep_until(self.next_start).await;
         self.next_start = Instant::now() + HELPER_RETRY;
@@ -131,6 +137,7 @@ impl Helper {
         Ok((id.clone(), Channel(stream)))
     }
 
+    /// Creates the container's directories, and returns its spec.
     fn prepare(&self, id: &ContainerId) -> io::Result<ContainerSpec> {
         let [root, mountpoint, run] =
             ["root", "mountpoint", "run"].map(|name| self.directory.join(id.as_str()).join(name));
@@ -143,28 +150,21 @@ impl Helper {
         process.user = format!("{USER}:{USER}");
         process.capabilities = Capabilities::same(CapabilitySet::EMPTY);
         process.no_new_privileges = true;
-        let mut spec = ContainerSpec::new(
-            id.clone(),
-            RootFs {
-                read_only: true,
-                ..RootFs::new(Layers::Directory(root), mountpoint)
-            },
-            process,
-        );
-        let bind = |source: &Path, target: &str, read_only| Mount {
-            target: target.into(),
-            kind: MountKind::Bind(BindMount::new(source, read_only)),
+        let root_fs = RootFs {
+            read_only: true,
+            ..RootFs::new(Layers::Directory(root), mountpoint)
         };
-        let libraries = ["/lib", "/lib64", "/usr/lib", "/usr/lib64", "/etc/ld.so.cache"]
-            .into_iter()
-            .filter(|path| Path::new(path).exists());
-        spec.mounts = libraries
-            .map(|path| bind(path.as_ref(), path, true))
-            .chain([bind(&self.program, self.command, true), bind(&run, "/run", false)])
-            .collect();
+        let mut spec = ContainerSpec::new(id.clone(), root_fs, process);
+        let read_only = |source: &Path, target: &str| bind_mount(BindMount::new(source, true), target);
+        let libraries = LIBRARY_PATHS.into_iter().filter(|path| Path::new(path).exists());
+        spec.mounts = libraries.map(|path| read_only(path.as_ref(), path)).collect();
+        spec.mounts.push(read_only(&self.program, self.command));
+        spec.mounts
+            .push(bind_mount(BindMount::new(run.as_path(), false), "/run"));
         Ok(spec)
     }
 
+    /// Makes a call to the keeper about one container, on a thread that may block.
     pub(crate) async fn on_keeper<T: Send + 'static>(
         &self,
         id: &ContainerId,
@@ -175,5 +175,12 @@ impl Helper {
         spawn_blocking(move || call(&keeper, &id))
             .await?
             .map_err(io::Error::other)
+    }
+}
+
+fn bind_mount(bind: BindMount, target: &str) -> Mount {
+    Mount {
+        target: target.into(),
+        kind: MountKind::Bind(bind),
     }
 }

@@ -9,7 +9,7 @@ use shoal_engine::events::{LocalEvent, LocalEventKind, now};
 use shoal_engine::{ContainerRecord, ContainerUsage, Engine, HostCpu, HostMemory, Owner};
 use shoal_fs::disk::space::Disk;
 use shoal_history::limits::SAMPLE_SECONDS;
-use shoal_history::{ContainerReading, Grid, Reading, Recorder, RouteReading, Sample, Store};
+use shoal_history::{ContainerReading, Grid, ProxyReading, Reading, Recorder, RouteReading, Sample, Store};
 use shoal_proto::model::{AssignmentSet, HealthReport, RestartCondition, ServiceId, TaskState, Timestamp, Workload};
 use shoal_proxy::control::{ProxyRequest, Traffic};
 use shoal_spawn::spawn_blocking;
@@ -27,8 +27,23 @@ pub struct History {
     directory: PathBuf,
     /// Empty outside a swarm. Queries take turns, so they use at most one core.
     store: Arc<tokio::sync::Mutex<Option<Store>>>,
-    /// When the node's certificate should be renewed, and when it expires.
-    certificate: watch::Sender<Option<(Timestamp, Timestamp)>>,
+    certificate: watch::Sender<Option<CertificateTimes>>,
+}
+
+/// When the node's certificate should be renewed, and when it expires.
+#[derive(Debug, Clone, Copy)]
+struct CertificateTimes {
+    renewal: Timestamp,
+    expiry: Timestamp,
+}
+
+impl CertificateTimes {
+    /// Returns the expiry if it is near and the renewal is overdue.
+    fn expiry_to_report(self, now: Timestamp) -> Option<Timestamp> {
+        let is_renewal_overdue = self.renewal < now;
+        let expires_soon = self.expiry < now + CERTIFICATE_NOTICE;
+        (is_renewal_overdue && expires_soon).then_some(self.expiry)
+    }
 }
 
 impl History {
@@ -49,7 +64,8 @@ impl History {
 
     /// Replaces the node's certificate, whose expiry is reported once it is near and the renewal is overdue.
     pub fn watch_certificate(&self, renewal: Timestamp, expiry: Timestamp) {
-        self.certificate.send_replace(Some((renewal, expiry)));
+        self.certificate
+            .send_replace(Some(CertificateTimes { renewal, expiry }));
     }
 
     /// Deletes everything, because another swarm must not read it.
@@ -64,6 +80,7 @@ impl History {
         }
     }
 
+    /// Runs `work` on a thread that may block, while it holds the lock of the store.
     async fn with_store<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Option<Store>) -> Option<T> + Send + 'static,
@@ -73,6 +90,7 @@ impl History {
     }
 }
 
+/// The task that records this node's usage and publishes its health report.
 #[derive(Debug)]
 pub(crate) struct HistorySampler {
     pub(crate) history: History,
@@ -122,9 +140,7 @@ impl HistorySampler {
                 tracing::warn!(%error, "failed to write the usage history; it will have a gap");
             }
             is_failing = error.is_some();
-            let time = now().since(Timestamp(0));
-            let next = ((time + SAMPLE_GAP).as_secs() / SAMPLE_SECONDS + 1) * SAMPLE_SECONDS;
-            sleep(Duration::from_secs(next).saturating_sub(time)).await;
+            sleep(time_until_next_sample()).await;
         }
     }
 
@@ -135,7 +151,7 @@ impl HistorySampler {
         let usage = self.engine.main_usage().await;
         let usage = usage.inspect_err(|error| tracing::debug!(%error, "failed to sample the containers"));
         let containers = usage.unwrap_or_default().iter().map(container_reading).collect();
-        let routes = self.read_routes().await;
+        let proxy = self.read_proxy().await;
         let certificate = *self.history.certificate.borrow();
         Reading {
             at,
@@ -148,24 +164,36 @@ impl HistorySampler {
             },
             disks: self.disks.borrow().clone(),
             containers,
-            routes,
-            certificate_expiry: certificate
-                .and_then(|(renewal, expiry)| (renewal < at && expiry < at + CERTIFICATE_NOTICE).then_some(expiry)),
+            proxy,
+            certificate_expiry: certificate.and_then(|times| times.expiry_to_report(at)),
         }
     }
 
-    async fn read_routes(&self) -> Option<Result<Vec<RouteReading>, String>> {
-        self.proxy.routes().borrow().as_ref()?;
+    async fn read_proxy(&self) -> ProxyReading {
+        if self.proxy.routes().borrow().is_none() {
+            return ProxyReading::Unknown;
+        }
         if !self.proxy.is_wanted() {
-            return Some(Ok(Vec::new()));
+            return ProxyReading::Routes(Vec::new());
         }
-        let reply = timeout(SAMPLE_GAP, self.proxy.query(ProxyRequest::RouteStats))
-            .await
-            .ok()?;
-        Some(reply.map(|reply| reply.service_routes.into_iter().map(route_reading).collect()))
+        let Ok(reply) = timeout(SAMPLE_GAP, self.proxy.query(ProxyRequest::RouteStats)).await else {
+            return ProxyReading::Unknown;
+        };
+        match reply {
+            Ok(reply) => {
+                let routes = reply.service_routes.into_iter();
+                ProxyReading::Routes(
+                    routes
+                        .map(|(service, traffic)| route_reading(service, traffic))
+                        .collect(),
+                )
+            }
+            Err(reason) => ProxyReading::Failed(reason),
+        }
     }
 
-    /// It never waits for anything else, so it sees a task's exit before the leader can react to it.
+    /// Counts out-of-memory kills and unwanted exits. It waits for nothing but events, so it sees a task's exit before
+    /// the leader can react to it.
     async fn follow(&self, mut events: broadcast::Receiver<LocalEvent>, recorder: &Mutex<Recorder>, changed: &Notify) {
         loop {
             let event = match events.recv().await {
@@ -196,6 +224,7 @@ impl HistorySampler {
         }
     }
 
+    /// Passes each change of the health report to the session, and saves it for the next daemon.
     async fn publish(&self, recorder: &Mutex<Recorder>, changed: &Notify) {
         let mut floating_error = self.floating_error.clone();
         loop {
@@ -203,7 +232,7 @@ impl HistorySampler {
             report.floating_error.clone_from(&floating_error.borrow_and_update());
             if self.health.borrow().as_ref() != Some(&report) {
                 self.health.send_replace(Some(report.clone()));
-                // The next frame fails too, and warns.
+                // A failure is ignored here, because writing the next frame will fail too, and warn.
                 self.history
                     .with_store(move |store| store.as_ref()?.save_report(&report).ok())
                     .await;
@@ -215,6 +244,13 @@ impl HistorySampler {
             }
         }
     }
+}
+
+/// Returns the time until the first multiple of the period that is more than [`SAMPLE_GAP`] away.
+fn time_until_next_sample() -> Duration {
+    let time = now().since(Timestamp(0));
+    let next = ((time + SAMPLE_GAP).as_secs() / SAMPLE_SECONDS + 1) * SAMPLE_SECONDS;
+    Duration::from_secs(next).saturating_sub(time)
 }
 
 fn lock(recorder: &Mutex<Recorder>) -> MutexGuard<'_, Recorder> {
@@ -232,14 +268,13 @@ fn memory_limit(record: &ContainerRecord) -> u64 {
     record.resources.limits.memory_bytes.try_into().unwrap_or(0)
 }
 
-fn container_reading(
-    ContainerUsage {
+fn container_reading(usage: &ContainerUsage) -> ContainerReading {
+    let ContainerUsage {
         record,
         started_at,
         cgroup,
         ..
-    }: &ContainerUsage,
-) -> ContainerReading {
+    } = usage;
     let throttling = cgroup.throttling.unwrap_or_default();
     let totals = Sample {
         memory_peak: cgroup.working_set(),
@@ -260,7 +295,7 @@ fn container_reading(
     }
 }
 
-fn route_reading((service, traffic): (ServiceId, Traffic)) -> RouteReading {
+fn route_reading(service: ServiceId, traffic: Traffic) -> RouteReading {
     let Traffic {
         responses: [.., errors],
         latencies,

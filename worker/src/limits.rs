@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use shoal_backoff::Backoff;
+
 /// Capacity of the core's input queue. A thousand tasks may each report at once; further senders wait.
 pub(crate) const INPUT_QUEUE_CAPACITY: usize = 1024;
 /// Inputs processed per iteration before actions run, so that a burst causes one write and one report.
@@ -40,21 +42,26 @@ pub(crate) const REGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a leader whose host answers no probes may take to answer a heartbeat. The next leader has been elected by
 /// then, and needs this node's report to move the floating addresses of the lost one.
 pub(crate) const SILENT_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
-/// Initial reconnect delay, about the time that a new leader needs.
-pub(crate) const RECONNECT_FIRST: Duration = Duration::from_millis(100);
-/// Maximum reconnect delay. A recovered manager is noticed this quickly, and a thousand workers do not flood it.
-pub(crate) const RECONNECT_MAX: Duration = Duration::from_secs(2);
+/// The delays between attempts to connect. The first is about the time that a new leader needs. With the longest, a
+/// recovered manager is noticed quickly, and a thousand workers do not flood it.
+pub(crate) const RECONNECT_BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(100),
+    longest: Duration::from_secs(2),
+};
 /// Heartbeat interval until the leader sends its own.
 pub(crate) const HEARTBEAT_DEFAULT: Duration = Duration::from_secs(1);
 /// Minimum and maximum heartbeat interval accepted from the leader.
-pub(crate) const HEARTBEAT_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(60));
+pub(crate) const HEARTBEAT_MIN: Duration = Duration::from_millis(50);
+pub(crate) const HEARTBEAT_MAX: Duration = Duration::from_secs(60);
 /// Missed heartbeats after which the leader is considered unreachable. The leader uses the same count.
 pub(crate) const HEARTBEATS_MISSED: u32 = 3;
 /// Consecutive "not a swarm member" rejections after which the worker accepts that it was removed. A just-deposed
 /// leader may not know of a newly joined node, but it steps down within two retry delays.
 pub(crate) const REMOVAL_CONFIRMATIONS: u32 = 3;
-/// Retry delays before and after the removal is confirmed. After that, only leaving and rejoining helps.
-pub(crate) const REMOVED_RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// The retry delay after such a rejection, until the removal is confirmed.
+pub(crate) const UNCONFIRMED_REMOVAL_RETRY: Duration = Duration::from_secs(1);
+/// The retry delay after that. It is long, because only leaving and rejoining helps.
+pub(crate) const CONFIRMED_REMOVAL_RETRY: Duration = Duration::from_secs(30);
 /// Consecutive redirects followed before backing off. During an election, managers may redirect to each other in a
 /// loop.
 pub(crate) const REDIRECTS_MAX: u32 = 3;
@@ -93,11 +100,15 @@ pub(crate) const CSI_CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum size of a CSI response, which is stored in the Raft log. CSI allows 4 KiB per map.
 pub(crate) const CSI_RESPONSE_BYTES_MAX: usize = 16 << 10;
 
-/// Delay before retrying a failed CSI call. For a volume, it doubles with each failure, as CSI asks of callers.
+/// Delay before retrying a failed CSI call.
 pub(crate) const CSI_RETRY: Duration = Duration::from_secs(2);
 
-/// Maximum delay between CSI calls for a volume. A repaired plugin is used again within half a minute.
-pub(crate) const CSI_RETRY_MAX: Duration = Duration::from_secs(30);
+/// For a volume, the delay doubles with each failure, as CSI asks of callers. A repaired plugin is used again within
+/// half a minute.
+pub(crate) const CSI_VOLUME_BACKOFF: Backoff = Backoff {
+    first: CSI_RETRY,
+    longest: Duration::from_secs(30),
+};
 
 /// How long a host shutdown waits for the plugins to unpublish volumes. The rest are unpublished after the reboot.
 pub(crate) const CSI_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);

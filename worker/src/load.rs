@@ -35,17 +35,11 @@ impl LoadSampler {
         // A request that waits is reported again, in case there was no leader.
         let mut must_repeat = false;
         loop {
-            let has_cpu = self
-                .assignments
-                .borrow()
-                .tasks
-                .values()
-                .any(|assigned| assigned.reports_cpu);
-            let period = routes
-                .borrow()
-                .as_deref()
-                .and_then(proxy_period)
-                .or((has_cpu || must_repeat).then_some(LOAD_PERIOD));
+            let has_cpu = self.is_cpu_wanted();
+            let mut period = routes.borrow().as_deref().and_then(proxy_period);
+            if has_cpu || must_repeat {
+                period.get_or_insert(LOAD_PERIOD);
+            }
             tokio::select! {
                 biased;
                 () = sleep_until(sampled_at + period.unwrap_or_default()), if period.is_some() => {}
@@ -54,11 +48,7 @@ impl LoadSampler {
                 Ok(()) = self.assignments.changed() => continue,
             }
             sampled_at = Instant::now();
-            let has_proxy = routes
-                .borrow()
-                .iter()
-                .flat_map(|table| table.services())
-                .any(|it| it.is_measured || it.canary.is_some());
+            let has_proxy = routes.borrow().as_deref().is_some_and(needs_proxy_samples);
             let mut report = LoadReport::default();
             // `doctor` reports a proxy that does not answer, and the leader misses its samples.
             if has_proxy && let Ok(reply) = self.proxy.query(ProxyRequest::Sample).await {
@@ -79,11 +69,23 @@ impl LoadSampler {
         }
     }
 
+    fn is_cpu_wanted(&self) -> bool {
+        self.assignments
+            .borrow()
+            .tasks
+            .values()
+            .any(|assigned| assigned.reports_cpu)
+    }
+
     async fn read_usage(&self) -> Vec<ContainerUsage> {
         let set = Arc::clone(&self.assignments.borrow());
         let usage = self
             .engine
-            .usage(move |record| set.tasks.get(&task_of(record.key)).is_some_and(|it| it.reports_cpu))
+            .usage(move |record| {
+                set.tasks
+                    .get(&task_of(record.key))
+                    .is_some_and(|assigned| assigned.reports_cpu)
+            })
             .await;
         usage
             .inspect_err(|error| tracing::debug!(%error, "failed to read the CPU use of tasks"))
@@ -100,6 +102,13 @@ fn anonymous_volume(usage: &ContainerUsage) -> Option<(TaskId, String)> {
     Some((task_of(record.key), mount.target.clone()))
 }
 
+fn needs_proxy_samples(routes: &RouteTable) -> bool {
+    routes
+        .services()
+        .any(|service| service.is_measured || service.canary.is_some())
+}
+
+/// Returns how often the proxy is sampled, or `None` if no canary or measured service has a backend.
 fn proxy_period(routes: &RouteTable) -> Option<Duration> {
     let mut canaries = routes.services().filter_map(|service| service.canary.as_ref());
     if canaries.any(|canary| canary.share != Share::NONE && !canary.backends.is_empty()) {
@@ -121,7 +130,7 @@ impl CpuReading {
     fn new(usage: &[ContainerUsage]) -> Self {
         let nanos = usage
             .iter()
-            .map(|it| (task_of(it.record.key), it.cgroup.cpu_total))
+            .map(|container| (task_of(container.record.key), container.cgroup.cpu_total))
             .collect();
         Self {
             at: Instant::now(),
@@ -131,12 +140,16 @@ impl CpuReading {
 
     fn millicores_since(&self, earlier: &Self) -> BTreeMap<TaskId, u64> {
         let micros = (self.at - earlier.at).as_micros() as u64;
-        let rate = |(task, nanos): (&TaskId, &u64)| {
-            Some((
-                *task,
-                nanos.checked_sub(*earlier.nanos.get(task)?)?.checked_div(micros)?,
-            ))
-        };
-        self.nanos.iter().filter_map(rate).collect()
+        let mut millicores = BTreeMap::new();
+        for (task, nanos) in &self.nanos {
+            // Nanoseconds of CPU time per microsecond are thousandths of a core.
+            if let Some(earlier_nanos) = earlier.nanos.get(task)
+                && let Some(used) = nanos.checked_sub(*earlier_nanos)
+                && let Some(rate) = used.checked_div(micros)
+            {
+                millicores.insert(*task, rate);
+            }
+        }
+        millicores
     }
 }

@@ -24,6 +24,8 @@ use crate::limits::{
 use crate::session::Lines;
 
 const STACK_ATTRIBUTE: &str = "user.shoal.stack";
+/// A file takes a multiple of this on most file systems.
+const DISK_BLOCK_BYTES: u64 = 4096;
 
 /// How much a node keeps of the logs of removed tasks. Zero in either field keeps nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +48,17 @@ pub(crate) struct LogArchive {
     directory: PathBuf,
     retention: LogRetention,
     added: Arc<Notify>,
+}
+
+/// A file of the archive. Files are deleted in the order of these fields.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ArchivedFile {
+    /// A file that alone exceeds the size limit goes first, so that it does not push all others out.
+    can_fit: bool,
+    expiry: SystemTime,
+    modified: SystemTime,
+    bytes: u64,
+    path: PathBuf,
 }
 
 impl LogArchive {
@@ -125,19 +138,15 @@ impl LogArchive {
     /// Enforces the limits until the future is dropped.
     pub(crate) async fn run(self) {
         loop {
-            let Some(expiry) = self
-                .blocking("delete old logs", |archive| {
-                    archive.prune(SystemTime::now(), archive.shortage())
-                })
-                .await
-            else {
+            let prune = |archive: &Self| archive.prune(SystemTime::now(), archive.shortage());
+            let Some(expiry) = self.blocking("delete old logs", prune).await else {
                 self.added.notified().await;
                 continue;
             };
             loop {
                 tokio::time::sleep(LOG_ARCHIVE_INTERVAL).await;
-                if self.added.notified().now_or_never().is_some() || SystemTime::now() >= expiry || self.shortage() > 0
-                {
+                let has_grown = self.added.notified().now_or_never().is_some();
+                if has_grown || SystemTime::now() >= expiry || self.shortage() > 0 {
                     break;
                 }
             }
@@ -207,25 +216,24 @@ impl LogArchive {
             let metadata = file.metadata()?;
             let expiry =
                 SystemTime::UNIX_EPOCH + Duration::from_secs(metadata.ctime().unsigned_abs()) + self.retention.age;
-            let bytes = metadata.len().next_multiple_of(4096);
-            // A file that can never fit goes first, so that it does not push all others out.
-            files.push((
-                bytes <= self.retention.bytes,
+            let bytes = metadata.len().next_multiple_of(DISK_BLOCK_BYTES);
+            files.push(ArchivedFile {
+                can_fit: bytes <= self.retention.bytes,
                 expiry,
-                metadata.modified()?,
+                modified: metadata.modified()?,
                 bytes,
-                file.path(),
-            ));
+                path: file.path(),
+            });
         }
         files.sort();
-        let total: u64 = files.iter().map(|(.., bytes, _)| bytes).sum();
+        let total: u64 = files.iter().map(|file| file.bytes).sum();
         let mut excess = total.saturating_sub(self.retention.bytes).max(shortage);
-        for (_, expiry, _, bytes, path) in files {
-            if excess == 0 && expiry > now {
-                return Ok(Some(expiry));
+        for file in files {
+            if excess == 0 && file.expiry > now {
+                return Ok(Some(file.expiry));
             }
-            fs::remove_file(path)?;
-            excess = excess.saturating_sub(bytes);
+            fs::remove_file(file.path)?;
+            excess = excess.saturating_sub(file.bytes);
         }
         Ok(None)
     }

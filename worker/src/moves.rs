@@ -167,10 +167,13 @@ impl Moves for Mover {
 
     fn begin(&self, id: MoveId, step: MoveStep, inputs: mpsc::Sender<Input>) -> BoxFuture<'static, Vec<Input>> {
         if step == MoveStep::Cancel {
-            self.transfers().get(&id).inspect(|transfer| transfer.cancel.cancel());
+            if let Some(transfer) = self.transfers().get(&id) {
+                transfer.cancel.cancel();
+            }
             return std::future::ready(Vec::new()).boxed();
         }
-        let (mover, transfer) = (self.clone(), Arc::clone(self.transfers().entry(id).or_default()));
+        let mover = self.clone();
+        let transfer = Arc::clone(self.transfers().entry(id).or_default());
         // A step is not interrupted when the node leaves the swarm, because it may be writing files.
         let running = self.steps.spawn(boxed(async move {
             let name = step.to_string();

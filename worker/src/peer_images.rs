@@ -74,10 +74,8 @@ impl PeerImages {
             .digest()
             .cloned()
             .ok_or_else(|| failed(format!("image {image} has no digest")))?;
-        if let Some(id) = self
-            .store
-            .find_by_digest(&digest)
-            .filter(|_| self.store.can_send(&digest))
+        if let Some(id) = self.store.find_by_digest(&digest)
+            && self.store.can_send(&digest)
         {
             return Ok(id);
         }

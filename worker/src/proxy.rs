@@ -1,7 +1,8 @@
 //! Keeps an HTTP proxy running while this node has routes, and passes it their changes.
 //!
-//! A proxy from another program file, or for other ports or log limits, is replaced. Its successor accepts on the same sockets before it
-//! is told to stop, so no connection is refused. Nothing is touched until a manager has sent the routes.
+//! A proxy from another program file, or for other ports or log limits, is replaced. Its successor accepts on the same
+//! sockets before it is told to stop, so no connection is refused. Nothing is touched until a manager has sent the
+//! routes.
 
 mod access_log;
 mod process;
@@ -26,6 +27,7 @@ pub(crate) use process::Processes;
 
 type Query = (ProxyRequest, oneshot::Sender<Result<Reply, String>>);
 
+/// Sends routes and queries to the task that supervises the proxy.
 #[derive(Debug, Clone)]
 pub struct ProxyHandle {
     wanted: watch::Sender<Option<Arc<RouteTable>>>,
@@ -44,30 +46,23 @@ struct Progress {
 }
 
 impl ProxyHandle {
-    /// A failure is not the caller's: it is retried, and `query` reports it.
+    /// Passes new routes to the supervisor, and waits a short time until it has handled them. The supervisor retries
+    /// after a failure, and `query` reports it.
     pub(crate) async fn apply(&self, routes: &RouteTable) {
         if self.wanted.borrow().as_deref() != Some(routes) {
             let routes = Some(Arc::new(routes.clone()));
             self.wanted.send_replace(routes.clone());
-            drop(
-                timeout(
-                    PROXY_APPLY_WAIT,
-                    self.progress.clone().wait_for(|progress| progress.handled == routes),
-                )
-                .await,
-            );
+            let mut progress = self.progress.clone();
+            let handled = progress.wait_for(|progress| progress.handled == routes);
+            drop(timeout(PROXY_APPLY_WAIT, handled).await);
         }
     }
 
     /// Waits until the proxy has the latest routes, and the tasks that they lack have finished their requests or
     /// have had a short time to do so.
     pub(crate) async fn drained(&self) {
-        drop(
-            self.progress
-                .clone()
-                .wait_for(|progress| !progress.is_draining && progress.handled == *self.wanted.borrow())
-                .await,
-        );
+        let is_drained = |progress: &Progress| !progress.is_draining && progress.handled == *self.wanted.borrow();
+        drop(self.progress.clone().wait_for(is_drained).await);
     }
 
     /// Returns the tasks that have left the routes and still have open requests.
@@ -159,20 +154,18 @@ impl ProxySupervisor {
             log: processes.log.clone(),
             urgent: Arc::default(),
         };
-        (
-            Self {
-                processes,
-                wanted: handle.wanted.subscribe(),
-                progress,
-                busy_tasks,
-                queries,
-                urgent: Arc::clone(&handle.urgent),
-                channel: None,
-                sent: Arc::default(),
-                error: None,
-            },
-            handle,
-        )
+        let supervisor = Self {
+            processes,
+            wanted: handle.wanted.subscribe(),
+            progress,
+            busy_tasks,
+            queries,
+            urgent: Arc::clone(&handle.urgent),
+            channel: None,
+            sent: Arc::default(),
+            error: None,
+        };
+        (supervisor, handle)
     }
 
     /// Runs until the future is dropped. The proxy keeps running.
@@ -181,10 +174,12 @@ impl ProxySupervisor {
             let is_draining = self.reconcile().await;
             let is_busy = !self.busy_tasks.borrow().is_empty();
             let is_unfinished = is_busy || self.error.is_some() || self.processes.has_others();
-            let period = match (is_draining, is_busy) {
-                (true, _) => HELPER_POLL,
-                (false, true) => PROXY_BUSY_POLL,
-                (false, false) => HELPER_RETRY,
+            let period = if is_draining {
+                HELPER_POLL
+            } else if is_busy {
+                PROXY_BUSY_POLL
+            } else {
+                HELPER_RETRY
             };
             let mut pause = std::pin::pin!(sleep(period));
             loop {

@@ -36,10 +36,8 @@ impl StateFiles {
         for directory in [&files.directory, &files.volatile_directory] {
             fs::create_dir_all(directory).map_err(|source| failed("create", directory, source))?;
         }
-        let (boot, boot_path) = (
-            fs::read(BOOT_ID).unwrap_or_default(),
-            files.volatile_directory.join(BOOT),
-        );
+        let boot = fs::read(BOOT_ID).unwrap_or_default();
+        let boot_path = files.volatile_directory.join(BOOT);
         if fs::read(&boot_path).ok().as_ref() != Some(&boot) {
             for name in [ASSIGNMENTS, ENDED] {
                 remove(&files.volatile_directory.join(name))?;
@@ -101,7 +99,8 @@ impl StateFiles {
     }
 
     fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, WorkerError> {
-        let (saved_path, volatile_path) = (self.directory.join(name), self.volatile_directory.join(name));
+        let saved_path = self.directory.join(name);
+        let volatile_path = self.volatile_directory.join(name);
         let saved = read_file(&saved_path)?;
         // Parsed even if the exec root has a newer copy, so that an unreadable file is never overwritten.
         let saved_value = saved.as_ref().map(|bytes| decode(&saved_path, bytes)).transpose()?;
@@ -202,7 +201,8 @@ mod tests {
     #[test]
     fn an_unreadable_file_is_kept_and_named_in_the_error() {
         let root = tempfile::tempdir().unwrap();
-        let (data, exec) = (root.path().join("data"), root.path().join("exec"));
+        let data = root.path().join("data");
+        let exec = root.path().join("exec");
         let files = StateFiles::open(&data, &exec).unwrap();
         assert_eq!(files.load().unwrap(), PersistedState::default());
         files.save(&record(1)).unwrap();
@@ -241,7 +241,8 @@ mod tests {
     #[test]
     fn volatile_copy_takes_precedence_until_reboot() {
         let root = tempfile::tempdir().unwrap();
-        let (data, exec) = (root.path().join("data"), root.path().join("exec"));
+        let data = root.path().join("data");
+        let exec = root.path().join("exec");
         let open = || StateFiles::open(&data, &exec).unwrap();
         let assigned = |files: &StateFiles| files.load().unwrap().assignments;
         open().save(&record(1)).unwrap();
@@ -262,7 +263,8 @@ mod tests {
     #[test]
     fn failed_volatile_write_removes_the_stale_copy() {
         let root = tempfile::tempdir().unwrap();
-        let (data, exec) = (root.path().join("data"), root.path().join("exec"));
+        let data = root.path().join("data");
+        let exec = root.path().join("exec");
         let files = StateFiles::open(&data, &exec).unwrap();
         files.save_volatile(&record(1)).unwrap();
         fs::create_dir(exec.join("worker/assignments.new")).unwrap();

@@ -33,11 +33,17 @@ pub const TUNNEL_PROGRAM: &str = "/shoal-tunnel";
 pub(crate) struct TunnelSupervisor {
     helper: Helper,
     networks: Networks,
-    /// The connection to the process, and the setup that it has.
-    current: Option<(Channel, Arc<TunnelSetup>)>,
+    current: Option<RunningTunnel>,
     /// Only an earlier daemon's process is adopted. Any other has failed.
     may_adopt: bool,
     error: Option<String>,
+}
+
+/// The connection to the tunnel's process, and the setup that was last sent to it.
+#[derive(Debug)]
+struct RunningTunnel {
+    channel: Channel,
+    setup: Arc<TunnelSetup>,
 }
 
 impl TunnelSupervisor {
@@ -83,35 +89,42 @@ impl TunnelSupervisor {
         outcome.unwrap_or_default()
     }
 
+    /// Makes the process match the setup, or removes it if there is none. Returns its status.
     async fn apply(&mut self, setup: Option<Arc<TunnelSetup>>) -> io::Result<TunnelStatus> {
         let current = self.current.take();
         let Some(setup) = setup else {
             remove_tunnels(&self.helper, None).await?;
             return Ok(TunnelStatus::default());
         };
-        if let Some((mut channel, sent)) = current
+        if let Some(RunningTunnel {
+            mut channel,
+            setup: sent,
+        }) = current
             && sent.config == setup.config
         {
-            let status = call(
-                &mut channel,
-                if Arc::ptr_eq(&sent, &setup) { None } else { Some(&setup) },
-            )
-            .await?;
-            self.current = Some((channel, setup));
+            let change = if Arc::ptr_eq(&sent, &setup) {
+                None
+            } else {
+                Some(&*setup)
+            };
+            let status = call(&mut channel, change).await?;
+            self.current = Some(RunningTunnel { channel, setup });
             return Ok(status);
         }
         let (id, mut channel) = self.open(&setup.config).await?;
         let status = call(&mut channel, Some(&setup)).await?;
         remove_tunnels(&self.helper, Some(&id)).await?;
-        self.current = Some((channel, setup));
+        self.current = Some(RunningTunnel { channel, setup });
         Ok(status)
     }
 
-    /// Connects to a process of this program with this configuration. A new one gets the descriptors.
+    /// Adopts or starts a process of this program with this configuration, and connects to it. A new process gets the
+    /// tunnel's descriptors: those of an earlier process if they are suitable, or else new ones.
     async fn open(&mut self, config: &TunnelConfig) -> io::Result<(ContainerId, Channel)> {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(config);
         let kind = self.helper.kind(&format!("{hash:x}"))?;
-        let earlier = if std::mem::take(&mut self.may_adopt) {
+        let earlier = if self.may_adopt {
+            self.may_adopt = false;
             self.helper.running().await?
         } else {
             BTreeSet::new()
@@ -139,12 +152,12 @@ impl TunnelSupervisor {
                 .await?;
         }
         for old in &earlier {
-            // It stops reading at once, while its exit takes long. It may be gone already.
-            drop(
-                self.helper
-                    .on_keeper(old, |keeper, id| keeper.signal(id, Signal::KILL))
-                    .await,
-            );
+            // A killed process stops reading at once, but its exit takes long and is not awaited. It may be gone
+            // already.
+            let _gone = self
+                .helper
+                .on_keeper(old, |keeper, id| keeper.signal(id, Signal::KILL))
+                .await;
         }
         channel
             .send_descriptors(&Vec::from_iter(descriptors.iter().map(AsFd::as_fd)))
@@ -188,9 +201,9 @@ pub(crate) async fn remove_tunnels(helper: &Helper, kept: Option<&ContainerId>) 
 }
 
 /// The process sends nothing between replies, so its connection becomes readable only when it exits.
-async fn until_exit(current: &mut Option<(Channel, Arc<TunnelSetup>)>) {
+async fn until_exit(current: &mut Option<RunningTunnel>) {
     match current {
-        Some((channel, _)) => drop(channel.next_tag().await),
+        Some(tunnel) => drop(tunnel.channel.next_tag().await),
         None => std::future::pending().await,
     }
 }

@@ -46,7 +46,7 @@ use crate::{SwarmSession, WorkerConfig, WorkerError, WorkerEvent};
 pub struct Worker {
     config: WorkerConfig,
     parts: Parts,
-    requests: mpsc::Receiver<Request>,
+    requests: mpsc::Receiver<MembershipRequest>,
     events: mpsc::Sender<WorkerEvent>,
     swarm: Option<SwarmParts>,
     driver: JoinSet<()>,
@@ -57,10 +57,11 @@ pub struct Worker {
 /// A handle to the worker. Clones refer to the same worker.
 #[derive(Debug, Clone)]
 pub struct WorkerHandle {
-    requests: mpsc::Sender<Request>,
+    requests: mpsc::Sender<MembershipRequest>,
     parts: Parts,
 }
 
+/// The parts that exist whether or not the node is in a swarm. Each is a handle that is cheap to clone.
 #[derive(Debug, Clone)]
 struct Parts {
     images: ImageStore,
@@ -82,7 +83,7 @@ struct Parts {
 }
 
 #[derive(Debug)]
-enum Request {
+enum MembershipRequest {
     Join(SwarmSession, oneshot::Sender<Result<(), WorkerError>>),
     Leave(oneshot::Sender<Result<(), WorkerError>>),
     ShutDown(oneshot::Sender<Result<Option<TaskShutdown>, WorkerError>>),
@@ -180,21 +181,22 @@ struct SwarmParts {
 }
 
 impl Membership {
-    async fn serve(&mut self, request: Request) {
+    async fn serve(&mut self, request: MembershipRequest) {
         match request {
-            Request::Join(session, reply) => {
+            MembershipRequest::Join(session, reply) => {
                 // The caller may have stopped waiting.
                 let _gone = reply.send(self.join(session).await);
             }
-            Request::Leave(reply) => {
+            MembershipRequest::Leave(reply) => {
                 let _gone = reply.send(self.leave().await);
             }
-            Request::ShutDown(reply) => {
+            MembershipRequest::ShutDown(reply) => {
                 let _gone = reply.send(self.begin_shutdown().await);
             }
         }
     }
 
+    /// Starts the parts that run a swarm's tasks. If they run already, only passes them the new session.
     async fn join(&mut self, session: SwarmSession) -> Result<(), WorkerError> {
         if let Some(SwarmParts { driver, endpoints, .. }) = &self.swarm {
             endpoints
@@ -239,15 +241,7 @@ impl Membership {
             .request_attachments(&attachments, |id| self.parts.containers.may_run(id));
         let endpoints = SwarmEndpoints::new(networks, self.parts.assignments.subscribe(), &self.config.exec_root);
         let mover = self.serve_moves(images.clone());
-        let containers = Arc::new(TaskContainers {
-            engine: self.parts.containers.clone(),
-            archive: self.parts.archive.clone(),
-            images: self.parts.images.clone(),
-            volumes: self.parts.volumes.clone(),
-            data_root: self.config.data_root.clone(),
-            exec_root: self.config.exec_root.clone(),
-            assignments: self.parts.assignments.subscribe(),
-        });
+        let containers = Arc::new(self.task_containers());
         let volumes = self.parts.volumes.clone();
         // Unlike a blocking task, a thread that waits for a network share does not delay the daemon's exit.
         std::thread::spawn(move || volumes.identify_all());
@@ -306,15 +300,25 @@ impl Membership {
         Ok(())
     }
 
+    fn task_containers(&self) -> TaskContainers {
+        TaskContainers {
+            engine: self.parts.containers.clone(),
+            archive: self.parts.archive.clone(),
+            images: self.parts.images.clone(),
+            volumes: self.parts.volumes.clone(),
+            data_root: self.config.data_root.clone(),
+            exec_root: self.config.exec_root.clone(),
+            assignments: self.parts.assignments.subscribe(),
+        }
+    }
+
     fn serve_moves(&self, images: StoreImages) -> Mover {
-        let (engine, networks) = (self.parts.containers.clone(), self.parts.networks.clone());
-        let (store, peers) = (images.store.clone(), self.config.peers.clone());
         Mover::serve(MoverParts {
-            engine,
-            store,
+            engine: self.parts.containers.clone(),
+            store: images.store.clone(),
             images: Arc::new(images),
-            networks,
-            peers,
+            networks: self.parts.networks.clone(),
+            peers: self.config.peers.clone(),
             copies: self.parts.copies(),
         })
     }
@@ -330,6 +334,7 @@ impl Membership {
         )
     }
 
+    /// Starts the background tasks that collect unused images and old logs, take samples, and watch the disks.
     fn spawn_collector(
         &self,
         downloaded: Arc<Notify>,
@@ -338,7 +343,8 @@ impl Membership {
         health: watch::Sender<Option<HealthReport>>,
         endpoints: &SwarmEndpoints,
     ) -> JoinSet<()> {
-        let (store, assignments) = (self.parts.images.clone(), self.parts.assignments.subscribe());
+        let store = self.parts.images.clone();
+        let assignments = self.parts.assignments.subscribe();
         let collector = ImageCollector {
             store,
             threshold: self.config.image_gc_threshold,
@@ -434,26 +440,15 @@ impl Parts {
             options.cgroup_parent.clone_from(parent);
         }
         let keeper = Keeper::launch(options).map_err(WorkerError::Keeper)?;
-        let open = |mappings| open_user_namespace(&keeper, mappings, &config.data_root, &config.exec_root);
-        let user = config
-            .containers
-            .userns_remap
-            .clone()
-            .map(open)
-            .transpose()
-            .map_err(WorkerError::UserNamespace)?;
+        let user = match config.containers.userns_remap.clone() {
+            Some(mappings) => {
+                let opened = open_user_namespace(&keeper, mappings, &config.data_root, &config.exec_root);
+                Some(opened.map_err(WorkerError::UserNamespace)?)
+            }
+            None => None,
+        };
         let events = LocalEvents::default();
-        let bus = events.clone();
-        images.on_event(move |event| {
-            let (action, id, attributes) = (event.action.to_owned(), event.id, event.attributes);
-            bus.publish(LocalEvent {
-                time: now(),
-                kind: LocalEventKind::Image,
-                action,
-                id,
-                attributes,
-            });
-        });
+        forward_image_events(&images, events.clone());
         let assignments = watch::Sender::default();
         let networks = open_networks(
             config,
@@ -474,19 +469,11 @@ impl Parts {
             defaults: container_defaults(config, user),
         });
         let (containers, supervisor) = opened.map_err(WorkerError::Containers)?;
-        containers.claim_unreadable(
-            saved
-                .assignments
-                .iter()
-                .flat_map(|set| set.tasks.keys())
-                .copied()
-                .map(key_of),
-        );
+        let saved_tasks = saved.assignments.iter().flat_map(|set| set.tasks.keys());
+        containers.claim_unreadable(saved_tasks.copied().map(key_of));
         let cluster_volumes = ClusterVolumes::default();
-        let (hostname, announcer) = (
-            watch::Sender::new(config.description.hostname.clone()),
-            Announcer::default(),
-        );
+        let hostname = watch::Sender::new(config.description.hostname.clone());
+        let announcer = Announcer::default();
         let archive = LogArchive::new(&config.data_root, config.log_retention);
         let access_log = AccessLogFiles::new(&config.data_root, config.default_log_driver.clone());
         let (proxy_supervisor, proxy) = ProxySupervisor::new(Processes::new(
@@ -517,6 +504,18 @@ impl Parts {
         };
         Ok((parts, supervisor, proxy_supervisor))
     }
+}
+
+fn forward_image_events(images: &ImageStore, events: LocalEvents) {
+    images.on_event(move |event| {
+        events.publish(LocalEvent {
+            time: now(),
+            kind: LocalEventKind::Image,
+            action: event.action.to_owned(),
+            id: event.id,
+            attributes: event.attributes,
+        });
+    });
 }
 
 fn container_defaults(config: &WorkerConfig, user_namespace: Option<UserNamespace>) -> ContainerDefaults {
@@ -616,13 +615,13 @@ impl WorkerHandle {
     /// Starts to run a swarm's tasks, beginning with the saved assignments. A later call updates the managers and the
     /// certificate.
     pub async fn join_swarm(&self, session: SwarmSession) -> Result<(), WorkerError> {
-        self.send_request(|reply| Request::Join(session, reply)).await
+        self.send_request(|reply| MembershipRequest::Join(session, reply)).await
     }
 
     /// Stops all tasks, removes their containers and networks, and deletes the assignments. Succeeds outside a swarm.
     /// Fails if tasks do not stop in time, and can then be called again.
     pub async fn leave_swarm(&self) -> Result<(), WorkerError> {
-        self.send_request(Request::Leave).await
+        self.send_request(MembershipRequest::Leave).await
     }
 
     /// Reads and returns the host's name. If it has changed, reports it to the managers. The worker also does this
@@ -650,13 +649,11 @@ impl WorkerHandle {
 
     /// Returns the backups of these slots, oldest first.
     pub async fn list_backups(&self, repository: Repository, subjects: &[String]) -> Result<Vec<BackupEntry>, String> {
-        Restic {
+        let restic = Restic {
             repository,
             cache: self.parts.copies().restic_cache(),
-        }
-        .list(subjects)
-        .await
-        .map_err(|StepError(reason)| reason)
+        };
+        restic.list(subjects).await.map_err(|StepError(reason)| reason)
     }
 
     /// Returns the bytes in the logs that the node keeps of removed tasks.
@@ -713,7 +710,7 @@ impl WorkerHandle {
 
     async fn send_request<T>(
         &self,
-        request: impl FnOnce(oneshot::Sender<Result<T, WorkerError>>) -> Request,
+        request: impl FnOnce(oneshot::Sender<Result<T, WorkerError>>) -> MembershipRequest,
     ) -> Result<T, WorkerError> {
         let (reply, response) = oneshot::channel();
         self.requests

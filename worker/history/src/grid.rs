@@ -1,6 +1,6 @@
 //! The intervals of a query, which are the same on every node.
 
-use crate::limits::{OLD_FILES, POINTS_MAX, RESOLUTIONS, STEPS};
+use crate::limits::{OLD_FILES, POINTS_MAX, RESOLUTIONS, Resolution, STEPS};
 
 /// `count` intervals of `step` seconds. The first begins at a multiple of `step`, and contains `since`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,16 +15,21 @@ impl Grid {
     /// The range is first cut to what can have been kept.
     #[must_use]
     pub fn covering(since: u64, until: u64, now: u64, points: u64) -> Self {
-        let kept = RESOLUTIONS.map(|(step, frames)| (step, now.saturating_sub(step * frames * OLD_FILES)));
-        let (coarsest, oldest) = kept[kept.len() - 1];
-        let since = since.max(oldest);
-        let finest = kept
-            .into_iter()
-            .find(|(_, oldest)| *oldest <= since)
-            .map_or(coarsest, |(step, _)| step);
+        let oldest_kept = |resolution: Resolution| {
+            now.saturating_sub(resolution.frame_seconds * resolution.frames_per_file * OLD_FILES)
+        };
+        let [.., coarsest] = RESOLUTIONS;
+        let since = since.max(oldest_kept(coarsest));
         let until = until.min(now);
-        let fits = |step: &u64| *step >= finest && until.saturating_sub(since) / step <= points.min(POINTS_MAX);
-        let step = STEPS.into_iter().find(fits).unwrap_or(STEPS[STEPS.len() - 1]);
+        let finest = RESOLUTIONS
+            .into_iter()
+            .find(|resolution| oldest_kept(*resolution) <= since)
+            .unwrap_or(coarsest);
+
+        let range = until.saturating_sub(since);
+        let fits = |step: &u64| *step >= finest.frame_seconds && range / step <= points.min(POINTS_MAX);
+        let [.., longest_step] = STEPS;
+        let step = STEPS.into_iter().find(fits).unwrap_or(longest_step);
         Self {
             since,
             step,
@@ -38,6 +43,7 @@ impl Grid {
         STEPS.contains(&self.step) && self.count as u64 <= POINTS_MAX + 2
     }
 
+    /// Returns the time at which the interval with this index begins.
     #[must_use]
     pub fn start_of(&self, index: usize) -> u64 {
         (self.since / self.step + index as u64) * self.step
@@ -46,6 +52,7 @@ impl Grid {
     /// Returns the interval of a frame, unless it lies outside the grid or ends before `since`.
     pub(crate) fn index_of(&self, start: u64, resolution: u64) -> Option<usize> {
         let index = (start / self.step).checked_sub(self.since / self.step)? as usize;
-        (index < self.count && start.saturating_add(resolution) > self.since).then_some(index)
+        let ends_after_since = start.saturating_add(resolution) > self.since;
+        (index < self.count && ends_after_since).then_some(index)
     }
 }

@@ -10,11 +10,13 @@
 mod grid;
 mod health;
 pub mod limits;
+mod reading;
 mod recorder;
 mod sample;
 mod store;
 
 pub use grid::Grid;
-pub use recorder::{ContainerReading, Reading, Recorder, RouteReading};
+pub use reading::{ContainerReading, ProxyReading, Reading, RouteReading};
+pub use recorder::Recorder;
 pub use sample::{Frame, NODE_SERIES, Sample, route_series, service_series};
 pub use store::Store;

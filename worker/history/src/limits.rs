@@ -4,8 +4,29 @@ use std::time::Duration;
 
 /// Seconds between samples, as in the Prometheus configuration of deploy/monitoring.
 pub const SAMPLE_SECONDS: u64 = 15;
-/// The seconds per frame and the frames per file, which give 3.5 hours, 42 hours and 7 days.
-pub(crate) const RESOLUTIONS: [(u64, u64); 3] = [(SAMPLE_SECONDS, 120), (60, 360), (600, 144)];
+
+/// The length of the frames in one set of files.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Resolution {
+    pub(crate) frame_seconds: u64,
+    pub(crate) frames_per_file: u64,
+}
+
+/// The resolutions, finest first. Their complete files cover 3.5 hours, 42 hours and 7 days.
+pub(crate) const RESOLUTIONS: [Resolution; 3] = [
+    Resolution {
+        frame_seconds: SAMPLE_SECONDS,
+        frames_per_file: 120,
+    },
+    Resolution {
+        frame_seconds: 60,
+        frames_per_file: 360,
+    },
+    Resolution {
+        frame_seconds: 600,
+        frames_per_file: 144,
+    },
+];
 /// The complete files of each resolution. One more is being written.
 pub(crate) const OLD_FILES: u64 = 7;
 /// A file that would exceed this ends early, so all files take at most 960 MB. It holds 1,500 busy series.
@@ -30,11 +51,11 @@ pub(crate) struct Threshold {
     pub(crate) start: u8,
     pub(crate) end: u8,
     pub(crate) samples: usize,
-    /// A smaller numerator begins nothing.
+    /// The condition does not begin while the sum of the parts, such as the number of errors, is below this.
     pub(crate) part_min: u64,
 }
 
-/// The starts of these three are those of deploy/monitoring/alerts.yml.
+/// The start percentages of this threshold and the next two are those of deploy/monitoring/alerts.yml.
 pub(crate) const MEMORY: Threshold = Threshold {
     start: 90,
     end: 85,
@@ -58,9 +79,13 @@ pub(crate) const ROUTE_ERRORS: Threshold = Threshold {
 /// A disk's trend has a point every five minutes. It covers six hours, and means nothing before half an hour.
 pub(crate) const SAMPLES_PER_TREND_POINT: u64 = 20;
 pub(crate) const TREND_POINTS: std::ops::RangeInclusive<usize> = 7..=72;
-/// A disk is filling if less than this share is free, and the trend uses that up within these hours.
-pub(crate) const FILLING_DISK: (f64, f64) = (0.25, 24.0);
-/// A disk is low on space below both this share and these bytes: twice the thresholds of a full disk.
-pub(crate) const LOW_DISK: (f64, f64) = (0.1, (20u64 << 30) as f64);
-/// A disk that has been reported must pass those thresholds by this factor.
+/// A disk is filling if less than this share is free, and the trend uses that up within [`FILLING_DISK_HOURS`].
+pub(crate) const FILLING_DISK_FREE_SHARE: f64 = 0.25;
+pub(crate) const FILLING_DISK_HOURS: f64 = 24.0;
+/// A disk is low on space below both this share and [`LOW_DISK_FREE_BYTES`]: twice the thresholds of a full disk.
+pub(crate) const LOW_DISK_FREE_SHARE: f64 = 0.1;
+pub(crate) const LOW_DISK_FREE_BYTES: f64 = (20u64 << 30) as f64;
+/// A disk stays in the report until it is above those thresholds by this factor, so that it does not flap.
 pub(crate) const DISK_MARGIN: f64 = 1.2;
+/// The reported usage of a disk stays until the true one differs by this many percentage points.
+pub(crate) const DISK_PERCENT_DRIFT: u8 = 2;

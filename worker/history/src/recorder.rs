@@ -1,68 +1,54 @@
 //! Turns readings of counters, and the exits and kills between them, into frames and the health report. It does no I/O.
+//!
+//! A [`Reading`] holds running totals. The recorder subtracts the previous reading to get the usage of the interval
+//! between the two, which is one [`Frame`].
 
 use std::collections::BTreeMap;
 use std::mem::take;
-use std::time::Duration;
 
-use shoal_fs::disk::space::Disk;
 use shoal_proto::model::{HealthReport, ServiceId, Timestamp, Workload};
 
-use crate::health::Health;
+use crate::health::{Health, RouteSample};
 use crate::limits::SAMPLE_SECONDS;
-use crate::{Frame, NODE_SERIES, Sample, route_series, service_series};
+use crate::{
+    ContainerReading, Frame, NODE_SERIES, ProxyReading, Reading, RouteReading, Sample, route_series, service_series,
+};
 
-/// In each of its samples, the sums are counters, and `memory_peak` is the present use.
-#[derive(Debug, Clone, Default)]
-pub struct Reading {
-    pub at: Timestamp,
-    /// Since the previous reading, by the monotonic clock.
-    pub elapsed: Duration,
-    pub host: Sample,
-    /// That of the data root is first.
-    pub disks: Vec<Disk>,
-    pub containers: Vec<ContainerReading>,
-    /// The routes that have had a request, or why the proxy does not run. `None` if that is not known.
-    pub routes: Option<Result<Vec<RouteReading>, String>>,
-    pub certificate_expiry: Option<Timestamp>,
+/// Keeps the totals of the previous reading, and collects the next frame.
+#[derive(Debug)]
+pub struct Recorder {
+    /// `None` until the first reading.
+    host: Option<HostTotals>,
+    /// By container ID.
+    containers: BTreeMap<String, ContainerTotals>,
+    /// By series. `None` until the proxy has answered, because an earlier daemon may have recorded part of its totals.
+    routes: Option<BTreeMap<String, Sample>>,
+    /// The frame in progress. Exits and kills are added to it as they happen.
+    next: Frame,
+    health: Health,
 }
 
-#[derive(Debug, Clone)]
-pub struct ContainerReading {
-    pub id: String,
-    pub workload: Workload,
-    pub started_at: Timestamp,
-    pub totals: Sample,
-}
-
-#[derive(Debug, Clone)]
-pub struct RouteReading {
-    pub service: ServiceId,
-    pub service_name: String,
-    pub url: String,
-    pub totals: Sample,
+#[derive(Debug, Clone, Copy)]
+struct HostTotals {
+    read_at: Timestamp,
+    totals: Sample,
 }
 
 #[derive(Debug)]
-pub struct Recorder {
-    /// The time and the host's counters of the previous reading.
-    previous: Option<(Timestamp, Sample)>,
-    /// The start and the counters of each container's run.
-    containers: BTreeMap<String, (Timestamp, Sample)>,
-    /// `None` until the proxy has answered, because it may have counted for an earlier daemon.
-    routes: Option<BTreeMap<String, Sample>>,
-    /// It already has the exits and kills since the previous reading.
-    next: Frame,
-    health: Health,
+struct ContainerTotals {
+    started_at: Timestamp,
+    totals: Sample,
 }
 
 impl Recorder {
     /// Continues from the report of the previous daemon, if one has recorded anything.
     #[must_use]
     pub fn new(saved: Option<HealthReport>) -> Self {
+        let is_first_daemon = saved.is_none();
         Self {
-            previous: None,
+            host: None,
             containers: BTreeMap::new(),
-            routes: saved.is_none().then(BTreeMap::new),
+            routes: if is_first_daemon { Some(BTreeMap::new()) } else { None },
             next: Frame::default(),
             health: Health::new(saved.unwrap_or_default()),
         }
@@ -73,6 +59,7 @@ impl Recorder {
         &self.health.report
     }
 
+    /// Counts an exit of one of the service's tasks that it was not asked for.
     pub fn count_restart(&mut self, service: ServiceId) {
         let restart = Sample {
             restarts: 1,
@@ -82,7 +69,8 @@ impl Recorder {
         self.next.add(&service_series(service), restart);
     }
 
-    /// The kills show that the container has reached its `limit`, even if no reading does.
+    /// Counts out-of-memory kills. They show that the container has reached its memory `limit`, even if no reading
+    /// does.
     pub fn count_kills(&mut self, workload: &Workload, count: u64, limit: u64, at: Timestamp) {
         let kills = Sample {
             oom_kills: count,
@@ -90,113 +78,135 @@ impl Recorder {
         };
         self.next.add(NODE_SERIES, kills);
         if let Workload::Service(service) = workload {
-            self.next.add(
-                &service_series(*service),
-                Sample {
-                    memory_peak: limit,
-                    memory_limit: limit,
-                    ..kills
-                },
-            );
+            let at_limit = Sample {
+                memory_peak: limit,
+                memory_limit: limit,
+                ..kills
+            };
+            self.next.add(&service_series(*service), at_limit);
         }
         self.health.add_kills(workload, count, limit, at);
     }
 
-    /// Returns the frame since the previous reading, or `None` for the first.
+    /// Returns the frame since the previous reading. The first reading only sets the baseline, and returns `None`.
     pub fn record(&mut self, reading: &Reading) -> Option<Frame> {
-        let previous = self.previous.replace((reading.at, reading.host));
-        let seconds = if previous.is_some() {
-            reading.elapsed.as_secs_f64().round() as u64
-        } else {
-            0
+        let previous = self.host.replace(HostTotals {
+            read_at: reading.at,
+            totals: reading.host,
+        });
+        let (began_at, seconds) = match previous {
+            Some(previous) => (previous.read_at, reading.elapsed.as_secs_f64().round() as u64),
+            None => (reading.at, 0),
         };
-        let workloads = self.add_containers(reading, seconds, previous.map_or(reading.at, |(at, _)| at));
-        let routes = match &reading.routes {
-            Some(Ok(routes)) => Some(self.add_routes(routes)),
-            Some(Err(_)) => Some(Vec::new()),
-            None => None,
+        let workloads = self.add_containers(reading, began_at, seconds);
+        let routes = match &reading.proxy {
+            ProxyReading::Routes(routes) => Some(self.add_routes(routes)),
+            ProxyReading::Failed(_) => Some(Vec::new()),
+            ProxyReading::Unknown => None,
         };
-        let (_, host_before) = previous?;
-        let mut host = with_memory(reading.host.since(host_before), seconds);
-        if let Some(disk) = reading.disks.first() {
-            host.disk_used = disk.bytes.saturating_sub(disk.available_bytes);
-            host.disk_total = disk.bytes;
-        }
-        self.next.add(NODE_SERIES, host);
+
+        let previous = previous?;
+        self.add_host(reading, previous.totals, seconds);
         self.health.observe(reading, &workloads, routes);
-        // The middle of the interval is in the right frame even if a reading is a little early or late.
-        let middle = reading
-            .at
-            .since(Timestamp(0))
-            .saturating_sub(reading.elapsed / 2)
-            .as_secs();
         Some(Frame {
-            start: middle - middle % SAMPLE_SECONDS,
+            start: frame_start(reading),
             seconds,
             ..take(&mut self.next)
         })
     }
 
-    fn add_containers(&mut self, reading: &Reading, seconds: u64, since: Timestamp) -> BTreeMap<Workload, Sample> {
-        let known = take(&mut self.containers);
+    fn add_host(&mut self, reading: &Reading, previous_totals: Sample, seconds: u64) {
+        let mut sample = with_memory_over_time(reading.host.since(previous_totals), seconds);
+        if let Some(disk) = reading.disks.first() {
+            sample.disk_used = disk.bytes.saturating_sub(disk.available_bytes);
+            sample.disk_total = disk.bytes;
+        }
+        self.next.add(NODE_SERIES, sample);
+    }
+
+    /// Adds the containers' usage since `began_at` to the series of their services. Returns the usage of each workload.
+    fn add_containers(&mut self, reading: &Reading, began_at: Timestamp, seconds: u64) -> BTreeMap<Workload, Sample> {
+        let previous = take(&mut self.containers);
         let mut workloads: BTreeMap<Workload, Sample> = BTreeMap::new();
-        for ContainerReading {
-            id,
-            workload,
-            started_at,
-            totals,
-        } in &reading.containers
-        {
-            self.containers.insert(id.clone(), (*started_at, *totals));
-            let before = match known.get(id) {
-                Some((run, before)) if run == started_at => *before,
-                _ if *started_at > since => Sample::default(),
-                _ => *totals,
+        for container in &reading.containers {
+            let current = ContainerTotals {
+                started_at: container.started_at,
+                totals: container.totals,
             };
-            let mut sample = with_memory(totals.since(before), seconds);
-            // The keeper reports each kill in a container with a limit at once, but does not watch the others.
+            self.containers.insert(container.id.clone(), current);
+            let baseline = container_baseline(container, previous.get(&container.id), began_at);
+            let mut sample = with_memory_over_time(container.totals.since(baseline), seconds);
+
+            // Kills in a container with a limit have been counted already, because the keeper reports them at once.
             let kills = take(&mut sample.oom_kills);
             if kills > 0 && sample.memory_limit == 0 {
-                self.count_kills(workload, kills, 0, reading.at);
+                self.count_kills(&container.workload, kills, 0, reading.at);
             }
-            if let Workload::Service(service) = workload {
+            if let Workload::Service(service) = &container.workload {
                 self.next.add(&service_series(*service), sample);
             }
-            workloads.entry(workload.clone()).or_default().add(sample);
+            workloads.entry(container.workload.clone()).or_default().add(sample);
         }
         workloads
     }
 
-    fn add_routes<'a>(&mut self, routes: &'a [RouteReading]) -> Vec<(&'a RouteReading, Sample)> {
-        let known = self.routes.take();
-        let current = self.routes.insert(BTreeMap::new());
+    /// Adds the routes' traffic since the previous reading to their series, and returns it.
+    fn add_routes<'a>(&mut self, routes: &'a [RouteReading]) -> Vec<RouteSample<'a>> {
+        let mut current = BTreeMap::new();
         let mut samples = Vec::new();
         for route in routes {
             let series = route_series(route.service, &route.url);
-            let mut before = known
-                .as_ref()
-                .map_or(route.totals, |known| known.get(&series).copied().unwrap_or_default());
-            // A new proxy counts from zero.
-            if before
-                .latencies
-                .iter()
-                .zip(route.totals.latencies)
-                .any(|(before, now)| *before > now)
-            {
-                before = Sample::default();
-            }
-            let sample = route.totals.since(before);
+            let sample = route.totals.since(self.route_baseline(&series, route.totals));
             if sample.requests() > 0 {
                 self.next.add(&series, sample);
             }
             current.insert(series, route.totals);
-            samples.push((route, sample));
+            samples.push(RouteSample { route, sample });
         }
+        self.routes = Some(current);
         samples
+    }
+
+    /// Returns the part of a route's totals that does not belong to the current interval.
+    fn route_baseline(&self, series: &str, totals: Sample) -> Sample {
+        let Some(known) = &self.routes else {
+            return totals;
+        };
+        let previous = known.get(series).copied().unwrap_or_default();
+        // A new proxy counts from zero.
+        let is_proxy_new = previous
+            .latencies
+            .iter()
+            .zip(totals.latencies)
+            .any(|(before, now)| *before > now);
+        if is_proxy_new { Sample::default() } else { previous }
     }
 }
 
-fn with_memory(sample: Sample, seconds: u64) -> Sample {
+/// Returns the part of a container's totals that does not belong to the interval since `began_at`.
+fn container_baseline(container: &ContainerReading, previous: Option<&ContainerTotals>, began_at: Timestamp) -> Sample {
+    if let Some(previous) = previous
+        && previous.started_at == container.started_at
+    {
+        previous.totals
+    } else if container.started_at > began_at {
+        Sample::default()
+    } else {
+        // The container ran before the interval, but was not read then, so its usage cannot be divided.
+        container.totals
+    }
+}
+
+/// Returns the start of the frame that contains the middle of the reading's interval. That is the right frame even if
+/// the reading is a little early or late.
+fn frame_start(reading: &Reading) -> u64 {
+    let end = reading.at.since(Timestamp(0));
+    let middle = end.saturating_sub(reading.elapsed / 2).as_secs();
+    middle - middle % SAMPLE_SECONDS
+}
+
+/// Sets `memory_byte_seconds`, as if the present use had lasted for the whole interval.
+fn with_memory_over_time(sample: Sample, seconds: u64) -> Sample {
     Sample {
         memory_byte_seconds: sample.memory_peak.saturating_mul(seconds),
         ..sample

@@ -7,12 +7,13 @@ use shoal_proto::model::{SHORT_ID, ServiceId};
 /// The host's series. No ID begins with this letter.
 pub const NODE_SERIES: &str = "node";
 
-/// Returns the name of a service's series, with which those of its routes begin.
+/// Returns the name of a service's series. It is also the prefix of the series of the service's routes.
 #[must_use]
 pub fn service_series(service: ServiceId) -> String {
     format!("{service:.SHORT_ID$}")
 }
 
+/// Returns the name of a route's series: that of its service, and a hash of the URL.
 #[must_use]
 pub fn route_series(service: ServiceId, url: &str) -> String {
     format!("{}/{:08x}", service_series(service), crc32fast::hash(url.as_bytes()))
@@ -41,7 +42,7 @@ pub struct Sample {
     pub latencies: [u64; 13],
 }
 
-/// The first fields are maxima, and the others are sums.
+/// The number of fields at the start of [`Sample::fields`] that are maxima. The others are sums.
 const MAXIMA: usize = 5;
 
 impl Sample {
@@ -67,13 +68,14 @@ impl Sample {
         single.into_iter().chain(&mut self.latencies)
     }
 
+    /// Merges another sample into this one: takes the larger of each maximum, and adds each sum.
     pub fn add(&mut self, mut other: Self) {
-        for (index, (own, other)) in self.fields().zip(other.fields()).enumerate() {
-            *own = if index < MAXIMA {
-                *other.max(own)
+        for (index, (field, added)) in self.fields().zip(other.fields()).enumerate() {
+            if index < MAXIMA {
+                *field = (*field).max(*added);
             } else {
-                own.saturating_add(*other)
-            };
+                *field = field.saturating_add(*added);
+            }
         }
     }
 
@@ -95,12 +97,9 @@ impl Sample {
     pub fn latency_p95(&self, bounds: [u32; 12]) -> f64 {
         let mut rank = self.requests() as f64 * 0.95;
         let mut lower = 0.0;
-        for (count, upper) in self
-            .latencies
-            .map(|count| count as f64)
-            .into_iter()
-            .zip(bounds.map(f64::from))
-        {
+        for (count, upper) in self.latencies.into_iter().zip(bounds) {
+            let count = count as f64;
+            let upper = f64::from(upper);
             if rank <= count {
                 return lower + (upper - lower) * rank / count.max(1.0);
             }
@@ -119,6 +118,7 @@ impl Sample {
         fields.collect::<Vec<_>>().join(",").trim_end_matches(',').to_owned()
     }
 
+    /// Reverses [`Self::encode`]. Missing and malformed fields are zero.
     #[must_use]
     pub fn decode(text: &str) -> Self {
         let mut sample = Self::default();

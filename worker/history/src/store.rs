@@ -13,15 +13,17 @@ use shoal_fs::state_file::{self, Durability};
 use shoal_proto::codec;
 use shoal_proto::model::HealthReport;
 
-use crate::limits::{FILE_BYTES_MAX, OLD_FILES, REPORT_AGE_MAX, RESOLUTIONS};
+use crate::limits::{FILE_BYTES_MAX, OLD_FILES, REPORT_AGE_MAX, RESOLUTIONS, Resolution};
 use crate::{Frame, Grid, Sample};
 
 const REPORT_FILE: &str = "health";
 
+/// The frames and the latest health report of one node, in a directory.
 #[derive(Debug)]
 pub struct Store {
     directory: PathBuf,
     levels: [Level; RESOLUTIONS.len()],
+    /// The start of the newest frame when the store was opened.
     last_start: Option<u64>,
 }
 
@@ -41,37 +43,16 @@ impl Store {
     /// Creates nothing. It rebuilds the open intervals from the finest frames.
     #[must_use]
     pub fn open(directory: &Path) -> Self {
-        let mut levels = RESOLUTIONS.map(|(resolution, frames_per_file)| {
-            let prefix = directory.join(format!("{resolution}s"));
-            Level {
-                prefix,
-                resolution,
-                frames_per_file,
-                frames: 0,
-                open: Frame::default(),
-            }
-        });
-        for level in &mut levels {
-            let mut frames = 0;
-            read_lines(&level.path(0), 0, &mut |_| frames += 1);
-            level.frames = frames;
-        }
+        let mut levels = RESOLUTIONS.map(|resolution| Level::open(directory, resolution));
         let [finest, coarser @ ..] = &mut levels;
-        let newest = [1, 0].map(|number| finest.path(number));
+        // The open interval of a coarser level may have begun in the previous file.
+        let newest_files = [finest.path(1), finest.path(0)];
         let mut last_start = None;
-        newest
-            .iter()
-            .for_each(|path| read_lines(path, 0, &mut |line| last_start = Some(line.start)));
+        for path in &newest_files {
+            read_lines(path, 0, &mut |line| last_start = Some(line.start));
+        }
         for level in coarser {
-            level.open.start = level.start_of(last_start.unwrap_or(0));
-            let mut replay = |line: Line<'_>| {
-                if level.start_of(line.start) == level.open.start {
-                    level.open.seconds += line.seconds;
-                    line.samples("")
-                        .for_each(|(series, sample)| level.open.add(series, sample));
-                }
-            };
-            newest.iter().for_each(|path| read_lines(path, 0, &mut replay));
+            level.rebuild_open_frame(&newest_files, last_start.unwrap_or(0));
         }
         Self {
             directory: directory.to_owned(),
@@ -87,22 +68,16 @@ impl Store {
         for level in coarser {
             let start = level.start_of(frame.start);
             if level.open.start != start {
-                let complete = std::mem::replace(
-                    &mut level.open,
-                    Frame {
-                        start,
-                        ..Frame::default()
-                    },
-                );
+                let complete = std::mem::take(&mut level.open);
+                level.open.start = start;
                 if complete.seconds > 0 {
                     outcome = outcome.and(level.write(&complete));
                 }
             }
             level.open.seconds += frame.seconds;
-            frame
-                .series
-                .iter()
-                .for_each(|(series, sample)| level.open.add(series, *sample));
+            for (series, sample) in &frame.series {
+                level.open.add(series, *sample);
+            }
         }
         outcome
     }
@@ -116,16 +91,17 @@ impl Store {
             .iter()
             .rfind(|level| level.resolution <= grid.step)
             .unwrap_or(&self.levels[0]);
-        let mut intervals: Vec<(u64, Option<Sample>)> = vec![(0, None); grid.count];
+        let mut intervals = vec![Interval::default(); grid.count];
         let mut add = |line: Line<'_>| {
             let Some(index) = grid.index_of(line.start, level.resolution) else {
                 return;
             };
-            let (seconds, sum) = &mut intervals[index];
+            let interval = &mut intervals[index];
             // This includes the frames without the series, so that a task that moves counts once over all nodes.
-            *seconds += line.seconds;
-            line.samples(prefix)
-                .for_each(|(_, sample)| sum.get_or_insert_default().add(sample));
+            interval.seconds += line.seconds;
+            for (_, sample) in line.samples(prefix) {
+                interval.sum.get_or_insert_default().add(sample);
+            }
         };
         for number in 0..=OLD_FILES {
             read_lines(&level.path(number), grid.since, &mut add);
@@ -135,10 +111,7 @@ impl Store {
             seconds: level.open.seconds,
             records: &records(&level.open),
         });
-        intervals
-            .into_iter()
-            .map(|(seconds, sum)| sum.map_or_else(Sample::default, |sum| Sample { seconds, ..sum }))
-            .collect()
+        intervals.into_iter().map(Interval::into_sample).collect()
     }
 
     /// Returns the report of the daemon that wrote the frames, which is empty if they are old. `None` if there were none.
@@ -147,9 +120,11 @@ impl Store {
         if now.abs_diff(self.last_start?) > REPORT_AGE_MAX.as_secs() {
             return Some(HealthReport::default());
         }
-        Some(codec::decode(&fs::read(self.directory.join(REPORT_FILE)).unwrap_or_default()).unwrap_or_default())
+        let bytes = fs::read(self.directory.join(REPORT_FILE)).unwrap_or_default();
+        Some(codec::decode(&bytes).unwrap_or_default())
     }
 
+    /// Stores the report for the next daemon, without syncing it.
     pub fn save_report(&self, report: &HealthReport) -> io::Result<()> {
         create(&self.directory)?;
         let bytes = codec::encode(report).map_err(io::Error::other)?;
@@ -157,7 +132,57 @@ impl Store {
     }
 }
 
+/// What a query has found for one interval of its grid.
+#[derive(Clone, Default)]
+struct Interval {
+    /// The time that the node has recorded.
+    seconds: u64,
+    /// `None` if no matching series has a sample.
+    sum: Option<Sample>,
+}
+
+impl Interval {
+    fn into_sample(self) -> Sample {
+        match self.sum {
+            Some(sum) => Sample {
+                seconds: self.seconds,
+                ..sum
+            },
+            None => Sample::default(),
+        }
+    }
+}
+
 impl Level {
+    /// Counts the frames in the newest file.
+    fn open(directory: &Path, resolution: Resolution) -> Self {
+        let mut level = Self {
+            prefix: directory.join(format!("{}s", resolution.frame_seconds)),
+            resolution: resolution.frame_seconds,
+            frames_per_file: resolution.frames_per_file,
+            frames: 0,
+            open: Frame::default(),
+        };
+        read_lines(&level.path(0), 0, &mut |_| level.frames += 1);
+        level
+    }
+
+    /// Adds up the finest frames that are in the same interval as `last_start`, because that sum was only in memory.
+    fn rebuild_open_frame(&mut self, finest_files: &[PathBuf], last_start: u64) {
+        self.open.start = self.start_of(last_start);
+        let mut replay = |line: Line<'_>| {
+            if self.start_of(line.start) == self.open.start {
+                self.open.seconds += line.seconds;
+                for (series, sample) in line.samples("") {
+                    self.open.add(series, sample);
+                }
+            }
+        };
+        for path in finest_files {
+            read_lines(path, 0, &mut replay);
+        }
+    }
+
     fn path(&self, number: u64) -> PathBuf {
         self.prefix.with_extension(number.to_string())
     }
@@ -172,13 +197,7 @@ impl Level {
         let line = format!("\n{:08x} {text}\n", crc32fast::hash(text.as_bytes()));
         let size = self.path(0).metadata().map_or(0, |metadata| metadata.len());
         if self.frames >= self.frames_per_file || size + line.len() as u64 > FILE_BYTES_MAX {
-            for number in (0..OLD_FILES).rev() {
-                match fs::rename(self.path(number), self.path(number + 1)) {
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    renamed => renamed?,
-                }
-            }
-            self.frames = 0;
+            self.rotate()?;
         }
         OpenOptions::new()
             .append(true)
@@ -186,6 +205,18 @@ impl Level {
             .open(self.path(0))?
             .write_all(line.as_bytes())?;
         self.frames += 1;
+        Ok(())
+    }
+
+    /// Renames each file to the next number, which replaces the oldest.
+    fn rotate(&mut self) -> io::Result<()> {
+        for number in (0..OLD_FILES).rev() {
+            match fs::rename(self.path(number), self.path(number + 1)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                renamed => renamed?,
+            }
+        }
+        self.frames = 0;
         Ok(())
     }
 }
@@ -242,7 +273,9 @@ fn read_lines(path: &Path, since: u64, visit: &mut dyn FnMut(Line<'_>)) {
     let read = File::open(path).and_then(|file| {
         if file.metadata()?.mtime().unsigned_abs() >= since {
             for line in BufReader::with_capacity(1 << 16, file.take(FILE_BYTES_MAX)).split(b'\n') {
-                Line::parse(&line?).into_iter().for_each(&mut *visit);
+                if let Some(line) = Line::parse(&line?) {
+                    visit(line);
+                }
             }
         }
         Ok(())

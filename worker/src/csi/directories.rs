@@ -79,7 +79,8 @@ impl VolumeDirectory {
 
     /// Stages and publishes the volume, and returns the published path.
     pub(super) async fn mount(&self, plugins: &CsiPlugins, volume: &VolumeAssignment) -> Result<PathBuf, CsiError> {
-        let (own, record) = (self.mount_paths(), self.record.clone());
+        let own = self.mount_paths();
+        let record = self.record.clone();
         let managed = plugins.managed(&volume.0.spec.driver)?;
         let (at, on_host) = self.plugin_paths(managed.as_ref());
         check_confined(managed.as_ref(), &on_host).await?;
@@ -113,7 +114,8 @@ impl VolumeDirectory {
     /// Unpublishes and unstages the volume, then removes its mount points and its record.
     pub(super) async fn unmount(&self, plugins: &CsiPlugins) -> Result<(), CsiError> {
         // Releases before format version 3 kept the record next to the mount points.
-        let (own, old_record) = (self.mount_paths(), self.path.join("owner"));
+        let own = self.mount_paths();
+        let old_record = self.path.join("owner");
         let owner = read_record(&self.record)?
             .or(read_record(&old_record)?)
             .unwrap_or_default();

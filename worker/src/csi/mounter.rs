@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use shoal_engine::Engine;
 use shoal_plugin::Reference;
 use shoal_proto::model::{
-    AssignmentDiff, BindOptions, MountKind, PublicationState, ReleasedVolumes, Revision, Task, Version,
+    AssignmentDiff, BindOptions, MountKind, Publication, PublicationState, ReleasedVolumes, Revision, Task, Version,
     VolumeAssignment, VolumeId,
 };
 use shoal_spawn::boxed;
@@ -26,14 +26,16 @@ use super::plugins::{CsiError, CsiPlugins};
 use crate::WorkerConfig;
 use crate::executor::chain;
 use crate::limits::{
-    CSI_POLL_INTERVAL, CSI_RELEASE_TIMEOUT, CSI_RETRY, CSI_RETRY_MAX, CSI_SHUTDOWN_TIMEOUT, VOLUME_WAIT_TIMEOUT,
+    CSI_POLL_INTERVAL, CSI_RELEASE_TIMEOUT, CSI_SHUTDOWN_TIMEOUT, CSI_VOLUME_BACKOFF, VOLUME_WAIT_TIMEOUT,
 };
+
+type Assignments = BTreeMap<VolumeId, Arc<VolumeAssignment>>;
 
 /// Handle to this node's cluster volumes. Clones share state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterVolumes {
     /// `None` until the first assignment arrives from the managers.
-    assigned: watch::Sender<Option<BTreeMap<VolumeId, Arc<VolumeAssignment>>>>,
+    assigned: watch::Sender<Option<Assignments>>,
     /// Each volume's mount, or the error from the last attempt.
     mounted: watch::Sender<BTreeMap<VolumeId, Result<Arc<MountedVolume>, String>>>,
     released: watch::Sender<ReleasedVolumes>,
@@ -71,12 +73,15 @@ impl ClusterVolumes {
         }
         self.assigned.send_modify(|assigned| {
             let assigned = assigned.get_or_insert_default();
-            assigned.retain(|id, _| !is_full && !diff.volumes.contains_key(id));
-            assigned.extend(
-                std::mem::take(&mut diff.volumes)
-                    .into_iter()
-                    .filter_map(|(id, volume)| Some((id, volume?))),
-            );
+            if is_full {
+                assigned.clear();
+            }
+            for (id, volume) in std::mem::take(&mut diff.volumes) {
+                match volume {
+                    Some(volume) => assigned.insert(id, volume),
+                    None => assigned.remove(&id),
+                };
+            }
         });
     }
 
@@ -128,9 +133,9 @@ impl ClusterVolumes {
             let MountKind::Cluster { source } = &mount.kind else {
                 continue;
             };
-            let volume = self.await_mounted(source).await.map_err(|(kind, reason)| Failure {
-                message: format!("the volume for {} is not mounted: {reason}", mount.target),
-                kind,
+            let volume = self.await_mounted(source).await.map_err(|failure| Failure {
+                message: format!("the volume for {} is not mounted: {}", mount.target, failure.message),
+                ..failure
             })?;
             mount.kind = MountKind::Bind {
                 source: volume.path.display().to_string(),
@@ -141,19 +146,26 @@ impl ClusterVolumes {
         Ok(held)
     }
 
-    async fn await_mounted(&self, source: &str) -> Result<Arc<MountedVolume>, (FailureKind, String)> {
-        let id: VolumeId = source
-            .parse()
-            .map_err(|_| (FailureKind::Fatal, format!("{source} was removed")))?;
+    async fn await_mounted(&self, source: &str) -> Result<Arc<MountedVolume>, Failure> {
+        let id: VolumeId = source.parse().map_err(|_| Failure {
+            message: format!("{source} was removed"),
+            kind: FailureKind::Fatal,
+        })?;
         let mut mounted = self.mounted.subscribe();
         // The state after the wait decides the result, whether or not the wait timed out.
         drop(timeout(VOLUME_WAIT_TIMEOUT, mounted.wait_for(|all| all.contains_key(&id))).await);
         let found = mounted.borrow().get(&id).cloned();
-        let early = (
-            FailureKind::Early,
-            "it is not attached to this node yet; run 'shoal explain' for the reason".to_owned(),
-        );
-        found.ok_or(early)?.map_err(|reason| (FailureKind::Temporary, reason))
+        match found {
+            Some(Ok(volume)) => Ok(volume),
+            Some(Err(message)) => Err(Failure {
+                message,
+                kind: FailureKind::Temporary,
+            }),
+            None => Err(Failure {
+                message: "it is not attached to this node yet; run 'shoal explain' for the reason".to_owned(),
+                kind: FailureKind::Early,
+            }),
+        }
     }
 }
 
@@ -166,16 +178,25 @@ pub(crate) struct Mounter {
     directories: VolumeDirectories,
     /// Volumes that a plugin may have staged or published.
     present: BTreeMap<VolumeId, MountState>,
-    /// Plugin calls in progress. A mount returns `Some` and an unmount returns `None`.
-    calls: JoinSet<(VolumeId, Result<Option<MountedVolume>, CsiError>)>,
+    /// Plugin calls in progress.
+    calls: JoinSet<(VolumeId, CallOutcome)>,
+}
+
+#[derive(Debug)]
+enum CallOutcome {
+    Mounted(MountedVolume),
+    Unmounted,
+    Failed(CsiError),
 }
 
 #[derive(Debug, Default)]
 struct MountState {
+    /// A plugin call is in progress.
     is_busy: bool,
     /// The number of consecutive failed calls.
     failures: u32,
     retry_at: Option<Instant>,
+    /// The mount's guard. The volume is not unmounted while anybody holds it.
     held: Weak<MountedVolume>,
 }
 
@@ -196,22 +217,26 @@ impl Mounter {
 
     /// Runs until the future is dropped. Mounted volumes stay mounted.
     pub(crate) async fn run(mut self) {
-        let (volumes, plugins) = (self.volumes.clone(), self.plugins.clone());
-        let (mut assigned, mut shutdown) = (volumes.assigned.subscribe(), volumes.shutdown.subscribe());
+        let volumes = self.volumes.clone();
+        let plugins = self.plugins.clone();
+        let mut assigned = volumes.assigned.subscribe();
+        let mut shutdown = volumes.shutdown.subscribe();
         let serving = async {
             self.adopt().await;
             loop {
                 if self.advance_shutdown(Shutdown::Requested, Shutdown::InProgress) {
                     // Each volume gets one immediate attempt.
-                    self.present.values_mut().for_each(|state| state.retry_at = None);
+                    for state in self.present.values_mut() {
+                        state.retry_at = None;
+                    }
                 }
                 let is_settled = self.reconcile();
                 volumes.is_any_present.send_replace(!self.present.is_empty());
-                if self
+                let have_all_failed = self
                     .present
                     .values()
-                    .all(|state| !state.is_busy && state.retry_at.is_some())
-                {
+                    .all(|state| !state.is_busy && state.retry_at.is_some());
+                if have_all_failed {
                     self.advance_shutdown(Shutdown::InProgress, Shutdown::Done);
                 }
                 tokio::select! {
@@ -230,13 +255,13 @@ impl Mounter {
         loop {
             match self.directories.list() {
                 Ok(left) => {
-                    return self
-                        .present
+                    self.present
                         .extend(left.into_iter().map(|id| (id, MountState::default())));
+                    return;
                 }
                 Err(error) => tracing::error!(%error, "failed to list this node's cluster volumes; retrying"),
             }
-            sleep(CSI_RETRY_MAX).await;
+            sleep(CSI_VOLUME_BACKOFF.longest).await;
         }
     }
 
@@ -255,45 +280,62 @@ impl Mounter {
     fn reconcile(&mut self) -> bool {
         let is_shutting_down = *self.volumes.shutdown.borrow() != Shutdown::NotRequested;
         let assigned = self.volumes.assigned.borrow().clone();
-        let Some(assigned) = assigned.or_else(|| is_shutting_down.then(BTreeMap::new)) else {
-            return true;
+        let assigned = match assigned {
+            Some(assigned) => assigned,
+            None if is_shutting_down => BTreeMap::new(),
+            None => return true,
         };
-        let (mut wanted, leaving): (BTreeMap<_, _>, BTreeMap<_, _>) = assigned
+        let (mut wanted, leaving): (Assignments, Assignments) = assigned
             .into_iter()
-            .partition(|(_, volume)| volume.1.state == PublicationState::Published);
+            .partition(|(_, volume)| publication(volume).state == PublicationState::Published);
         if is_shutting_down {
             wanted.clear();
         }
-        let mut up_to_date = BTreeSet::new();
-        self.volumes.mounted.send_modify(|all| {
-            all.retain(|id, it| {
-                wanted
-                    .get(id)
-                    .is_some_and(|assigned| !it.as_ref().is_ok_and(|it| it.since != assigned.1.since))
-            });
-            up_to_date.extend(all.iter().filter(|(_, it)| it.is_ok()).map(|(id, _)| *id));
-        });
+        let up_to_date = self.withdraw_outdated_mounts(&wanted);
         let pending: BTreeSet<VolumeId> = wanted
             .keys()
             .chain(self.present.keys())
             .copied()
             .filter(|id| !up_to_date.contains(id))
             .collect();
-        pending
-            .iter()
-            .for_each(|id| self.start_operation(*id, wanted.get(id).cloned()));
-        let gone = leaving.iter().filter(|(id, _)| !self.present.contains_key(id));
-        let released: ReleasedVolumes = gone.map(|(id, volume)| (*id, volume.1.since)).collect();
-        self.volumes
-            .released
-            .send_if_modified(|known| std::mem::replace(known, released.clone()) != released);
+        for id in &pending {
+            self.start_operation(*id, wanted.get(id).cloned());
+        }
+        self.report_released(&leaving);
         pending.is_empty()
+    }
+
+    /// Stops offering the mounts that are unwanted or from an earlier publication. Returns the volumes that stay
+    /// mounted.
+    fn withdraw_outdated_mounts(&self, wanted: &Assignments) -> BTreeSet<VolumeId> {
+        let mut up_to_date = BTreeSet::new();
+        self.volumes.mounted.send_modify(|mounts| {
+            mounts.retain(|id, outcome| match (wanted.get(id), outcome) {
+                (None, _) => false,
+                (Some(assigned), Ok(mounted)) => mounted.since == publication(assigned).since,
+                (Some(_), Err(_)) => true,
+            });
+            up_to_date.extend(mounts.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(id, _)| *id));
+        });
+        up_to_date
+    }
+
+    /// Reports those of the volumes that the managers want back which are no longer on this node.
+    fn report_released(&self, leaving: &Assignments) {
+        let gone = leaving.iter().filter(|(id, _)| !self.present.contains_key(id));
+        let released: ReleasedVolumes = gone.map(|(id, volume)| (*id, publication(volume).since)).collect();
+        self.volumes.released.send_if_modified(|known| {
+            let has_changed = *known != released;
+            *known = released;
+            has_changed
+        });
     }
 
     /// Starts mounting the volume if `wanted` is set, and unmounting it otherwise. Does nothing if the operation must
     /// wait.
     fn start_operation(&mut self, id: VolumeId, wanted: Option<Arc<VolumeAssignment>>) {
-        let (state, directory) = (self.present.entry(id).or_default(), self.directories.of(id));
+        let state = self.present.entry(id).or_default();
+        let directory = self.directories.of(id);
         // Check in this order: the creator of a container drops its guard only after the container is listed.
         let is_used = || {
             state.held.strong_count() > 0
@@ -308,52 +350,57 @@ impl Mounter {
         state.is_busy = true;
         let plugins = self.plugins.clone();
         self.calls.spawn(boxed(async move {
-            match wanted {
-                Some(volume) => {
-                    let plugin = plugins.registry().acquire(&volume.0.spec.driver);
-                    let mounted = directory.mount(&plugins, &volume).await;
-                    (
-                        id,
-                        mounted.map(|path| {
-                            Some(MountedVolume {
-                                path,
-                                since: volume.1.since,
-                                _plugin: plugin,
-                            })
+            let outcome = match wanted {
+                Some(assignment) => {
+                    let (volume, publication) = &*assignment;
+                    let plugin = plugins.registry().acquire(&volume.spec.driver);
+                    match directory.mount(&plugins, &assignment).await {
+                        Ok(path) => CallOutcome::Mounted(MountedVolume {
+                            path,
+                            since: publication.since,
+                            _plugin: plugin,
                         }),
-                    )
+                        Err(error) => CallOutcome::Failed(error),
+                    }
                 }
-                None => (id, directory.unmount(&plugins).await.map(|()| None)),
-            }
+                None => match directory.unmount(&plugins).await {
+                    Ok(()) => CallOutcome::Unmounted,
+                    Err(error) => CallOutcome::Failed(error),
+                },
+            };
+            (id, outcome)
         }));
     }
 
-    fn record_outcome(&mut self, id: VolumeId, outcome: Result<Option<MountedVolume>, CsiError>) {
-        let Some(outcome) = outcome.transpose() else {
-            self.present.remove(&id);
-            return;
-        };
-        let outcome = outcome.map(Arc::new).map_err(|error| chain(&error));
-        let state = match &outcome {
-            Ok(mounted) => MountState {
-                held: Arc::downgrade(mounted),
-                ..MountState::default()
-            },
-            Err(error) => {
+    fn record_outcome(&mut self, id: VolumeId, outcome: CallOutcome) {
+        let mut state = MountState::default();
+        let mount = match outcome {
+            CallOutcome::Unmounted => {
+                self.present.remove(&id);
+                return;
+            }
+            CallOutcome::Mounted(mounted) => {
+                let mounted = Arc::new(mounted);
+                state.held = Arc::downgrade(&mounted);
+                Ok(mounted)
+            }
+            CallOutcome::Failed(error) => {
+                let error = chain(&error);
                 tracing::warn!(volume = %id, error, "failed to mount or unmount a cluster volume");
-                let failures = self.present.get(&id).map_or(0, |state| state.failures);
-                let delay = CSI_RETRY
-                    .saturating_mul(2_u32.saturating_pow(failures))
-                    .min(CSI_RETRY_MAX);
-                let retry_at = Some(Instant::now() + delay);
-                MountState {
-                    failures: failures.saturating_add(1),
-                    retry_at,
-                    ..MountState::default()
-                }
+                let earlier_failures = self.present.get(&id).map_or(0, |earlier| earlier.failures);
+                state.failures = earlier_failures.saturating_add(1);
+                state.retry_at = Some(Instant::now() + CSI_VOLUME_BACKOFF.delay(earlier_failures));
+                Err(error)
             }
         };
         self.present.insert(id, state);
-        self.volumes.mounted.send_modify(|all| drop(all.insert(id, outcome)));
+        self.volumes
+            .mounted
+            .send_modify(|mounts| drop(mounts.insert(id, mount)));
     }
+}
+
+fn publication(assignment: &VolumeAssignment) -> &Publication {
+    let (_, publication) = assignment;
+    publication
 }

@@ -90,13 +90,14 @@ impl CsiPlugins {
 
     /// Calls the controller service of the volume's plugin.
     pub async fn control(&self, volume: &CsiVolume, operation: VolumeOperation) -> VolumeOutcome {
-        self.try_control(volume, operation.clone())
-            .await
-            .unwrap_or_else(|error| match error {
-                _ if self.needs_no_controller(volume, &error) => without_controller(volume, operation),
-                CsiError::Rpc(code, _) if INDETERMINATE_CODES.contains(&code) => VolumeOutcome::Failed(chain(&error)),
-                _ => VolumeOutcome::Rejected(chain(&error)),
-            })
+        match self.try_control(volume, operation.clone()).await {
+            Ok(outcome) => outcome,
+            Err(error) if self.needs_no_controller(volume, &error) => without_controller(volume, operation),
+            Err(error @ CsiError::Rpc(code, _)) if INDETERMINATE_CODES.contains(&code) => {
+                VolumeOutcome::Failed(chain(&error))
+            }
+            Err(error) => VolumeOutcome::Rejected(chain(&error)),
+        }
     }
 
     /// Whether the error says that the plugin has only a node service, and no controller has created the volume.
@@ -104,7 +105,8 @@ impl CsiPlugins {
         let serves = |service| self.plugin(&volume.spec.driver, service).is_ok();
         let lacks_controller = matches!(error, CsiError::Unimplemented("ControllerGetCapabilities"))
             || (serves(Capability::CsiNode) && !serves(Capability::CsiController));
-        lacks_controller && (volume.info.handle.is_empty() || volume.info.handle == volume.spec.name)
+        let has_no_own_handle = volume.info.handle.is_empty() || volume.info.handle == volume.spec.name;
+        lacks_controller && has_no_own_handle
     }
 
     async fn try_control(&self, volume: &CsiVolume, operation: VolumeOperation) -> Result<VolumeOutcome, CsiError> {
@@ -118,11 +120,12 @@ impl CsiPlugins {
             )
             .await?;
         let attaches = has_capability(&capabilities, PUBLISH_UNPUBLISH_VOLUME);
-        let (volume_id, secrets) = (volume.info.handle.clone(), secrets(volume));
+        let volume_id = volume.info.handle.clone();
+        let secrets = secrets(volume);
         Ok(match operation {
             VolumeOperation::Create => {
                 let created = plugin
-                    .call("CreateVolume", client.create_volume(request(volume)))
+                    .call("CreateVolume", client.create_volume(create_request(volume)))
                     .await?
                     .volume;
                 let created = created.ok_or_else(|| Status::internal("the response contains no volume"))?;
@@ -215,11 +218,8 @@ impl CsiPlugins {
         })
     }
 
-    pub(super) async fn mount(
-        &self,
-        (volume, publication): &VolumeAssignment,
-        at: &MountPaths,
-    ) -> Result<(), CsiError> {
+    pub(super) async fn mount(&self, assignment: &VolumeAssignment, at: &MountPaths) -> Result<(), CsiError> {
+        let (volume, publication) = assignment;
         let plugin = self.plugin(&volume.spec.driver, Capability::CsiNode)?;
         let (mut client, stages) = plugin.node_client().await?;
         let staging = csi::NodeStageVolumeRequest {
@@ -339,7 +339,7 @@ impl Plugin<'_> {
     }
 }
 
-fn request(volume: &CsiVolume) -> csi::CreateVolumeRequest {
+fn create_request(volume: &CsiVolume) -> csi::CreateVolumeRequest {
     let spec = &volume.spec;
     let topologies = |all: &[Topology]| {
         all.iter()
@@ -376,9 +376,9 @@ fn capability(access: &VolumeAccess) -> csi::VolumeCapability {
         (VolumeScope::Multi, VolumeSharing::OneWriter) => Mode::MultiNodeSingleWriter,
         (VolumeScope::Multi, VolumeSharing::All) => Mode::MultiNodeMultiWriter,
     };
-    let mount = access.file_system.clone().map(|it| MountVolume {
-        fs_type: it.kind,
-        mount_flags: it.flags,
+    let mount = access.file_system.clone().map(|file_system| MountVolume {
+        fs_type: file_system.kind,
+        mount_flags: file_system.flags,
     });
     let block = mount.is_none().then_some(Nothing {});
     csi::VolumeCapability {
@@ -416,7 +416,7 @@ fn has_capability(response: &csi::Capabilities, rpc_type: i32) -> bool {
     response
         .capabilities
         .iter()
-        .any(|one| one.rpc.is_some_and(|rpc| rpc.r#type == rpc_type))
+        .any(|capability| capability.rpc.is_some_and(|rpc| rpc.r#type == rpc_type))
 }
 
 fn path_string(path: &Path) -> String {
@@ -447,7 +447,8 @@ mod tests {
     async fn an_unimplemented_call_is_repeated_only_after_the_plugin_restarts() {
         let socket = tempfile::NamedTempFile::new().unwrap();
         let plugins = CsiPlugins::new([("san".to_owned(), socket.path().to_owned())], Plugins::default());
-        let (plugin, sent) = (plugins.plugin("san", Capability::CsiNode).unwrap(), &Cell::new(0));
+        let plugin = plugins.plugin("san", Capability::CsiNode).unwrap();
+        let sent = &Cell::new(0);
         let request = |code| async move {
             sent.set(sent.get() + 1);
             Err::<Response<()>, _>(Status::new(code, ""))

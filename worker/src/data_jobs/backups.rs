@@ -18,7 +18,7 @@ use super::history::{self, BackupEntry, KEPT, MANUAL, SCHEDULED, TAG};
 use super::job::Job;
 use super::publish;
 use super::restic::Restic;
-use super::snapshot::{Destination, Source, run_commands};
+use super::snapshot::{CommandsRun, Destination, Source, run_commands};
 use crate::connection::StepError;
 use crate::limits::{MANIFEST_BYTES_MAX, RESTIC_STALL};
 
@@ -30,7 +30,7 @@ fn restic(job: &Job) -> Result<Restic, StepError> {
         .ok_or_else(|| StepError("the job has no repository".to_owned()))?;
     Ok(Restic {
         repository,
-        cache: job.host.copies.restic_cache(),
+        cache: job.resources.copies.restic_cache(),
     })
 }
 
@@ -40,34 +40,41 @@ fn list(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
 
 /// Like `list`, but creates a new repository. restic refuses to create one over another.
 fn open(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
-    let is_missing = |reason: &str| {
-        reason.contains("unable to open config file")
-            && [
-                "not exist",
-                "no such file",
-                "NotFound",
-                "Not Found",
-                "404",
-                "doesn't exist",
-            ]
-            .iter()
-            .any(|text| reason.contains(text))
-    };
     match list(job, restic) {
-        Err(StepError(reason)) if is_missing(&reason) && restic.repository.has_backups => Err(StepError(format!(
-            "repository {} had backups, but is missing now: mount or repair its storage; to begin without them, create it \
+        Err(StepError(reason)) if says_repository_is_missing(&reason) && restic.repository.has_backups => {
+            Err(StepError(format!(
+                "repository {} had backups, but is missing now: mount or repair its storage; to begin without them, create it \
              with restic init",
-            restic.repository.location
-        ))),
-        Err(StepError(reason)) if is_missing(&reason) => Ok(job.wait(restic.query(&["init"]))?.map(|_| Vec::new())?),
+                restic.repository.location
+            )))
+        }
+        Err(StepError(reason)) if says_repository_is_missing(&reason) => {
+            job.wait(restic.query(&["init"]))??;
+            Ok(Vec::new())
+        }
         listed => listed,
     }
 }
 
+/// Recognizes restic's error for a repository that does not exist. Each storage backend words it differently.
+fn says_repository_is_missing(reason: &str) -> bool {
+    const NOT_FOUND: [&str; 6] = [
+        "not exist",
+        "no such file",
+        "NotFound",
+        "Not Found",
+        "404",
+        "doesn't exist",
+    ];
+    reason.contains("unable to open config file") && NOT_FOUND.iter().any(|text| reason.contains(text))
+}
+
+/// Checks that the repository can be opened, and creates it if necessary.
 pub(super) fn check(job: &Job) -> Result<(), StepError> {
     open(job, &restic(job)?).map(drop)
 }
 
+/// Reads all data in the repository to find damage.
 pub(super) fn verify(job: &Job) -> Result<(), StepError> {
     let restic = restic(job)?;
     if list(job, &restic)?.is_empty() {
@@ -155,7 +162,7 @@ impl Backup<'_> {
     fn of_swarm(&self) -> Result<DataJobSuccess, StepError> {
         let export = self
             .job
-            .host
+            .resources
             .swarm_state
             .0
             .get()
@@ -172,15 +179,13 @@ impl Backup<'_> {
             .restic
             .command(&["backup", "--stdin", "--stdin-filename", "swarm.backup"]);
         command.stdin(file);
-        self.store(
-            Upload {
-                command,
-                series,
-                time,
-                bytes: state.len() as u64,
-            },
-            success,
-        )
+        let upload = Upload {
+            command,
+            series,
+            time,
+            bytes: state.len() as u64,
+        };
+        self.store(upload, success)
     }
 
     fn of_slot(&self, workspace: &LockedDirectory) -> Result<DataJobSuccess, StepError> {
@@ -195,8 +200,10 @@ impl Backup<'_> {
         let mut success = DataJobSuccess::default();
         let mut series = self.series(identifying.into_iter().map(origin), &mut success)?;
         series.extend(others.into_iter().map(|tree| format!("directory-{}", origin(tree))));
-        let (warning, commands) = run_commands(job)?;
-        success.warn(&warning);
+        let commands = run_commands(job)?;
+        if let CommandsRun::Skipped = commands {
+            success.warn("the command before the last snapshot was skipped, because no task was running");
+        }
         if let Err(StepError(reason)) = publish::check_replaceable(job.trees()) {
             success.warn(&format!("a restore would be refused: {reason}"));
         }
@@ -227,15 +234,13 @@ impl Backup<'_> {
         success.warn(&taken.warning);
         success.frozen = taken.frozen;
         success.identities = taken.identities;
-        self.store(
-            Upload {
-                command,
-                series,
-                time,
-                bytes,
-            },
-            success,
-        )
+        let upload = Upload {
+            command,
+            series,
+            time,
+            bytes,
+        };
+        self.store(upload, success)
     }
 
     /// Returns the series tags. Fails if they would begin a series without the user's request.
@@ -351,6 +356,7 @@ impl Backup<'_> {
     }
 }
 
+/// Downloads the last backup up to `at` into the directory `copy`, and prepares that for publishing.
 pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Result<DataJobSuccess, StepError> {
     publish::check_replaceable(job.trees())?;
     let restic = restic(job)?;
@@ -380,11 +386,11 @@ pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Resu
     job.wait(restic.run(command, RESTIC_STALL, |bytes| job.progress.add_done(bytes.written)))??;
     // Whoever has the password can put anything into a backup, such as symlinks in these two places.
     let [data, manifest] = [Replica::DATA, Replica::MANIFEST].map(|name| download.join(name));
-    if !data.symlink_metadata().is_ok_and(|it| it.is_dir())
-        || !manifest
-            .symlink_metadata()
-            .is_ok_and(|it| it.is_file() && it.len() <= MANIFEST_BYTES_MAX)
-    {
+    let is_data_valid = data.symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
+    let is_manifest_valid = manifest
+        .symlink_metadata()
+        .is_ok_and(|metadata| metadata.is_file() && metadata.len() <= MANIFEST_BYTES_MAX);
+    if !is_data_valid || !is_manifest_valid {
         return Err(StepError(format!("backup {} was not made by Shoal", backup.id)));
     }
     let mut described: Manifest = serde_json::from_slice(&fs::read(manifest)?)?;

@@ -42,7 +42,7 @@ impl Manifest {
     }
 }
 
-/// All methods block. Nothing is on disk until a job needs it.
+/// The directory of this node's copies. All methods block. Nothing is on disk until a job needs it.
 #[derive(Debug, Clone)]
 pub(crate) struct Copies {
     pub(crate) volumes: Volumes,
@@ -72,7 +72,7 @@ impl Copies {
             let lock = File::open(&path)?;
             match lock.try_lock() {
                 // The previous holder may have deleted it.
-                Ok(()) if path.metadata().ok().map(|it| it.ino()) == Some(lock.metadata()?.ino()) => {
+                Ok(()) if path.metadata().ok().map(|metadata| metadata.ino()) == Some(lock.metadata()?.ino()) => {
                     return Ok(LockedDirectory { path, lock });
                 }
                 Ok(()) | Err(TryLockError::WouldBlock) => std::thread::sleep(DIRECTORY_LOCK_POLL),
@@ -139,6 +139,7 @@ impl Copies {
 
     /// For a node that has left its swarm: turns each complete copy into volumes, because it may be the only one left.
     pub(crate) fn release(&self) -> Result<(), StepError> {
+        // Every copy is tried before the first error is returned.
         let results: Vec<_> = self
             .names()
             .iter()

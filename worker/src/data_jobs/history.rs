@@ -20,6 +20,7 @@ pub(super) const KEPT: &str = "kept";
 
 const SWARM: &str = "swarm-";
 const BYTES: &str = "bytes-";
+const SERIES: &str = "series-";
 
 /// One backup in a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +43,7 @@ impl BackupEntry {
             .unwrap_or_default()
     }
 
+    /// Returns whether the backup names another swarm than `own`. It is false if either ID is unknown.
     #[must_use]
     pub fn is_of_other_swarm(&self, own: &str) -> bool {
         !own.is_empty() && self.value(SWARM).is_some_and(|swarm| swarm != own)
@@ -71,17 +73,18 @@ pub(super) fn bytes_tag(bytes: u64) -> String {
 /// Returns whether a backup with these series tags continues an earlier one. Volumes may have been added or removed, but
 /// not replaced.
 pub(super) fn continues(series: &[String], earlier: &BackupEntry) -> bool {
-    series.iter().all(|tag| earlier.has(tag))
-        || earlier
-            .tags
-            .iter()
-            .all(|tag| !tag.starts_with("series-") || series.contains(tag))
+    let none_was_added = series.iter().all(|tag| earlier.has(tag));
+    let mut earlier_series = earlier.tags.iter().filter(|tag| tag.starts_with(SERIES));
+    let none_was_removed = earlier_series.all(|tag| series.contains(tag));
+    none_was_added || none_was_removed
 }
 
 /// Returns the latest backup that has all of these tags, if a new one of this size is suddenly much smaller.
 pub(super) fn before_shrink<'a>(backups: &'a [BackupEntry], tags: &[String], bytes: u64) -> Option<&'a BackupEntry> {
     let last = backups.iter().rfind(|backup| tags.iter().all(|tag| backup.has(tag)))?;
-    (last.bytes()? > bytes && last.bytes()? >= bytes.saturating_mul(BACKUP_SHRINK_FACTOR)).then_some(last)
+    let last_bytes = last.bytes()?;
+    let has_shrunk = last_bytes > bytes && last_bytes >= bytes.saturating_mul(BACKUP_SHRINK_FACTOR);
+    has_shrunk.then_some(last)
 }
 
 /// Returns the last backup up to a time. Once this swarm has made backups, that of another is chosen only by its exact
@@ -89,12 +92,15 @@ pub(super) fn before_shrink<'a>(backups: &'a [BackupEntry], tags: &[String], byt
 pub(super) fn choose<'a>(backups: &'a [BackupEntry], swarm: &str, at: Option<Timestamp>) -> Option<&'a BackupEntry> {
     let candidates = || backups.iter().filter(|backup| at.is_none_or(|at| backup.time <= at));
     let last = candidates().next_back()?;
-    let has_own = backups.iter().any(|backup| backup.has(&swarm_tag(swarm)));
-    let last_own = candidates().rfind(|backup| has_own && !backup.is_of_other_swarm(swarm));
-    match last_own {
-        Some(own) if Some(last.time) != at || own.time == last.time => Some(own),
-        Some(_) | None => Some(last),
+    let has_own_backups = backups.iter().any(|backup| backup.has(&swarm_tag(swarm)));
+    if !has_own_backups {
+        return Some(last);
     }
+    let Some(last_own) = candidates().rfind(|backup| !backup.is_of_other_swarm(swarm)) else {
+        return Some(last);
+    };
+    let is_other_named_exactly = at == Some(last.time) && last_own.time != last.time;
+    Some(if is_other_named_exactly { last } else { last_own })
 }
 
 #[cfg(test)]

@@ -1,4 +1,6 @@
-//! What a running data job can use.
+//! A running data job: its assignment, its cancellation and progress, and the parts of the node that it works with.
+//!
+//! A job runs on a thread that may block. Its trees are the volumes and directories that it copies.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::{fmt, io};
@@ -8,6 +10,7 @@ use shoal_engine::Engine;
 use shoal_peer::Peers;
 use shoal_proto::model::{DataJobAssignment, DataJobId, Tree};
 use shoal_transfer::Progress;
+use shoal_volume::Volumes;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -29,18 +32,20 @@ impl fmt::Debug for SwarmState {
     }
 }
 
+/// The parts of the node that all data jobs share.
 #[derive(Debug)]
-pub(super) struct Host {
+pub(super) struct JobResources {
     pub(super) engine: Engine,
     pub(super) copies: Copies,
     pub(super) peers: Peers,
     pub(super) swarm_state: SwarmState,
+    /// Limits the snapshots that are taken at once.
     pub(super) snapshots: Semaphore,
 }
 
 #[derive(Debug)]
 pub(super) struct Job {
-    pub(super) host: Arc<Host>,
+    pub(super) resources: Arc<JobResources>,
     pub(super) assignment: Arc<DataJobAssignment>,
     pub(super) cancel: CancellationToken,
     pub(super) progress: Progress,
@@ -49,9 +54,9 @@ pub(super) struct Job {
 }
 
 impl Job {
-    pub(super) fn new(host: Arc<Host>, assignment: Arc<DataJobAssignment>) -> Self {
+    pub(super) fn new(resources: Arc<JobResources>, assignment: Arc<DataJobAssignment>) -> Self {
         Self {
-            host,
+            resources,
             assignment,
             cancel: CancellationToken::new(),
             progress: Progress::default(),
@@ -64,6 +69,10 @@ impl Job {
         self.progress.cancel();
     }
 
+    pub(super) fn volumes(&self) -> &Volumes {
+        &self.resources.copies.volumes
+    }
+
     pub(super) fn trees(&self) -> &[Tree] {
         &self.assignment.job.trees
     }
@@ -73,11 +82,13 @@ impl Job {
         if let Some(confinement) = &self.assignment.confinement
             && self.assignment.job.work.activity().is_some()
         {
-            let check = |tree: &Tree| match tree {
-                Tree::Volume(name) => check_volume(&self.host.copies.volumes, confinement, name),
-                Tree::Directory { path, .. } => check_path(path),
-            };
-            self.trees().iter().try_for_each(check).map_err(StepError)?;
+            for tree in self.trees() {
+                let checked = match tree {
+                    Tree::Volume(name) => check_volume(self.volumes(), confinement, name),
+                    Tree::Directory { path, .. } => check_path(path),
+                };
+                checked.map_err(StepError)?;
+            }
         }
         let mut names = self
             .trees()
@@ -96,7 +107,7 @@ impl Job {
     }
 
     pub(super) fn lock_copy(&self, copy: DataJobId) -> io::Result<LockedDirectory> {
-        self.host.copies.lock(&copy.to_string(), &self.cancel)
+        self.resources.copies.lock(&copy.to_string(), &self.cancel)
     }
 
     /// Runs `work` in an empty directory, and then deletes that. Its path depends only on the slot and the purpose.
@@ -105,13 +116,13 @@ impl Job {
         purpose: &str,
         work: impl FnOnce(&LockedDirectory) -> Result<T, StepError>,
     ) -> Result<T, StepError> {
-        let directory = self.host.copies.lock(
-            &format!("{}{purpose}-{}", Copies::WORKSPACE, self.assignment.subject),
-            &self.cancel,
-        )?;
+        let name = format!("{}{purpose}-{}", Copies::WORKSPACE, self.assignment.subject);
+        let directory = self.resources.copies.lock(&name, &self.cancel)?;
         directory.clear()?;
         let result = work(&directory);
         let removed = directory.remove();
-        result.and_then(|value| Ok(removed.map(|()| value)?))
+        let value = result?;
+        removed?;
+        Ok(value)
     }
 }

@@ -15,7 +15,7 @@ use crate::limits::MOVE_REQUEST_TIMEOUT;
 pub(super) const SERVICE: &str = "backups";
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Request {
+struct ListBackupsRequest {
     repository: Repository,
     subjects: Vec<String>,
 }
@@ -26,17 +26,18 @@ pub(super) struct BackupLister(pub(super) Copies);
 #[boxed_async]
 impl Handler for BackupLister {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
-        let Ok(Ok(Request { repository, subjects })) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive()).await else {
+        let Ok(Ok(ListBackupsRequest { repository, subjects })) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive()).await
+        else {
             return;
         };
         let reply = match caller.require_manager().await {
-            Ok(()) => Restic {
-                repository,
-                cache: self.0.restic_cache(),
+            Ok(()) => {
+                let restic = Restic {
+                    repository,
+                    cache: self.0.restic_cache(),
+                };
+                restic.list(&subjects).await.map_err(|StepError(reason)| reason)
             }
-            .list(&subjects)
-            .await
-            .map_err(|StepError(reason)| reason),
             Err(reason) => Err(reason.to_owned()),
         };
         let _gone = stream.send(&reply).await;
@@ -51,14 +52,9 @@ pub async fn list_backups_on(
     subjects: Vec<String>,
 ) -> Result<Vec<BackupEntry>, String> {
     let ask = async {
-        let mut stream = peers
-            .connect(
-                node.id,
-                node.description.peer_address.as_deref().unwrap_or_default(),
-                SERVICE,
-            )
-            .await?;
-        stream.send(&Request { repository, subjects }).await?;
+        let address = node.description.peer_address.as_deref().unwrap_or_default();
+        let mut stream = peers.connect(node.id, address, SERVICE).await?;
+        stream.send(&ListBackupsRequest { repository, subjects }).await?;
         stream.receive::<Reply<_>>().await?.map_err(StepError)
     };
     ask.await.map_err(|StepError(reason)| reason)
@@ -72,7 +68,7 @@ mod formats {
 
     #[test]
     fn messages() {
-        MessagePack.check_samples::<Request>("backups-request");
+        MessagePack.check_samples::<ListBackupsRequest>("backups-request");
         MessagePack.check_samples::<Reply<Vec<BackupEntry>>>("backups-reply");
     }
 }

@@ -13,7 +13,7 @@ use shoal_transfer::{Replica, copy_tree};
 
 use super::copies::{LockedDirectory, Manifest, at};
 use super::job::Job;
-use super::snapshot::{reaches, resolve};
+use super::snapshot::{is_inside, resolve};
 use crate::connection::StepError;
 
 /// Fails for a directory that cannot be renamed, or that a symlink in the copy of another could redirect.
@@ -60,28 +60,24 @@ pub(super) fn prepare(job: &Job, copy: &LockedDirectory, trees: &[Tree]) -> Resu
     for tree in trees {
         let name = tree.name();
         let data = replica.tree(name);
-        if !data.symlink_metadata().is_ok_and(|it| it.is_dir())
-            || !manifest.trees.iter().any(|tree| tree.name() == name)
-        {
+        let has_data = data.symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
+        let is_in_manifest = manifest.trees.iter().any(|tree| tree.name() == name);
+        if !has_data || !is_in_manifest {
             return Err(StepError(format!(
                 "the copy has no data for {name}: remove that mount first, or choose another backup"
             )));
         }
         match tree {
             Tree::Directory { path, .. } => stage(job, copy, &data, &resolve(Path::new(path)))?,
-            Tree::Volume(_)
-                if job
-                    .host
-                    .copies
-                    .volumes
-                    .definition(name)
-                    .is_ok_and(|volume| !volume.has_local_data()) =>
-            {
-                return Err(StepError(format!(
-                    "this node's volume {name} has a driver or options: remove it"
-                )));
+            Tree::Volume(_) => {
+                if let Ok(volume) = job.volumes().definition(name)
+                    && !volume.has_local_data()
+                {
+                    return Err(StepError(format!(
+                        "this node's volume {name} has a driver or options: remove it"
+                    )));
+                }
             }
-            Tree::Volume(_) => {}
         }
     }
     Ok(())
@@ -108,6 +104,8 @@ fn stage(job: &Job, copy: &LockedDirectory, data: &Path, destination: &Path) -> 
     }
 }
 
+/// Renames each tree of the copy into place, and keeps the data that was there under a name with `suffix`. It can be
+/// repeated after a crash.
 pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result<(), StepError> {
     let replica = Replica::open(copy.path.clone())?;
     let manifest = Manifest::of(&replica)?;
@@ -119,9 +117,9 @@ pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result
             .unwrap_or_else(|_| replica.tree(tree.name()));
         let (Some(manifest), true) = (&manifest, data.try_exists()?) else {
             // An earlier attempt has published it.
-            root_of(job, tree)
-                .filter(|root| root.exists())
-                .ok_or_else(|| StepError(format!("the copy of {} is missing", tree.name())))?;
+            if !root_of(job, tree).is_some_and(|root| root.exists()) {
+                return Err(StepError(format!("the copy of {} is missing", tree.name())));
+            }
             continue;
         };
         check_unused(job, holds_mounts)?;
@@ -129,7 +127,7 @@ pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result
             Tree::Volume(name) => {
                 let mut volume = manifest.volume(name).cloned().unwrap_or_default();
                 volume.name.clone_from(name);
-                job.host.copies.volumes.replace(&volume, &data, suffix)?;
+                job.volumes().replace(&volume, &data, suffix)?;
             }
             Tree::Directory { path, .. } => {
                 let path = resolve(Path::new(path));
@@ -151,9 +149,10 @@ pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result
 
 pub(super) fn set_aside(job: &Job, suffix: &str) -> Result<(), StepError> {
     check_unused(job, holds_mounts)?;
-    job.trees()
-        .iter()
-        .try_for_each(|tree| Ok(job.host.copies.volumes.set_aside(tree.name(), suffix)?))
+    for tree in job.trees() {
+        job.volumes().set_aside(tree.name(), suffix)?;
+    }
+    Ok(())
 }
 
 /// A task's container has its mounts from its creation.
@@ -161,15 +160,16 @@ fn holds_mounts(view: &ContainerView) -> bool {
     view.state.is_running() || (view.record.owner == Owner::Client && !view.state.is_finished())
 }
 
+/// Fails if a container for which `is_relevant` holds has a mount inside one of the job's trees.
 fn check_unused(job: &Job, is_relevant: impl Fn(&ContainerView) -> bool) -> Result<(), StepError> {
-    let containers = job.host.engine.list();
+    let containers = job.resources.engine.list();
     for tree in job.trees() {
         let Some(root) = root_of(job, tree) else { continue };
         let uses = |view: &&ContainerView| {
             view.record
                 .mounts
                 .iter()
-                .any(|mount| reaches(&job.host.copies.volumes, mount, &root, false))
+                .any(|mount| is_inside(job.volumes(), mount, &root))
         };
         if let Some(view) = containers.iter().filter(|view| is_relevant(view)).find(uses) {
             return Err(StepError(format!(
@@ -184,7 +184,7 @@ fn check_unused(job: &Job, is_relevant: impl Fn(&ContainerView) -> bool) -> Resu
 
 fn root_of(job: &Job, tree: &Tree) -> Option<PathBuf> {
     match tree {
-        Tree::Volume(name) => Some(resolve(&job.host.copies.volumes.inspect(name).ok()?.mountpoint)),
+        Tree::Volume(name) => Some(resolve(&job.volumes().inspect(name).ok()?.mountpoint)),
         Tree::Directory { path, .. } => Some(resolve(Path::new(path))),
     }
 }

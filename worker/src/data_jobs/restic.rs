@@ -33,6 +33,9 @@ const INHERITED: [&str; 6] = [
 /// repair last.
 const LINES_KEPT: usize = 4;
 
+/// Shorter secrets are not hidden in errors. Replacing them would garble the message, and so reveal them.
+const HIDDEN_SECRET_BYTES_MIN: usize = 12;
+
 #[derive(Debug)]
 pub(crate) struct Restic {
     pub(crate) repository: Repository,
@@ -94,25 +97,14 @@ impl Restic {
         let Repository {
             location, environment, ..
         } = &self.repository;
-        let encoded = |name: &str| {
-            Some(
-                environment
-                    .get(name)?
-                    .0
-                    .bytes()
-                    .map(|byte| format!("%{byte:02X}"))
-                    .collect::<Vec<_>>()
-                    .concat(),
-            )
-        };
-        match (
-            location.starts_with("rest:"),
-            encoded("RESTIC_REST_USERNAME"),
-            encoded("RESTIC_REST_PASSWORD"),
-        ) {
-            (true, Some(user), Some(password)) => location.replacen("://", &format!("://{user}:{password}@"), 1),
-            _ => location.clone(),
+        if location.starts_with("rest:")
+            && let Some(user) = environment.get("RESTIC_REST_USERNAME")
+            && let Some(password) = environment.get("RESTIC_REST_PASSWORD")
+        {
+            let credentials = format!("://{}:{}@", escape_every_byte(&user.0), escape_every_byte(&password.0));
+            return location.replacen("://", &credentials, 1);
         }
+        location.clone()
     }
 
     /// Runs a command until it exits or has transferred nothing for `stall`. Returns the last line of its output.
@@ -158,16 +150,11 @@ impl Restic {
         }
     }
 
+    /// Makes one message of a failure's summary and restic's error output. It hides the repository's secrets.
     fn describe(&self, summary: String, errors: VecDeque<String>) -> String {
-        let message = |line: String| {
-            serde_json::from_str::<serde_json::Value>(&line)
-                .ok()
-                .and_then(|it| Some(it["message"].as_str()?.to_owned()))
-                .unwrap_or(line)
-        };
         let text = errors
             .into_iter()
-            .map(message)
+            .map(error_message)
             .collect::<Vec<_>>()
             .join(" ")
             .replace(char::is_control, " ");
@@ -183,14 +170,10 @@ impl Restic {
                 .iter()
                 .any(|end| name.ends_with(end))
         };
-        // Replacing a short value would garble the message, and reveal the value.
-        for (_, value) in self
-            .repository
-            .environment
-            .iter()
-            .filter(|(name, value)| is_secret(name) && value.0.len() > 11)
-        {
-            text = text.replace(&value.0, "***");
+        for (name, value) in &self.repository.environment {
+            if is_secret(name) && value.0.len() >= HIDDEN_SECRET_BYTES_MIN {
+                text = text.replace(&value.0, "***");
+            }
         }
         text
     }
@@ -218,15 +201,35 @@ impl Restic {
         let mut args = vec!["snapshots", "--json", "--no-lock", "--tag", TAG];
         args.extend(subjects.iter().flat_map(|subject| ["--host", subject]));
         let listed: Vec<Listed> = serde_json::from_str(&self.query(&args).await?)?;
-        let entry = |it: Listed| BackupEntry {
-            id: it.short_id,
-            time: Timestamp(it.time.unix_timestamp_nanos() as i64),
-            subject: it.hostname,
-            tags: it.tags,
+        let entry = |backup: Listed| BackupEntry {
+            id: backup.short_id,
+            time: Timestamp(backup.time.unix_timestamp_nanos() as i64),
+            subject: backup.hostname,
+            tags: backup.tags,
         };
         let mut entries: Vec<BackupEntry> = listed.into_iter().map(entry).collect();
         entries.sort_by_key(|entry| entry.time);
         Ok(entries)
+    }
+}
+
+/// Percent-encodes a text, including its letters and digits.
+fn escape_every_byte(text: &str) -> String {
+    text.bytes()
+        .map(|byte| format!("%{byte:02X}"))
+        .collect::<Vec<_>>()
+        .concat()
+}
+
+/// Returns the message in a line of restic's JSON output, or else the line itself.
+fn error_message(line: String) -> String {
+    #[derive(Deserialize)]
+    struct ErrorLine {
+        message: String,
+    }
+    match serde_json::from_str::<ErrorLine>(&line) {
+        Ok(ErrorLine { message }) => message,
+        Err(_) => line,
     }
 }
 
@@ -237,20 +240,24 @@ async fn read_lines(stream: Option<impl AsyncRead + Unpin>, lines: &mut VecDeque
     };
     loop {
         let mut line = Vec::new();
-        match (&mut stream)
+        let length = (&mut stream)
             .take(RESTIC_LINE_BYTES_MAX)
             .read_until(b'\n', &mut line)
-            .await? as u64
-        {
-            0 => return Ok(()),
-            RESTIC_LINE_BYTES_MAX => {
-                return Err(io::Error::other(
-                    "it lists too many backups: remove some with restic forget",
-                ));
-            }
-            _ if line.starts_with(b"\t") => drop(lines.pop_back()),
-            _ if line.trim_ascii().is_empty() || line.starts_with(br#"{"message_type":"status""#) => {}
-            _ => lines.push_back(String::from_utf8_lossy(line.trim_ascii()).into_owned()),
+            .await?;
+        if length == 0 {
+            return Ok(());
+        }
+        if length as u64 == RESTIC_LINE_BYTES_MAX {
+            return Err(io::Error::other(
+                "it lists too many backups: remove some with restic forget",
+            ));
+        }
+        let is_progress = line.starts_with(br#"{"message_type":"status""#);
+        if line.starts_with(b"\t") {
+            // A frame of a stack trace is a line with the function, and an indented one with its location.
+            lines.pop_back();
+        } else if !is_progress && !line.trim_ascii().is_empty() {
+            lines.push_back(String::from_utf8_lossy(line.trim_ascii()).into_owned());
         }
         if lines.len() > 2 * LINES_KEPT {
             lines.remove(LINES_KEPT);

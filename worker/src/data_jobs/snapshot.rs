@@ -37,7 +37,7 @@ pub(super) trait Destination {
 impl Source {
     pub(super) fn find(job: &Job) -> Result<Self, StepError> {
         check_identities(job)?;
-        let store = &job.host.copies.volumes;
+        let store = job.volumes();
         let mut volumes = Vec::new();
         let mut roots = Vec::new();
         let mut identities = DataIdentities::new();
@@ -93,8 +93,8 @@ impl Source {
         to: &mut impl Destination,
     ) -> Result<(DataJobSuccess, Timestamp), StepError> {
         let limit = job.assignment.snapshot.max_freeze;
-        let _permit = job.wait(job.host.snapshots.acquire())?;
-        check_space(&job.host.copies.volumes.copies_directory(), Size::default())?;
+        let _permit = job.wait(job.resources.snapshots.acquire())?;
+        check_space(&job.volumes().copies_directory(), Size::default())?;
         for _ in 0..LIVE_PASSES_MAX {
             let began = Instant::now();
             for (index, tree) in trees.iter_mut().enumerate() {
@@ -108,13 +108,13 @@ impl Source {
         }
         trees.iter().try_for_each(Snapshotter::flush)?;
         let roots = self.roots.clone();
-        let volumes = job.host.copies.volumes.clone();
+        let volumes = job.volumes().clone();
         let writes =
-            move |mount: &MountPoint| mount.writable && roots.iter().any(|root| reaches(&volumes, mount, root, true));
+            move |mount: &MountPoint| mount.writable && roots.iter().any(|root| overlaps(&volumes, mount, root));
         // This is not cancelled, because the containers would then stay frozen until the limit.
         let runtime = tokio::runtime::Handle::current();
         let frozen = runtime.block_on(
-            job.host
+            job.resources
                 .engine
                 .freeze(move |record| record.mounts.iter().any(&writes), limit),
         )?;
@@ -131,33 +131,27 @@ impl Source {
         }
         let identities = self.manifest.identities.clone();
         let warning = self.left_out(job).unwrap_or_default();
-        Ok((
-            DataJobSuccess {
-                frozen,
-                sent: job.progress.sent(),
-                identities,
-                warning,
-                ..Default::default()
-            },
-            time,
-        ))
+        let success = DataJobSuccess {
+            frozen,
+            sent: job.progress.sent(),
+            identities,
+            warning,
+            ..Default::default()
+        };
+        Ok((success, time))
     }
 
     /// Returns a warning if the slot's newest container writes to a directory that the snapshot does not hold.
     fn left_out(&self, job: &Job) -> Option<String> {
         let prefix = format!("{}.", job.assignment.subject);
         let mut tasks = job
-            .host
+            .resources
             .engine
             .list()
             .into_iter()
             .filter(|view| view.record.owner == Owner::Client);
         let task = tasks.find(|view| view.record.name.starts_with(&prefix))?;
-        let is_held = |mount: &MountPoint| {
-            self.roots
-                .iter()
-                .any(|root| reaches(&job.host.copies.volumes, mount, root, false))
-        };
+        let is_held = |mount: &MountPoint| self.roots.iter().any(|root| is_inside(job.volumes(), mount, root));
         // A tmpfs has no source, and a bind mount may be of a socket.
         let has_data = |mount: &MountPoint| mount.writable && (mount.name.is_some() || mount.source.is_dir());
         let mounts = task
@@ -192,8 +186,8 @@ pub(super) fn check_identities(job: &Job) -> Result<(), StepError> {
 
 fn identify(job: &Job, tree: &Tree) -> Result<Option<DataIdentity>, StepError> {
     match tree {
-        Tree::Volume(name) => Ok(job.host.copies.volumes.identify(name)?),
-        Tree::Directory { path, .. } => Ok(Some(job.host.copies.volumes.identify_directory(Path::new(path))?)),
+        Tree::Volume(name) => Ok(job.volumes().identify(name)?),
+        Tree::Directory { path, .. } => Ok(Some(job.volumes().identify_directory(Path::new(path))?)),
     }
 }
 
@@ -207,46 +201,50 @@ impl Drop for CommandLock {
     }
 }
 
-/// Runs the commands in the slot's task. Returns a warning if it is not running, and a lock to hold until the snapshot ends.
-pub(super) fn run_commands(job: &Job) -> Result<(String, Option<Arc<CommandLock>>), StepError> {
+/// What has become of the commands that run before a snapshot.
+#[derive(Debug)]
+pub(super) enum CommandsRun {
+    NoneConfigured,
+    /// The slot had no running task.
+    Skipped,
+    /// All have succeeded. The caller keeps this value until the snapshot ends.
+    Done {
+        _lock: Arc<CommandLock>,
+    },
+}
+
+/// Runs the snapshot's commands in the slot's task.
+pub(super) fn run_commands(job: &Job) -> Result<CommandsRun, StepError> {
     if job.assignment.snapshot.commands.is_empty() {
-        return Ok(Default::default());
+        return Ok(CommandsRun::NoneConfigured);
     }
     let name = format!("{}commands-{}", Copies::WORKSPACE, job.assignment.subject);
-    let lock = Arc::new(CommandLock(job.host.copies.lock(&name, &job.cancel)?));
+    let lock = Arc::new(CommandLock(job.resources.copies.lock(&name, &job.cancel)?));
     let prefix = format!("{}.", job.assignment.subject);
     for command in &job.assignment.snapshot.commands {
         // The oldest, because a one-off task has the same name.
         let mut tasks = job
-            .host
+            .resources
             .engine
             .list()
             .into_iter()
             .filter(|view| view.record.owner == Owner::Client);
         let Some(task) = tasks.rfind(|view| view.state.is_running() && view.record.name.starts_with(&prefix)) else {
-            return Ok((
-                "the command before the last snapshot was skipped, because no task was running".to_owned(),
-                None,
-            ));
+            return Ok(CommandsRun::Skipped);
         };
         check_entry(job, &task.record)?;
         let args = ["/bin/sh", "-c", command].map(str::to_owned).into();
-        let engine = job.host.engine.clone();
+        let engine = job.resources.engine.clone();
         let id = task.record.id.clone();
         let lock = Arc::clone(&lock);
         // The command outlives a cancelled job, so it keeps its timeout and the lock.
         let running = shoal_spawn::spawn(async move {
             let _lock = lock;
-            engine
-                .run_command(
-                    &id,
-                    shoal_engine::ExecRequest {
-                        args,
-                        ..Default::default()
-                    },
-                    SNAPSHOT_COMMAND_TIMEOUT,
-                )
-                .await
+            let request = shoal_engine::ExecRequest {
+                args,
+                ..Default::default()
+            };
+            engine.run_command(&id, request, SNAPSHOT_COMMAND_TIMEOUT).await
         });
         let (code, output) = job.wait(running)???;
         if code != 0 {
@@ -256,17 +254,13 @@ pub(super) fn run_commands(job: &Job) -> Result<(String, Option<Arc<CommandLock>
             )));
         }
     }
-    Ok((String::new(), Some(lock)))
+    Ok(CommandsRun::Done { _lock: lock })
 }
 
 /// Checks a deployer's command as one from `exec`. The task may have been replaced since the managers chose it.
 fn check_entry(job: &Job, container: &ContainerRecord) -> Result<(), StepError> {
-    if job
-        .assignment
-        .snapshot
-        .allowed_tasks
-        .as_ref()
-        .is_some_and(|allowed| !allowed.contains(&task_of(container.key)))
+    if let Some(allowed) = &job.assignment.snapshot.allowed_tasks
+        && !allowed.contains(&task_of(container.key))
     {
         return Err(StepError(format!(
             "a deployer's command was not run, because the managers have not admitted it to task {}: try again after the service's update",
@@ -274,7 +268,7 @@ fn check_entry(job: &Job, container: &ContainerRecord) -> Result<(), StepError> 
         )));
     }
     match &job.assignment.confinement {
-        Some(confinement) => check_container(&job.host.copies.volumes, confinement, container).map_err(StepError),
+        Some(confinement) => check_container(job.volumes(), confinement, container).map_err(StepError),
         None => Ok(()),
     }
 }
@@ -283,24 +277,32 @@ pub(super) fn resolve(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
 
-/// Returns whether a mount is inside the resolved directory `root`. With `from_above`, a mount that contains it counts too,
-/// except those of monitoring tools: `/`, and for a volume any that contains the data root.
-pub(super) fn reaches(volumes: &Volumes, mount: &MountPoint, root: &Path, from_above: bool) -> bool {
-    let options = mount
-        .name
-        .as_ref()
-        .and_then(|name| volumes.inspect(name).ok())
-        .map(|volume| volume.options.into_labels());
-    let source = options
-        .as_ref()
-        .and_then(|options| options.get("device"))
-        .map_or(&*mount.source, Path::new);
-    if !source.is_absolute() || !mount.driver.is_empty() {
+/// Returns whether a mount's source is inside the resolved directory `root`.
+pub(super) fn is_inside(volumes: &Volumes, mount: &MountPoint, root: &Path) -> bool {
+    host_source(volumes, mount).is_some_and(|source| source.starts_with(root))
+}
+
+/// Returns whether a mount's source is inside the resolved directory `root`, or contains it. The wide mounts of
+/// monitoring tools do not count: `/`, and for a volume any directory that contains the data root.
+fn overlaps(volumes: &Volumes, mount: &MountPoint, root: &Path) -> bool {
+    let Some(source) = host_source(volumes, mount) else {
         return false;
-    }
-    let source = resolve(source);
+    };
     let copies = resolve(&volumes.copies_directory());
-    let is_exempt =
-        source == Path::new("/") || (copies.starts_with(&source) && root.starts_with(copies.with_file_name("")));
-    source.starts_with(root) || (from_above && root.starts_with(&source) && !is_exempt)
+    let is_root_a_volume = root.starts_with(copies.with_file_name(""));
+    let contains_all_volumes = copies.starts_with(&source);
+    let is_for_monitoring = source == Path::new("/") || (is_root_a_volume && contains_all_volumes);
+    let contains_root = root.starts_with(&source) && !is_for_monitoring;
+    source.starts_with(root) || contains_root
+}
+
+/// Returns the resolved path on this host that a mount shows. For a volume with the option `device`, it is that path.
+fn host_source(volumes: &Volumes, mount: &MountPoint) -> Option<PathBuf> {
+    let volume = mount.name.as_ref().and_then(|name| volumes.inspect(name).ok());
+    let options = volume.map(|volume| volume.options.into_labels()).unwrap_or_default();
+    let source = options.get("device").map_or(&*mount.source, Path::new);
+    if !source.is_absolute() || !mount.driver.is_empty() {
+        return None;
+    }
+    Some(resolve(source))
 }

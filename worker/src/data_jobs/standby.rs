@@ -75,11 +75,11 @@ fn upload(
 ) -> Result<(Sent, DataJobSuccess), StepError> {
     let source = Source::find(job)?;
     let _commands = run_commands(job)?;
-    let (base, mut trees) =
-        match earlier.filter(|it| it.roots == source.roots && it.manifest.trees == source.manifest.trees) {
-            Some(earlier) => (Some(earlier.manifest.job), earlier.trees),
-            None => (None, source.snapshotters(workspace)?),
-        };
+    let has_same_trees = |sent: &Sent| sent.roots == source.roots && sent.manifest.trees == source.manifest.trees;
+    let (base, mut trees) = match earlier.filter(has_same_trees) {
+        Some(earlier) => (Some(earlier.manifest.job), earlier.trees),
+        None => (None, source.snapshotters(workspace)?),
+    };
     let size: Size = source.roots.iter().map(|root| measure(root)).sum::<Result<_, _>>()?;
     let offer = Offer {
         manifest: source.manifest.clone(),
@@ -109,18 +109,17 @@ fn upload(
     reply
         .map_err(|error| upload.explain(TransferError::Connection(error)))?
         .map_err(refusal)?;
-    Ok((
-        Sent {
-            manifest: source.manifest,
-            roots: source.roots,
-            trees,
-        },
-        success,
-    ))
+    let sent = Sent {
+        manifest: source.manifest,
+        roots: source.roots,
+        trees,
+    };
+    Ok((sent, success))
 }
 
+/// Sends the offer. Also returns whether the receiver's index follows.
 fn connect(job: &Job, to: StagedCopy, offer: &Offer) -> Result<(BlockingStream, bool), StepError> {
-    let stream = job.wait(job.host.peers.connect(to.node, &job.assignment.address, SERVICE))??;
+    let stream = job.wait(job.resources.peers.connect(to.node, &job.assignment.address, SERVICE))??;
     let mut stream = BlockingStream::new(Connection {
         stream,
         cancel: job.cancel.clone(),
@@ -193,12 +192,10 @@ impl Handler for Receiver {
                 Some(earlier) => Err(earlier),
                 None => receive(&job, &offer, &mut stream).map_err(|StepError(reason)| reason),
             };
-            *received = Some(
-                result
-                    .clone()
-                    .err()
-                    .unwrap_or_else(|| "the snapshot has been received before".to_owned()),
-            );
+            *received = Some(match &result {
+                Ok(()) => "the snapshot has been received before".to_owned(),
+                Err(reason) => reason.clone(),
+            });
             stream.send(&result)
         })
         .await;
@@ -206,8 +203,9 @@ impl Handler for Receiver {
 }
 
 fn receive(job: &Job, offer: &Offer, stream: &mut BlockingStream) -> Result<(), StepError> {
-    let (DataWork::Sync { to }, true) = (&job.assignment.job.work, offer.manifest.trees == job.trees()) else {
-        return Err(StepError("the managers have asked for another snapshot".to_owned()));
+    let to = match &job.assignment.job.work {
+        DataWork::Sync { to } if offer.manifest.trees == job.trees() => to,
+        _ => return Err(StepError("the managers have asked for another snapshot".to_owned())),
     };
     job.check_names()?;
     check_replaceable(job.trees())?;
@@ -215,11 +213,8 @@ fn receive(job: &Job, offer: &Offer, stream: &mut BlockingStream) -> Result<(), 
     let replica = Replica::open(directory.path.clone())?;
     let own = Manifest::of(&replica)?;
     for (name, identity) in &offer.manifest.identities {
-        if own
-            .as_ref()
-            .and_then(|own| own.identities.get(name))
-            .is_some_and(|own| own != identity)
-        {
+        let own_identity = own.as_ref().and_then(|own| own.identities.get(name));
+        if own_identity.is_some_and(|own_identity| own_identity != identity) {
             return Err(StepError(format!(
                 "{name} was created again, and the standby copy keeps its earlier data: return to that with shoal service failover \
                  --force, or set it aside by removing and adding the label shoal.standby"

@@ -93,28 +93,31 @@ impl ActionRunner {
             .into_iter()
             .collect();
         let mut known = self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner);
-        let adopted = found.into_iter().map(|found| {
-            let endpoint = endpoints.remove(&found.container);
-            let info = endpoint.as_ref().map(|endpoint| endpoint.info.clone());
-            known.extend(endpoint.map(|endpoint| (found.task, endpoint)));
+        let mut adopted = Vec::new();
+        for existing in found {
             let ExistingContainer {
                 container,
                 task,
                 state,
                 joined,
-            } = found;
-            AdoptedContainer {
+            } = existing;
+            let mut info = None;
+            if let Some(endpoint) = endpoints.remove(&container) {
+                info = Some(endpoint.info.clone());
+                known.insert(task, endpoint);
+            }
+            adopted.push(AdoptedContainer {
                 task,
                 container,
                 state,
                 endpoint: info,
                 joined,
-            }
-        });
+            });
+        }
         Ok([
             Input::NetworksFound(networks),
             Input::FloatingFound(floating),
-            Input::Adopted(adopted.collect()),
+            Input::Adopted(adopted),
         ])
     }
 

@@ -123,14 +123,14 @@ impl Endpoints for SwarmEndpoints {
     async fn create(&self, container: &str, plan: &EndpointPlan) -> Result<TaskEndpoint, Failure> {
         let mut attachments = Vec::new();
         for attachment in &plan.attachments {
-            let (network, address) = (AttachmentNetwork::Overlay(attachment.network), Some(attachment.address));
             attachments.push(Attachment {
-                network,
-                address,
+                network: AttachmentNetwork::Overlay(attachment.network),
+                address: Some(attachment.address),
                 options: interface_options(plan, attachment.network)?,
             });
         }
-        let (mut on_demand_networks, mut default_ip) = (Vec::new(), None);
+        let mut on_demand_networks = Vec::new();
+        let mut default_ip = None;
         for attachment in &plan.per_host {
             let (instance, host_ip) = self
                 .networks
@@ -139,10 +139,9 @@ impl Endpoints for SwarmEndpoints {
                 .map_err(|error| fatal(&error))?;
             on_demand_networks.push(instance);
             default_ip = default_ip.or(host_ip);
-            let (network, address) = (AttachmentNetwork::Local(attachment.network), None);
             attachments.push(Attachment {
-                network,
-                address,
+                network: AttachmentNetwork::Local(attachment.network),
+                address: None,
                 options: interface_options(plan, attachment.network)?,
             });
         }
@@ -162,15 +161,11 @@ impl Endpoints for SwarmEndpoints {
         let assigned = self.assignments.borrow().tasks.get(&plan.task).cloned();
         let task = assigned.as_ref().map(|assigned| &assigned.task);
         let endpoint = self.networks.create_endpoint(request, task).await.map_err(failure)?;
-        let per_host = |id| {
-            plan.per_host
-                .iter()
-                .find(|one| one.network == id)
-                .map(|one| one.name.clone())
+        let name_of = |id| match plan.per_host.iter().find(|attachment| attachment.network == id) {
+            Some(attachment) => Some(attachment.name.clone()),
+            None => self.networks.name_of(id),
         };
-        Ok(task_endpoint(endpoint, |id| {
-            per_host(id).or_else(|| self.networks.name_of(id))
-        }))
+        Ok(task_endpoint(endpoint, name_of))
     }
 
     async fn remove(&self, container: &str) -> Result<(), Failure> {
@@ -236,22 +231,18 @@ fn interface_options(plan: &EndpointPlan, network: NetworkId) -> Result<Interfac
 fn host_ports(plan: &EndpointPlan, default_ip: Option<IpAddr>) -> Result<Vec<HostPort>, Failure> {
     let mut ports = Vec::new();
     for port in &plan.host_ports {
-        let (protocol, published, target) = (port.protocol, port.published_port, port.target_port);
-        let at = |host_ip| HostPort {
-            protocol,
+        let bound_to = |host_ip| HostPort {
+            protocol: port.protocol,
             host_ip,
-            published,
-            target,
+            published: port.published_port,
+            target: port.target_port,
         };
-        match port
-            .host_address
-            .as_ref()
-            .map(bound_addresses)
-            .transpose()
-            .map_err(|error| fatal(&error))?
-        {
-            None => ports.push(at(default_ip)),
-            Some(addresses) => ports.extend(addresses.into_iter().map(Some).map(at)),
+        let Some(binding) = &port.host_address else {
+            ports.push(bound_to(default_ip));
+            continue;
+        };
+        for address in bound_addresses(binding).map_err(|error| fatal(&error))? {
+            ports.push(bound_to(Some(address)));
         }
     }
     Ok(ports)
@@ -271,20 +262,20 @@ fn task_endpoint(endpoint: Endpoint, name_of: impl Fn(NetworkId) -> Option<Strin
         let ipv6 = endpoint
             .ipv6_addresses
             .iter()
-            .find(|(one, _)| one == network)
+            .find(|(ipv6_network, _)| ipv6_network == network)
             .map(|(_, address)| *address);
         let id = network.id().map_or_else(|| "bridge".to_owned(), |id| id.to_string());
         let name = network.id().and_then(&name_of).unwrap_or_else(|| id.clone());
-        let (gateway, ipv6_gateway, aliases, mac) = (None, None, Vec::new(), None);
+
         ContainerInterface {
             network: id,
             name,
             address: *address,
             ipv6,
-            gateway,
-            ipv6_gateway,
-            aliases,
-            mac,
+            gateway: None,
+            ipv6_gateway: None,
+            aliases: Vec::new(),
+            mac: None,
         }
     });
     TaskEndpoint {

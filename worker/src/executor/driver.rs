@@ -185,7 +185,9 @@ impl Driver {
                 },
                 Some(input) = self.inbox.recv() => vec![input],
                 () = self.runner.proxy.drained(), if self.applied.is_some() => {
-                    self.applied.take().into_iter().for_each(|revision| self.outgoing.applied(revision));
+                    if let Some(revision) = self.applied.take() {
+                        self.outgoing.applied(revision);
+                    }
                     Vec::new()
                 }
                 Ok(()) = self.attachment_requests.changed(), if self.leaving.is_none() => vec![self.requested_attachments()],
@@ -251,51 +253,14 @@ impl Driver {
     }
 
     fn requested_attachments(&mut self) -> Input {
-        Input::AttachmentRequests(
-            self.attachment_requests
-                .borrow_and_update()
-                .as_deref()
-                .cloned()
-                .unwrap_or_default(),
-        )
+        let requests = self.attachment_requests.borrow_and_update();
+        Input::AttachmentRequests(requests.as_deref().cloned().unwrap_or_default())
     }
 
     async fn handle_command(&mut self, command: Command) -> Vec<Input> {
         match command {
             Command::Serve(session) => {
-                self.session.abort_all();
-                self.outgoing = Arc::default();
-                let (logs, requests) = mpsc::channel(LOG_REQUEST_QUEUE_CAPACITY);
-                let publisher = LogPublisher {
-                    source: Arc::clone(&self.logs),
-                    connect: Arc::clone(&session.connect),
-                    requests,
-                };
-                let parts = SessionParts {
-                    description: NodeDescription {
-                        certificate: session.certificate,
-                        ..self.description.clone()
-                    },
-                    hostname: self.hostname.clone(),
-                    peer_address: self.peer_address.clone(),
-                    announcer: self.announcer.clone(),
-                    tunnel_keys: self.tunnel_keys.clone(),
-                    volumes: self.runner.volumes.clone(),
-                    local_volumes: self.local_volumes.clone(),
-                    is_disk_full: self.is_disk_full.clone(),
-                    health: self.health.clone(),
-                    load: self.load.clone(),
-                    open_requests: self.runner.proxy.open_requests(),
-                    data_path_address: session.data_path_address,
-                    connect: session.connect,
-                    outgoing: Arc::clone(&self.outgoing),
-                    logs,
-                    inputs: self.inputs.clone(),
-                    events: self.events.clone(),
-                    authority: std::sync::Mutex::default(),
-                };
-                self.session.spawn(boxed(publisher.run()));
-                self.session.spawn(boxed(Session::new(parts, session.managers).run()));
+                self.replace_session(session);
                 vec![Input::SessionDown]
             }
             Command::Leave(reply) => {
@@ -324,6 +289,43 @@ impl Driver {
                 vec![Input::HostShutdown]
             }
         }
+    }
+
+    /// Ends any earlier session, and starts a new one with its log publisher.
+    fn replace_session(&mut self, session: SwarmSession) {
+        self.session.abort_all();
+        self.outgoing = Arc::default();
+        let (logs, requests) = mpsc::channel(LOG_REQUEST_QUEUE_CAPACITY);
+        let publisher = LogPublisher {
+            source: Arc::clone(&self.logs),
+            connect: Arc::clone(&session.connect),
+            requests,
+        };
+        let parts = SessionParts {
+            description: NodeDescription {
+                certificate: session.certificate,
+                ..self.description.clone()
+            },
+            hostname: self.hostname.clone(),
+            peer_address: self.peer_address.clone(),
+            announcer: self.announcer.clone(),
+            tunnel_keys: self.tunnel_keys.clone(),
+            volumes: self.runner.volumes.clone(),
+            local_volumes: self.local_volumes.clone(),
+            is_disk_full: self.is_disk_full.clone(),
+            health: self.health.clone(),
+            load: self.load.clone(),
+            open_requests: self.runner.proxy.open_requests(),
+            data_path_address: session.data_path_address,
+            connect: session.connect,
+            outgoing: Arc::clone(&self.outgoing),
+            logs,
+            inputs: self.inputs.clone(),
+            events: self.events.clone(),
+            authority: std::sync::Mutex::default(),
+        };
+        self.session.spawn(boxed(publisher.run()));
+        self.session.spawn(boxed(Session::new(parts, session.managers).run()));
     }
 
     /// Handles these inputs and the queued ones, records the state once, then dispatches the actions.
@@ -417,7 +419,9 @@ impl Driver {
     }
 
     fn dispatch(&mut self, mut action: Action) {
-        if let (Action::StopContainer { grace, .. }, Some(_)) = (&mut action, &self.leaving) {
+        if self.leaving.is_some()
+            && let Action::StopContainer { grace, .. } = &mut action
+        {
             *grace = LEAVE_GRACE.min(*grace);
         }
         match action {
@@ -503,13 +507,10 @@ impl Driver {
         let Some(leaving) = &self.leaving else { return false };
         // A save in progress would recreate the files after they are deleted.
         let outcome = if self.core.is_empty() && self.saving.is_empty() {
-            match self.runner.endpoints.teardown().await {
-                Ok(()) => self.state.clear(),
-                Err(failure) => {
-                    tracing::error!(reason = %failure.message, "failed to remove the swarm networks");
-                    self.state.clear()
-                }
+            if let Err(failure) = self.runner.endpoints.teardown().await {
+                tracing::error!(reason = %failure.message, "failed to remove the swarm networks");
             }
+            self.state.clear()
         } else if tokio::time::Instant::now() >= leaving.deadline {
             Err(WorkerError::LeaveTimeout {
                 seconds: LEAVE_TIMEOUT.as_secs(),

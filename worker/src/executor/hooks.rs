@@ -1,31 +1,24 @@
 //! Runs the commands of `shoal.post-start` and `shoal.pre-stop` in a task's container.
 
 use shoal_engine::{Engine, ExecRequest};
-use shoal_syntax::hooks::Hook;
+
 use shoal_worker_core::HookRun;
 use tokio::time::Instant;
 
 /// How much of a failed command's output its error repeats. A task's status is stored in the Raft log.
 const OUTPUT_CHARACTERS_MAX: usize = 200;
 
-/// The error names only the program, because arguments may be secret.
+/// Runs the commands in order, until one fails. The error names only the program, because arguments may be secret.
 pub(super) async fn run_hooks(engine: &Engine, container: &str, run: HookRun) -> Result<(), String> {
     let start = Instant::now();
-    for Hook {
-        command,
-        user,
-        privileged,
-        working_dir,
-        environment,
-    } in run.hooks
-    {
-        let program = command.first().cloned().unwrap_or_default();
+    for hook in run.hooks {
+        let program = hook.command.first().cloned().unwrap_or_default();
         let request = ExecRequest {
-            args: command,
-            env: environment,
-            cwd: working_dir,
-            user,
-            privileged,
+            args: hook.command,
+            env: hook.environment,
+            cwd: hook.working_dir,
+            user: hook.user,
+            privileged: hook.privileged,
             ..ExecRequest::default()
         };
         let time_left = run.limit.saturating_sub(start.elapsed());

@@ -40,9 +40,8 @@ impl Images for StoreImages {
         let reference = Reference::parse(image).map_err(|error| fatal(&error))?;
         let local = || find_local(&self.store, &reference).map(|id| id.to_string());
         // A digest is immutable, so a local copy is always current.
-        if (self.prefer_offline || reference.digest().is_some())
-            && let Some(id) = local()
-        {
+        let is_local_copy_enough = self.prefer_offline || reference.digest().is_some();
+        if is_local_copy_enough && let Some(id) = local() {
             return Ok(id);
         }
         if project_files::is_reference(image) {
@@ -147,26 +146,26 @@ async fn report_progress(mut updates: mpsc::Receiver<Progress>, report: &(dyn Fn
 
 /// Merges the images of one index into one entry, and keeps the order.
 fn by_digest(images: Vec<shoal_image::HeldImage>) -> Vec<(ImageDigest, HeldImage)> {
-    let (mut merged, mut positions) = (Vec::new(), BTreeMap::new());
+    let mut merged: Vec<(ImageDigest, HeldImage)> = Vec::new();
+    let mut positions = BTreeMap::new();
     for image in images {
         let Ok(digest) = image.digest.as_str().parse::<ImageDigest>() else {
             continue;
         };
-        let position = *positions.entry(digest).or_insert_with(|| {
-            merged.push((
-                digest,
-                HeldImage {
-                    platforms: Vec::new(),
-                    in_registry: image.in_registry,
-                },
-            ));
-            merged.len() - 1
-        });
+        let position = *positions.entry(digest).or_insert(merged.len());
+        if position == merged.len() {
+            let held = HeldImage {
+                platforms: Vec::new(),
+                in_registry: image.in_registry,
+            };
+            merged.push((digest, held));
+        }
         let platform = image.platform.map(|platform| Platform {
             architecture: platform.architecture,
             os: platform.os,
         });
-        merged[position].1.platforms.extend(platform);
+        let (_, held) = &mut merged[position];
+        held.platforms.extend(platform);
     }
     merged
 }

@@ -18,7 +18,8 @@ pub(super) fn recorded_names(task: &Task, assignments: &AssignmentSet) -> Vec<St
         .collect()
 }
 
-/// Examines all of these volumes, so that the managers learn of each fault. The task waits until none has one. Blocks.
+/// Fails with an early failure, so that the task waits, if one of these volumes differs from the managers' record. It
+/// examines all of them, so that the managers learn of each fault. It blocks on the file system.
 pub(super) fn check(volumes: &Volumes, names: &[String], assignments: &AssignmentSet) -> Result<(), Failure> {
     let mut result = Ok(());
     for name in names {
@@ -27,7 +28,7 @@ pub(super) fn check(volumes: &Volumes, names: &[String], assignments: &Assignmen
             Ok(found) => found,
             Err(VolumeError::NotFound(_)) => None,
             Err(error) if recorded.identity.is_some() => return Err(temporary(&error)),
-            // The engine reports it.
+            // The engine reports this error when it creates the container.
             Err(_) => continue,
         };
         if let Some(fault) = recorded.fault(found) {

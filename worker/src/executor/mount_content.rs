@@ -16,6 +16,7 @@ use shoal_worker_core::Failure;
 use super::failure::{fatal, temporary};
 use super::images::find_local;
 
+/// What is needed to prepare the mounts of one task.
 #[derive(Debug)]
 pub(super) struct MountContent<'a> {
     pub(super) engine: &'a Engine,
@@ -25,17 +26,20 @@ pub(super) struct MountContent<'a> {
 }
 
 impl MountContent<'_> {
-    /// The core has fetched the images. If one is missing again, the failure makes it fetch them once more.
+    /// Resolves the spec's image mounts, and creates its volumes. The core has already fetched the images. If one is
+    /// missing again, the failure makes the core fetch them once more.
     pub(super) async fn prepare(&self, spec: &mut ContainerSpec) -> Result<(), Failure> {
-        spec.image_id.iter().try_for_each(|id| self.check_owner(id))?;
+        if let Some(id) = &spec.image_id {
+            self.check_owner(id)?;
+        }
         for mount in &mut spec.image_mounts {
             mount.image_id = self.find_image(&mount.source)?.to_string();
         }
-        for mount in spec
-            .mounts
-            .iter()
-            .filter(|mount| mount.image().is_some() || mount.replaces_anonymous())
-        {
+        for mount in &spec.mounts {
+            let needs_content = mount.image().is_some() || mount.replaces_anonymous();
+            if !needs_content {
+                continue;
+            }
             self.create_volume(mount, &spec.name).await?;
             // A project may come to mount a new directory below one that has filled the volume.
             if let MountKind::Volume { source, options } = &mount.kind
@@ -117,7 +121,8 @@ impl MountContent<'_> {
             .iter()
             .find(|mount| Path::new(&mount.target) == Path::new(target))?;
         let volume = self.volumes.inspect(mount.volume()?).ok()?;
-        (mount.is_anonymous_volume_of(last.record.key) && volume.options.is_empty()).then_some(volume.name)
+        let can_take_over = mount.is_anonymous_volume_of(last.record.key) && volume.options.is_empty();
+        can_take_over.then_some(volume.name)
     }
 }
 

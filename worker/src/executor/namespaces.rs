@@ -6,10 +6,11 @@ use shoal_syntax::label::{self, JOINED_TASKS, LabelError, NAMESPACES};
 use shoal_syntax::namespaces::{Namespaces, Owner};
 use shoal_worker_core::JoinedTasks;
 
-/// `joined` has the task that the core has chosen for each service in the label.
+/// Makes the spec join the namespaces in its label. `joined` has the task that the core has chosen for each service
+/// there.
 pub(super) fn join(spec: &mut ContainerSpec, joined: &JoinedTasks) -> Result<(), LabelError> {
     let Namespaces { network, pid, ipc } = Namespaces::from_labels(&spec.labels)?;
-    let container = |owner| match owner {
+    let container_of = |owner| match owner {
         Some(Owner::Service(name)) => match joined.get(name) {
             Some(task) => Ok(Some(container_id(*task))),
             None => Err(LabelError::invalid(
@@ -20,13 +21,13 @@ pub(super) fn join(spec: &mut ContainerSpec, joined: &JoinedTasks) -> Result<(),
         },
         Some(Owner::Host) | None => Ok(None),
     };
-    if let Some(id) = container(network)? {
+    if let Some(id) = container_of(network)? {
         spec.network_mode = format!("container:{id}");
     }
-    if let Some(id) = container(ipc)? {
+    if let Some(id) = container_of(ipc)? {
         spec.ipc_mode = IpcMode::Container(id);
     }
-    spec.pid_container = container(pid)?;
+    spec.pid_container = container_of(pid)?;
     spec.host_namespaces.pid = pid == Some(Owner::Host);
     spec.host_namespaces.ipc = ipc == Some(Owner::Host);
     if !joined.is_empty() {

@@ -48,19 +48,7 @@ pub(super) fn container_spec(request: CreateRequest) -> Result<ContainerSpec, La
         },
         _ => driver,
     });
-    let file = |ContainerFile {
-                    path,
-                    uid,
-                    gid,
-                    mode,
-                    data,
-                }| MemoryFile {
-        path,
-        uid,
-        gid,
-        mode,
-        data,
-    };
+
     let mut spec = ContainerSpec {
         name: task.name(),
         owner: Some(key_of(task.id)),
@@ -75,7 +63,7 @@ pub(super) fn container_spec(request: CreateRequest) -> Result<ContainerSpec, La
             ports: endpoint.info.ports,
             bindings: Vec::new(),
         }),
-        files: files.into_iter().map(file).collect(),
+        files: files.into_iter().map(memory_file).collect(),
         block_devices: cluster_volumes,
         stdin_once: task.service_labels.contains_key(model::ONE_OFF_OF),
         leased: task.is_leased(),
@@ -90,6 +78,16 @@ pub(super) fn container_spec(request: CreateRequest) -> Result<ContainerSpec, La
         add_compose_identity(&mut spec, &task);
     }
     Ok(spec)
+}
+
+fn memory_file(file: ContainerFile) -> MemoryFile {
+    MemoryFile {
+        path: file.path,
+        uid: file.uid,
+        gid: file.gid,
+        mode: file.mode,
+        data: file.data,
+    }
 }
 
 /// Adds the host name and the labels that differ between the containers of one Compose service.
@@ -117,7 +115,8 @@ fn grant_host_access(spec: &mut ContainerSpec) -> Result<(), LabelError> {
         shm_size,
         has_api: _,
     } = HostAccess::from_labels(&spec.labels)?;
-    (spec.privileged, spec.shm_size) = (privileged, shm_size);
+    spec.privileged = privileged;
+    spec.shm_size = shm_size;
     for device in devices {
         match device {
             Device::Path {
@@ -132,10 +131,9 @@ fn grant_host_access(spec: &mut ContainerSpec) -> Result<(), LabelError> {
                 });
             }
             Device::Cdi(name) => {
-                let (driver, device_ids) = ("cdi".to_owned(), vec![name]);
                 spec.device_requests.push(DeviceRequest {
-                    driver,
-                    device_ids,
+                    driver: "cdi".to_owned(),
+                    device_ids: vec![name],
                     ..DeviceRequest::default()
                 });
             }

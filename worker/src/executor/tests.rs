@@ -23,7 +23,7 @@ use crate::testing::{FakeManager, LeaderSession, PlaintextConnector, task_id};
 use crate::{SwarmSession, WorkerEvent};
 
 /// The state that survives a restart of the daemon.
-struct Host {
+struct TestHost {
     root: tempfile::TempDir,
     images: Arc<FakeImages>,
     endpoints: Arc<FakeEndpoints>,
@@ -39,7 +39,7 @@ struct Process {
     hostname: watch::Sender<String>,
 }
 
-impl Host {
+impl TestHost {
     fn new() -> Self {
         Self {
             root: tempfile::tempdir().unwrap(),
@@ -64,7 +64,8 @@ impl Host {
             Default::default(),
         );
         let (events_in, events) = mpsc::channel(16);
-        let (announcer, hostname) = (Announcer::default(), watch::Sender::new("one".to_owned()));
+        let announcer = Announcer::default();
+        let hostname = watch::Sender::new("one".to_owned());
         let parts = DriverParts {
             config: shoal_worker_core::CoreConfig::new(node(), Default::default()),
             runner,
@@ -132,7 +133,7 @@ async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
 
 #[tokio::test]
 async fn a_task_starts_and_stops_as_assigned() {
-    let host = Host::new();
+    let host = TestHost::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let mut leader = with_timeout(manager.session()).await;
@@ -156,7 +157,7 @@ async fn a_task_starts_and_stops_as_assigned() {
 
 #[tokio::test]
 async fn a_task_that_cannot_run_is_rejected_with_the_reason() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.images.fail_pulls("No such image: web:1");
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
@@ -169,7 +170,7 @@ async fn a_task_that_cannot_run_is_rejected_with_the_reason() {
 
 #[tokio::test]
 async fn an_exit_is_reported_and_the_task_is_never_restarted() {
-    let host = Host::new();
+    let host = TestHost::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let mut leader = with_timeout(manager.session()).await;
@@ -192,7 +193,7 @@ async fn an_exit_is_reported_and_the_task_is_never_restarted() {
 
 #[tokio::test]
 async fn containers_are_adopted_after_a_kill() {
-    let host = Host::new();
+    let host = TestHost::new();
     let mut manager = FakeManager::start().await;
     let assignments = set(&[(1, TaskState::Running), (2, TaskState::Running)]);
     let worker = host.start(&[&manager]).await;
@@ -218,7 +219,7 @@ async fn containers_are_adopted_after_a_kill() {
 
 #[tokio::test]
 async fn the_last_assignments_apply_while_no_manager_is_reachable() {
-    let host = Host::new();
+    let host = TestHost::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let mut leader = with_timeout(manager.session()).await;
@@ -235,7 +236,7 @@ async fn the_last_assignments_apply_while_no_manager_is_reachable() {
 
 #[tokio::test]
 async fn a_restart_is_announced_and_a_silent_leader_does_not_block_it() {
-    let host = Host::new();
+    let host = TestHost::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let mut leader = with_timeout(manager.session()).await;
@@ -256,7 +257,7 @@ async fn a_restart_is_announced_and_a_silent_leader_does_not_block_it() {
 
 #[tokio::test]
 async fn tasks_stop_for_a_host_shutdown_and_start_again_without_a_manager() {
-    let host = Host::new();
+    let host = TestHost::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let mut leader = with_timeout(manager.session()).await;
@@ -280,7 +281,7 @@ async fn tasks_stop_for_a_host_shutdown_and_start_again_without_a_manager() {
 
 #[tokio::test]
 async fn a_renamed_host_registers_again() {
-    let host = Host::new();
+    let host = TestHost::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let first = with_timeout(manager.session()).await;
@@ -300,8 +301,9 @@ fn current_rollback_and_spare_images_are_kept() {
 
 #[tokio::test]
 async fn the_session_follows_the_leader() {
-    let host = Host::new();
-    let (mut first, mut second) = (FakeManager::start().await, FakeManager::start().await);
+    let host = TestHost::new();
+    let mut first = FakeManager::start().await;
+    let mut second = FakeManager::start().await;
     first.redirect(Some(second.address()));
     second.set_heartbeat_interval(300);
     let mut worker = host.start(&[&first]).await;
@@ -336,8 +338,9 @@ async fn the_session_follows_the_leader() {
 
 #[tokio::test]
 async fn a_node_learns_of_its_removal_through_a_follower() {
-    let host = Host::new();
-    let (follower, leader) = (FakeManager::start().await, FakeManager::start().await);
+    let host = TestHost::new();
+    let follower = FakeManager::start().await;
+    let leader = FakeManager::start().await;
     follower.redirect(Some(leader.address()));
     leader.forget_nodes();
     let mut worker = host.start(&[&follower]).await;
@@ -347,7 +350,7 @@ async fn a_node_learns_of_its_removal_through_a_follower() {
 
 #[tokio::test]
 async fn a_diff_with_the_wrong_base_starts_a_new_session() {
-    let host = Host::new();
+    let host = TestHost::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let mut leader = with_timeout(manager.session()).await;
@@ -362,7 +365,7 @@ async fn a_diff_with_the_wrong_base_starts_a_new_session() {
 
 #[tokio::test]
 async fn leaving_removes_all_tasks_networks_and_state() {
-    let host = Host::new();
+    let host = TestHost::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let mut leader = with_timeout(manager.session()).await;
@@ -383,7 +386,7 @@ async fn leaving_removes_all_tasks_networks_and_state() {
 async fn assignments_that_are_still_queued_do_not_block_leaving() {
     // The driver picks at random between the queued input and the command.
     for _ in 0..10 {
-        let host = Host::new();
+        let host = TestHost::new();
         let mut manager = FakeManager::start().await;
         let worker = host.start(&[&manager]).await;
         let _leader = with_timeout(manager.session()).await;
@@ -397,7 +400,7 @@ async fn assignments_that_are_still_queued_do_not_block_leaving() {
 /// The probe targets change with each step of a start, and the updates must not be reordered.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_latest_probe_targets_apply() {
-    let host = Host::new();
+    let host = TestHost::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let mut leader = with_timeout(manager.session()).await;
@@ -445,7 +448,7 @@ fn mesh() -> AssignmentSet {
 
 #[tokio::test]
 async fn enough_tasks_to_be_batched_share_one_pull() {
-    let host = Host::new();
+    let host = TestHost::new();
     let mut manager = FakeManager::start().await;
     let worker = host.start(&[&manager]).await;
     let mut leader = with_timeout(manager.session()).await;

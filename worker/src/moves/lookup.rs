@@ -8,7 +8,7 @@ use shoal_peer::Peers;
 use shoal_proto::model::NodeId;
 use tokio::time::timeout;
 
-use super::messages::{Request, SERVICE};
+use super::messages::{MoveServiceRequest, SERVICE};
 use crate::connection::Reply;
 use crate::limits::MOVE_REQUEST_TIMEOUT;
 
@@ -32,7 +32,9 @@ pub async fn find_container(
 ) -> io::Result<Option<FoundContainer>> {
     let ask = async {
         let mut stream = peers.connect(node, address, SERVICE).await.map_err(io::Error::other)?;
-        stream.send(&Request::FindContainer(reference.to_owned())).await?;
+        stream
+            .send(&MoveServiceRequest::FindContainer(reference.to_owned()))
+            .await?;
         stream.receive::<Reply<_>>().await?.map_err(io::Error::other)
     };
     timeout(MOVE_REQUEST_TIMEOUT, ask)

@@ -1,8 +1,8 @@
 //! The messages of the peer service `move`.
 //!
-//! The caller sends a [`Request`]. For a move, the source answers with an [`Offer`], and then with `()` to each
-//! [`Command`] before its data. It ends the final pass with the container's final state. Every answer is a `Reply`.
-//! Serialized names are part of the wire format.
+//! The caller sends a [`MoveServiceRequest`]. For a move, the source answers with an [`Offer`], and then with `()` to
+//! each [`Command`] before its data. It ends the final pass with the container's final state. Every answer is a
+//! `Reply`. Serialized names are part of the wire format.
 
 use serde::{Deserialize, Serialize};
 use shoal_engine::MoveManifest;
@@ -11,7 +11,7 @@ use shoal_proto::model::MoveId;
 pub(super) const SERVICE: &str = "move";
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Request {
+pub(super) enum MoveServiceRequest {
     /// From the move's target. If it has connected before, the answer says why that connection failed.
     Move(MoveId),
     /// From a manager: a container's name, ID or ID prefix.
@@ -55,7 +55,7 @@ mod formats {
 
     #[test]
     fn messages() {
-        MessagePack.check_samples::<Request>("move-request");
+        MessagePack.check_samples::<MoveServiceRequest>("move-request");
         MessagePack.check_samples::<Reply<Offer>>("move-offer");
         MessagePack.check_samples::<Command>("move-command");
         MessagePack.check_samples::<Reply<shoal_engine::FinalState>>("move-final-state");

@@ -11,7 +11,7 @@ use shoal_proto::model::{MoveAssignment, MoveId, NodeId};
 use shoal_transfer::{Pass, Progress, Sender, measure};
 use tokio::time::timeout;
 
-use super::messages::{Command, Offer, Request, TreeSize};
+use super::messages::{Command, MoveServiceRequest, Offer, TreeSize};
 use super::{Mover, StepError, Transfer, Transfers, find_local_container};
 use crate::confinement::check_volume;
 use crate::connection::{Connection, Reply, blocking, unless_cancelled};
@@ -27,19 +27,19 @@ fn offered_to(transfers: &Transfers, caller: NodeId, id: MoveId) -> Option<(Arc<
 #[boxed_async]
 impl Handler for Mover {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
-        let Ok(Ok(request)) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive::<Request>()).await else {
+        let Ok(Ok(request)) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive::<MoveServiceRequest>()).await else {
             return;
         };
         // A caller that has gone away needs no answer.
         let _gone = match request {
-            Request::Move(id) => {
+            MoveServiceRequest::Move(id) => {
                 let offered = offered_to(&self.transfers(), caller.node(), id);
                 match offered {
                     Some((assignment, transfer)) => self.accept_target(&assignment, &transfer, stream).await,
                     None => refuse(&mut stream, "this node has no such move for the caller").await,
                 }
             }
-            Request::FindContainer(reference) => match caller.require_manager().await {
+            MoveServiceRequest::FindContainer(reference) => match caller.require_manager().await {
                 Ok(()) => {
                     let found = find_local_container(&self.parts.engine, &reference).map_err(|error| chain(&error));
                     stream.send(&found).await
@@ -75,7 +75,8 @@ impl Mover {
             .offer
             .get()
             .ok_or_else(|| StepError("the move has not been offered".to_owned()))?;
-        let (subject, content) = (assignment.subject.clone(), self.content(&assignment.subject));
+        let subject = assignment.subject.clone();
+        let content = self.content(&assignment.subject);
         Ok(self
             .parts
             .engine
@@ -92,17 +93,12 @@ impl Mover {
     ) -> std::io::Result<()> {
         let _copying = transfer.download.lock().await;
         // The move may have been cleaned up during the wait for the lock.
-        let earlier = transfer
-            .served
-            .borrow()
-            .clone()
-            .or_else(|| transfer.cancel.is_cancelled().then_some(Ok(())));
-        if let Some(earlier) = earlier {
-            return refuse(
-                &mut stream,
-                &earlier.err().unwrap_or_else(|| "the copy has ended".to_owned()),
-            )
-            .await;
+        let served = transfer.served.borrow().clone();
+        if let Some(Err(reason)) = &served {
+            return refuse(&mut stream, reason).await;
+        }
+        if served.is_some() || transfer.cancel.is_cancelled() {
+            return refuse(&mut stream, "the copy has ended").await;
         }
         let connection = Connection {
             stream,
@@ -126,7 +122,8 @@ impl Mover {
         transfer: &Transfer,
         mut connection: Connection,
     ) -> Result<(), StepError> {
-        let (engine, id) = (&self.parts.engine, assignment.id);
+        let engine = &self.parts.engine;
+        let id = assignment.id;
         let manifest = engine.moves().describe_move(self.content(&assignment.subject)).await?;
         let trees = engine.moves().move_sources(id, &manifest).await?;
         let mut senders: Vec<Sender> = trees.iter().cloned().map(Sender::new).collect();
@@ -203,6 +200,27 @@ impl Mover {
             .final_state(assignment.id, &self.content(&assignment.subject), sent)?)
     }
 
+    /// Returns the IDs of the images that the subject's containers run or mount.
+    fn used_images(&self, assignment: &MoveAssignment, manifest: &MoveManifest) -> Vec<String> {
+        let mut used = Vec::from_iter(manifest.images());
+        let MoveContent::Volumes { users, .. } = self.content(&assignment.subject) else {
+            return used;
+        };
+        for view in users.iter().filter_map(|user| self.parts.engine.inspect(user).ok()) {
+            used.push(view.record.image_id.clone());
+            for mount in view.record.mounts.iter().filter(|mount| mount.kind == "image") {
+                if let Some(reference) = &mount.name
+                    && let Some((_, digest)) = reference.rsplit_once('@')
+                    && let Ok(digest) = digest.parse()
+                    && let Some(image) = self.parts.store.find_by_digest(&digest)
+                {
+                    used.push(image.to_string());
+                }
+            }
+        }
+        used
+    }
+
     /// Sends an image if the subject uses it. A refusal leaves the connection usable.
     async fn upload_image(
         &self,
@@ -211,15 +229,8 @@ impl Mover {
         digest: &Digest,
         connection: &mut Connection,
     ) -> Result<(), StepError> {
-        let (store, mut used) = (&self.parts.store, manifest.images());
-        if let MoveContent::Volumes { users, .. } = self.content(&assignment.subject) {
-            for view in users.iter().filter_map(|user| self.parts.engine.inspect(user).ok()) {
-                used.extend([view.record.image_id.clone()]);
-                let mounted = view.record.mounts.iter().filter(|mount| mount.kind == "image");
-                let digests = mounted.filter_map(|mount| mount.name.as_ref()?.rsplit_once('@')?.1.parse().ok());
-                used.extend(digests.filter_map(|digest| Some(store.find_by_digest(&digest)?.to_string())));
-            }
-        }
+        let store = &self.parts.store;
+        let used = self.used_images(assignment, manifest);
         let is_used = store
             .find_by_digest(digest)
             .is_some_and(|image| used.contains(&image.to_string()));
@@ -266,7 +277,8 @@ mod tests {
             id: "c".to_owned(),
             name: "db".to_owned(),
         };
-        let (phase, source_address) = (MovePhase::Checking, String::new());
+        let phase = MovePhase::Checking;
+        let source_address = String::new();
         let assignment = MoveAssignment {
             id,
             subject,

@@ -14,7 +14,7 @@ use shoal_worker_core::{Input, MoveInput};
 use tokio::sync::mpsc;
 use tokio::time::{interval, timeout};
 
-use super::messages::{Command, Offer, Request, SERVICE};
+use super::messages::{Command, MoveServiceRequest, Offer, SERVICE};
 use super::space::check_space;
 use super::{Mover, StepError, Transfer, has_slot_of};
 use crate::connection::{Connection, Reply, blocking, unless_cancelled};
@@ -76,14 +76,12 @@ impl Mover {
         let download = slot
             .take()
             .ok_or_else(|| StepError("the copy has not begun".to_owned()))?;
-        let (
-            Download {
-                mut connection,
-                reporter,
-                ..
-            },
-            _,
-        ) = self.download_pass(download, Command::FinalPass).await?;
+        let (download, _) = self.download_pass(download, Command::FinalPass).await?;
+        let Download {
+            mut connection,
+            reporter,
+            ..
+        } = download;
         let state: FinalState = self.reply(&reporter.assignment, &mut connection).await?;
         Ok(self
             .parts
@@ -95,7 +93,8 @@ impl Mover {
 
     /// Does everything that comes before the first pass, the cheap checks first.
     async fn begin_download(&self, mut reporter: Reporter, transfer: &Transfer) -> Result<Download, StepError> {
-        let (engine, assignment) = (&self.parts.engine, &Arc::clone(&reporter.assignment));
+        let engine = &self.parts.engine;
+        let assignment = &Arc::clone(&reporter.assignment);
         for task in assignment.tasks() {
             self.check_task(task).await?;
         }
@@ -127,29 +126,10 @@ impl Mover {
             blocking(move || check_space(&sized))
         };
         check().await?;
-        for image in images {
-            let wanted = WantedImage {
-                digest: image.parse()?,
-                repository: None,
-                origin: PullOrigin::User,
-            };
-            let refusal;
-            (connection, refusal) = self.download_image(connection, wanted, &reporter).await?;
-            refusal.map_err(StepError)?;
-        }
-        for task in assignment.tasks() {
-            let spec = &task.task.spec.container;
-            // The volumes arrive with their data, and are not filled again.
-            let mounted = spec
-                .mounts
-                .iter()
-                .filter(|mount| matches!(mount.kind, MountKind::Image { .. }));
-            let needed: Vec<&String> = mounted.filter_map(Mount::image).chain([&spec.image]).collect();
-            for image in needed {
-                connection = self.download_task_image(connection, image, spec, &reporter).await?;
-            }
-        }
-        // The images have used some of it.
+        connection = self
+            .download_images(connection, Vec::from_iter(images), &reporter)
+            .await?;
+        // The images have used some of the space.
         check().await?;
         let is_seeded = can_resume && self.seed(&trees, &reporter, transfer).await?;
         let open = move |tree: PathBuf| {
@@ -176,6 +156,38 @@ impl Mover {
             receivers,
             reporter,
         })
+    }
+
+    /// Fetches the images that the source has listed, and those of the tasks that will run here.
+    async fn download_images(
+        &self,
+        mut connection: Connection,
+        images: Vec<String>,
+        reporter: &Reporter,
+    ) -> Result<Connection, StepError> {
+        for image in images {
+            let wanted = WantedImage {
+                digest: image.parse()?,
+                repository: None,
+                origin: PullOrigin::User,
+            };
+            let refusal;
+            (connection, refusal) = self.download_image(connection, wanted, reporter).await?;
+            refusal.map_err(StepError)?;
+        }
+        for task in reporter.assignment.tasks() {
+            let spec = &task.task.spec.container;
+            // The volumes arrive with their data, and are not filled again.
+            let mounted = spec
+                .mounts
+                .iter()
+                .filter(|mount| matches!(mount.kind, MountKind::Image { .. }));
+            let needed: Vec<&String> = mounted.filter_map(Mount::image).chain([&spec.image]).collect();
+            for image in needed {
+                connection = self.download_task_image(connection, image, spec, reporter).await?;
+            }
+        }
+        Ok(connection)
     }
 
     /// Fills the staged volumes from this node's standby copy, if it has one. That stays intact, in case the source is lost.
@@ -235,7 +247,8 @@ impl Mover {
         Ok(connection)
     }
 
-    /// Also returns whether the source refused.
+    /// Fetches an image from the source, unless it is here. Returns the connection, and the refusal if the source has
+    /// refused.
     async fn download_image(
         &self,
         mut connection: Connection,
@@ -249,15 +262,15 @@ impl Mover {
         if let Err(reason) = connection.receive::<Reply<()>>().await? {
             return Ok((connection, Err(reason)));
         }
-        let (Connection { stream, cancel }, (progress, updates)) =
-            (connection, mpsc::channel(PULL_PROGRESS_QUEUE_CAPACITY));
+        let Connection { stream, cancel } = connection;
+        let (progress, updates) = mpsc::channel(PULL_PROGRESS_QUEUE_CAPACITY);
         let download = unless_cancelled(&cancel, self.parts.store.receive_image(stream, wanted, Some(progress)));
         let (received, ()) = tokio::join!(download, reporter.follow_image(updates));
         let (_, stream) = received??;
         Ok((Connection { stream, cancel }, Ok(())))
     }
 
-    /// Also returns how many bytes the pass transferred.
+    /// Receives one pass over all trees. Returns the download, and how many bytes the pass transferred.
     async fn download_pass(&self, download: Download, command: Command) -> Result<(Download, u64), StepError> {
         let Download {
             mut connection,
@@ -266,11 +279,9 @@ impl Mover {
         } = download;
         connection.send(&command).await?;
         self.reply::<()>(&reporter.assignment, &mut connection).await?;
-        let (progress, before, cancel) = (
-            Arc::clone(&reporter.progress),
-            reporter.progress.sent(),
-            connection.cancel.clone(),
-        );
+        let progress = Arc::clone(&reporter.progress);
+        let before = reporter.progress.sent();
+        let cancel = connection.cancel.clone();
         let pass = if matches!(command, Command::FinalPass) {
             Pass::Final
         } else {
@@ -288,14 +299,12 @@ impl Mover {
         match reporter.follow_pass(copy).await {
             Ok((connection, receivers)) => {
                 let sent = reporter.progress.sent() - before;
-                Ok((
-                    Download {
-                        connection,
-                        receivers,
-                        reporter,
-                    },
-                    sent,
-                ))
+                let download = Download {
+                    connection,
+                    receivers,
+                    reporter,
+                };
+                Ok((download, sent))
             }
             Err(error @ TransferError::Connection(_)) if !cancel.is_cancelled() => {
                 Err(self.explain(&reporter.assignment, error.into()).await)
@@ -310,7 +319,7 @@ impl Mover {
             .peers
             .connect(assignment.source, &assignment.source_address, SERVICE)
             .await?;
-        stream.send(&Request::Move(assignment.id)).await?;
+        stream.send(&MoveServiceRequest::Move(assignment.id)).await?;
         Ok(stream)
     }
 
@@ -329,19 +338,14 @@ impl Mover {
     /// A source that fails closes the connection. This asks it for the reason, and otherwise returns `error`.
     async fn explain(&self, assignment: &MoveAssignment, error: StepError) -> StepError {
         let ask = async {
-            self.connect(assignment)
-                .await
-                .ok()?
-                .receive::<Reply<()>>()
-                .await
-                .ok()?
-                .err()
+            let mut stream = self.connect(assignment).await.ok()?;
+            let reply = stream.receive::<Reply<()>>().await.ok()?;
+            reply.err()
         };
-        timeout(MOVE_REQUEST_TIMEOUT, ask)
-            .await
-            .ok()
-            .flatten()
-            .map_or(error, source_failure)
+        match timeout(MOVE_REQUEST_TIMEOUT, ask).await {
+            Ok(Some(reason)) => source_failure(reason),
+            Ok(None) | Err(_) => error,
+        }
     }
 }
 
@@ -351,7 +355,8 @@ fn source_failure(reason: String) -> StepError {
 
 impl Reporter {
     async fn follow_pass<T>(&self, pass: impl Future<Output = T>) -> T {
-        let (mut pass, mut due) = (std::pin::pin!(pass), interval(MOVE_PROGRESS_INTERVAL));
+        let mut pass = std::pin::pin!(pass);
+        let mut due = interval(MOVE_PROGRESS_INTERVAL);
         let report = || {
             let total = self.progress.total().max(self.expected);
             self.report(MoveProgress {
@@ -372,7 +377,8 @@ impl Reporter {
     }
 
     async fn follow_image(&self, mut updates: mpsc::Receiver<shoal_image::Progress>) {
-        let (mut layers, mut due) = (BTreeMap::new(), interval(MOVE_PROGRESS_INTERVAL));
+        let mut layers = BTreeMap::new();
+        let mut due = interval(MOVE_PROGRESS_INTERVAL);
         loop {
             tokio::select! {
                 update = updates.recv() => match update {

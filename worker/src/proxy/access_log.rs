@@ -1,11 +1,15 @@
 //! The files of the proxy's access log, and the walk through its requests from the latest to the oldest.
 //!
 //! The latest requests come from the proxy's memory, so they are there at once, and also while the disk is full. A proxy
-//! that is being replaced writes to the same files as its successor.
+//! that is being replaced writes to the same files as its successor, so their lines can be interleaved.
+//!
+//! A proxy is identified by its start time. It numbers its requests consecutively, beginning at that time plus one. A
+//! gap in one proxy's sequence numbers therefore shows how many of its requests were lost.
 
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, OpenOptions};
 use std::io;
+use std::ops::ControlFlow;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -30,9 +34,11 @@ pub struct LogWalk {
     pub dropped: u64,
 }
 
+/// The directory of the access log.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AccessLogFiles {
     directory: PathBuf,
+    /// The node's default log driver, whose limits apply if the swarm sets none.
     node_driver: Option<LogDriver>,
 }
 
@@ -44,21 +50,25 @@ impl AccessLogFiles {
         }
     }
 
-    /// The limits are those of a task's log, except that there always are some.
+    /// Returns how the keeper writes and rotates the log. The limits are the swarm's, or else the node's. Unlike a
+    /// task's log, this one is limited even if neither sets a size.
     pub(super) fn spec(&self, swarm_driver: Option<&LogDriver>) -> LogSpec {
-        let mut configs = swarm_driver
-            .into_iter()
-            .chain(&self.node_driver)
-            .flat_map(LogConfig::parse)
-            .flatten();
-        let limits = configs.find_map(|config| Some((config.file_bytes?, config.files)));
-        let (bytes, max_files) = limits.unwrap_or((ACCESS_LOG_FILE_BYTES, ACCESS_LOG_FILES));
-        LogSpec {
+        let mut spec = LogSpec {
             path: self.directory.join(FILE),
-            max_size: Some(bytes),
-            max_files,
+            max_size: Some(ACCESS_LOG_FILE_BYTES),
+            max_files: ACCESS_LOG_FILES,
             attributes: BTreeMap::new(),
+        };
+        for driver in swarm_driver.into_iter().chain(&self.node_driver) {
+            if let Ok(Some(config)) = LogConfig::parse(driver)
+                && config.file_bytes.is_some()
+            {
+                spec.max_size = config.file_bytes;
+                spec.max_files = config.files;
+                break;
+            }
         }
+        spec
     }
 
     pub(super) fn create(&self) -> io::Result<()> {
@@ -77,39 +87,86 @@ impl AccessLogFiles {
 
     /// Visits the requests that follow the sequence number `after`: those in `recent`, and then the older ones on disk.
     pub(super) async fn walk(&self, recent: Vec<LogEntry>, after: u64, visit: LogVisitor<'_>) -> io::Result<LogWalk> {
-        let mut cursor = None;
-        // The lowest sequence number of each proxy so far.
-        let mut oldest = BTreeMap::new();
-        let mut wants_more = true;
-        let mut step = |entry: LogEntry| {
-            let sequence = entry.sequence;
-            if sequence <= after {
-                return false;
+        let mut walker = Walker::new(after, visit);
+        for entry in recent.into_iter().rev() {
+            if walker.step(entry).is_break() {
+                return Ok(walker.finish());
             }
-            cursor.get_or_insert(sequence);
-            let next = oldest.entry(entry.proxy).or_insert(sequence.saturating_add(1));
-            if sequence < *next {
-                wants_more = visit(entry, *next - sequence - 1);
-                *next = sequence;
-            }
-            wants_more
-        };
-        if recent.into_iter().rev().all(&mut step) {
-            read_log_backwards(&self.directory.join(FILE), &mut |record| {
-                request(&record).is_none_or(&mut step)
-            })
-            .await?;
         }
-        let before = |(proxy, sequence): (&u64, &u64)| (sequence - 1).saturating_sub(after.max(*proxy));
-        let dropped = if wants_more { oldest.iter().map(before).sum() } else { 0 };
-        Ok(LogWalk {
-            cursor: cursor.unwrap_or(after),
-            dropped,
-        })
+        let mut wants_more = |record: LogRecord| match parse_request(&record) {
+            Some(entry) => walker.step(entry).is_continue(),
+            None => true,
+        };
+        read_log_backwards(&self.directory.join(FILE), &mut wants_more).await?;
+        Ok(walker.finish())
     }
 }
 
-fn request(record: &LogRecord) -> Option<LogEntry> {
+/// Passes requests to a visitor from the latest to the oldest, skips duplicates, and counts the missing ones.
+struct Walker<'a> {
+    /// The walk ends at the first request with this sequence number or a lower one.
+    after: u64,
+    visit: LogVisitor<'a>,
+    /// The sequence number of the first request that was visited.
+    latest: Option<u64>,
+    /// The lowest sequence number that was visited of each proxy.
+    oldest_by_proxy: BTreeMap<u64, u64>,
+    visitor_wants_more: bool,
+}
+
+impl<'a> Walker<'a> {
+    fn new(after: u64, visit: LogVisitor<'a>) -> Self {
+        Self {
+            after,
+            visit,
+            latest: None,
+            oldest_by_proxy: BTreeMap::new(),
+            visitor_wants_more: true,
+        }
+    }
+
+    fn step(&mut self, entry: LogEntry) -> ControlFlow<()> {
+        let sequence = entry.sequence;
+        if sequence <= self.after {
+            return ControlFlow::Break(());
+        }
+        self.latest.get_or_insert(sequence);
+        let oldest = self
+            .oldest_by_proxy
+            .entry(entry.proxy)
+            .or_insert(sequence.saturating_add(1));
+        // The files repeat the requests that were visited from memory.
+        let is_new = sequence < *oldest;
+        if is_new {
+            let lost = *oldest - sequence - 1;
+            *oldest = sequence;
+            self.visitor_wants_more = (self.visit)(entry, lost);
+        }
+        if self.visitor_wants_more {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    }
+
+    fn finish(self) -> LogWalk {
+        let mut dropped = 0;
+        // If the visitor has ended the walk, older requests may still be in the files.
+        if self.visitor_wants_more {
+            for (proxy_start, oldest) in self.oldest_by_proxy {
+                let last_unwanted = self.after.max(proxy_start);
+                dropped += (oldest - 1).saturating_sub(last_unwanted);
+            }
+        }
+        LogWalk {
+            cursor: self.latest.unwrap_or(self.after),
+            dropped,
+        }
+    }
+}
+
+/// Returns `None` for the proxy's own messages, which it writes to stderr, and for a malformed line.
+fn parse_request(record: &LogRecord) -> Option<LogEntry> {
     match record.stream {
         OutputStream::Stdout => LogEntry::parse(str::from_utf8(&record.line).ok()?),
         OutputStream::Stderr => None,

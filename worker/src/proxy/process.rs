@@ -23,15 +23,24 @@ use crate::helper_container::Helper;
 /// Below the exec root.
 pub const PROXY_DIRECTORY: &str = "proxy";
 
+/// The current proxy, its predecessors that are still finishing connections, and the listening sockets by port.
 #[derive(Debug)]
 pub(crate) struct Processes {
     helper: Helper,
     pub(super) log: AccessLogFiles,
     listeners: BTreeMap<u16, OwnedFd>,
     current: Option<Current>,
-    /// The containers that must not be used again, and those of them that were told to stop.
-    retired: BTreeMap<ContainerId, bool>,
+    /// The containers that must not be used again.
+    retired: BTreeMap<ContainerId, Retirement>,
     has_others: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Retirement {
+    /// The proxy has yet to be told to stop.
+    Pending,
+    /// The proxy is finishing its connections.
+    Stopping,
 }
 
 #[derive(Debug)]
@@ -68,7 +77,7 @@ impl Processes {
 
     pub(super) fn forget_current(&mut self) {
         if let Some(Current { id, .. }) = self.current.take() {
-            self.retired.insert(id, false);
+            self.retired.insert(id, Retirement::Pending);
             self.has_others = true;
         }
     }
@@ -125,11 +134,11 @@ impl Processes {
         others.retain(|id| self.current.as_ref().is_none_or(|current| current.id != *id));
         self.retired.retain(|id, _| others.contains(id));
         for id in &others {
-            if self.retired.get(id) != Some(&true) {
+            if self.retired.get(id) != Some(&Retirement::Stopping) {
                 self.helper
                     .on_keeper(id, |keeper, id| keeper.stop(id, None, Some(SHUTDOWN_TIME)))
                     .await?;
-                self.retired.insert(id.clone(), true);
+                self.retired.insert(id.clone(), Retirement::Stopping);
             }
         }
         let ports = self.current.as_ref().map(|current| current.ports).unwrap_or_default();

@@ -11,13 +11,13 @@ use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::Instant;
 
 use super::announcer::Announcer;
-use super::backoff::Backoff;
+use super::backoff::JitteredBackoff;
 use super::connect_warning::NoSessionTimer;
 use super::manager_picker::ManagerPicker;
 use super::outgoing::Outgoing;
 use super::stream::{SessionEnd, Stream};
 use crate::csi::ClusterVolumes;
-use crate::limits::{REDIRECTS_MAX, REMOVAL_CONFIRMATIONS, REMOVED_RETRY};
+use crate::limits::{CONFIRMED_REMOVAL_RETRY, REDIRECTS_MAX, REMOVAL_CONFIRMATIONS, UNCONFIRMED_REMOVAL_RETRY};
 use crate::{Authority, Connect, WorkerEvent};
 
 /// Maintains the session with the leader.
@@ -72,9 +72,10 @@ impl Session {
 
     /// Maintains a session until the future is dropped or the driver stops.
     pub(crate) async fn run(mut self) {
-        let mut backoff = Backoff::new();
+        let mut backoff = JitteredBackoff::new();
         let mut no_session = NoSessionTimer::begin(Instant::now());
-        let (mut redirects, mut removals) = (0, 0);
+        let mut redirects = 0;
+        let mut removals = 0;
         loop {
             // A new session clears the stored departure, and the daemon may exit before it has repeated that.
             if self.parts.announcer.has_left() {
@@ -111,7 +112,8 @@ impl Session {
             tracing::info!(manager = %address, reason = &end as &dyn std::error::Error, "no session with the manager");
             if end.is_removal() {
                 // This rejection came from the leader.
-                (redirects, removals) = (0, removals + 1);
+                redirects = 0;
+                removals += 1;
                 if self.handle_removal(removals).await.is_err() {
                     return;
                 }
@@ -146,8 +148,12 @@ impl Session {
             self.parts.input(Input::Assignments(AssignmentDiff::default())).await?;
             self.parts.event(WorkerEvent::Removed).await?;
         }
-        let (soon, late) = REMOVED_RETRY;
-        tokio::time::sleep(if removals < REMOVAL_CONFIRMATIONS { soon } else { late }).await;
+        let delay = if removals < REMOVAL_CONFIRMATIONS {
+            UNCONFIRMED_REMOVAL_RETRY
+        } else {
+            CONFIRMED_REMOVAL_RETRY
+        };
+        tokio::time::sleep(delay).await;
         Ok(())
     }
 

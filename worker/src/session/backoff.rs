@@ -3,28 +3,30 @@
 use std::time::Duration;
 
 use rand::Rng;
+use shoal_backoff::Delays;
 
-use crate::limits::{RECONNECT_FIRST, RECONNECT_MAX};
+use crate::limits::RECONNECT_BACKOFF;
 
 #[derive(Debug)]
-pub(super) struct Backoff {
-    next: Duration,
+pub(super) struct JitteredBackoff {
+    delays: Delays,
 }
 
-impl Backoff {
+impl JitteredBackoff {
     pub(super) fn new() -> Self {
-        Self { next: RECONNECT_FIRST }
+        Self {
+            delays: RECONNECT_BACKOFF.start(),
+        }
     }
 
     /// Resets the delay after a session is established.
     pub(super) fn succeeded(&mut self) {
-        self.next = RECONNECT_FIRST;
+        self.delays.reset();
     }
 
     /// Returns the next delay, between half and all of the current step.
     pub(super) fn next_delay(&mut self) -> Duration {
-        let step = self.next;
-        self.next = (step * 2).min(RECONNECT_MAX);
+        let step = self.delays.advance();
         step.mul_f64(rand::rng().random_range(0.5..=1.0))
     }
 }
@@ -35,11 +37,11 @@ mod tests {
 
     #[test]
     fn delay_grows_to_the_limit_and_resets() {
-        let mut backoff = Backoff::new();
-        assert!((RECONNECT_FIRST / 2..=RECONNECT_FIRST).contains(&backoff.next_delay()));
+        let mut backoff = JitteredBackoff::new();
+        assert!((RECONNECT_BACKOFF.first / 2..=RECONNECT_BACKOFF.first).contains(&backoff.next_delay()));
         let longest = (0..20).map(|_| backoff.next_delay()).max().unwrap();
-        assert!(longest <= RECONNECT_MAX && longest > RECONNECT_FIRST);
+        assert!(longest <= RECONNECT_BACKOFF.longest && longest > RECONNECT_BACKOFF.first);
         backoff.succeeded();
-        assert!(backoff.next_delay() <= RECONNECT_FIRST);
+        assert!(backoff.next_delay() <= RECONNECT_BACKOFF.first);
     }
 }

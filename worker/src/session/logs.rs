@@ -103,7 +103,8 @@ impl LogPublisher {
         if !running.insert(request.id) {
             return;
         }
-        let (source, connect) = (Arc::clone(&self.source), Arc::clone(&self.connect));
+        let source = Arc::clone(&self.source);
+        let connect = Arc::clone(&self.connect);
         publications.spawn(boxed(async move {
             if let Err(error) = publish(source, connect, &request).await {
                 let reason = &error as &dyn std::error::Error;

@@ -13,14 +13,43 @@ use crate::limits::DISK_SPACE_INTERVAL;
 /// Directory of the PSI files. If the kernel has PSI disabled they are missing, and no stalls are reported.
 const PRESSURE: &str = "/proc/pressure";
 
-/// Pressure thresholds: PSI file, averaging window, and the percentage of stalled time at which pressure starts. It
-/// clears below half of that. CPU stalls are normal during a busy minute, whereas memory stalls indicate a real
-/// shortage.
-const LIMITS: [(&str, &str, f64); 3] = [
-    ("cpu", "avg300=", 90.0),
-    ("memory", "avg60=", 10.0),
-    ("io", "avg60=", 60.0),
-];
+/// When the stalls on one resource count as pressure.
+struct StallLimit {
+    /// The name of the resource's PSI file.
+    file: &'static str,
+    /// The prefix of the average to read, which names its window.
+    average: &'static str,
+    /// The percentage of stalled time at which pressure starts. It clears below half of that.
+    percent: f64,
+}
+
+/// CPU stalls are normal during a busy minute, whereas memory stalls indicate a real shortage.
+const CPU_LIMIT: StallLimit = StallLimit {
+    file: "cpu",
+    average: "avg300=",
+    percent: 90.0,
+};
+const MEMORY_LIMIT: StallLimit = StallLimit {
+    file: "memory",
+    average: "avg60=",
+    percent: 10.0,
+};
+const DISK_LIMIT: StallLimit = StallLimit {
+    file: "io",
+    average: "avg60=",
+    percent: 60.0,
+};
+
+impl StallLimit {
+    fn read(&self) -> String {
+        std::fs::read_to_string(Path::new(PRESSURE).join(self.file)).unwrap_or_default()
+    }
+
+    fn is_exceeded(&self, text: &str, was_exceeded: bool) -> bool {
+        let limit = if was_exceeded { self.percent / 2.0 } else { self.percent };
+        stall_percent(text, self.average).is_some_and(|stalled| stalled >= limit)
+    }
+}
 
 /// Percentage of available memory below which memory pressure starts. It clears at twice this value.
 const MEMORY_AVAILABLE_PERCENT_MIN: u64 = 10;
@@ -42,38 +71,36 @@ impl PressureGauge {
 
     /// Returns the current pressure on the first call and whenever it has changed.
     pub(super) fn poll_change(&mut self) -> Option<NodePressure> {
-        let read = |name: &str| std::fs::read_to_string(Path::new(PRESSURE).join(name)).unwrap_or_default();
-        self.evaluate(
-            LIMITS.map(|(name, ..)| read(name)),
-            &std::fs::read_to_string("/proc/meminfo").unwrap_or_default(),
-        )
+        let stalls = [CPU_LIMIT.read(), MEMORY_LIMIT.read(), DISK_LIMIT.read()];
+        let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+        self.evaluate(stalls, &meminfo)
     }
 
-    fn evaluate(&mut self, texts: [String; 3], memory: &str) -> Option<NodePressure> {
+    fn evaluate(&mut self, stalls: [String; 3], meminfo: &str) -> Option<NodePressure> {
+        let [cpu_stalls, memory_stalls, disk_stalls] = stalls;
         let before = self.last_reported.unwrap_or_default();
-        let under_pressure = |index: usize, was_under_pressure: bool| {
-            let (_, span, limit) = LIMITS[index];
-            stall_percent(&texts[index], span)
-                .is_some_and(|share| share >= if was_under_pressure { limit / 2.0 } else { limit })
-        };
-        let least = if before.memory {
+        let available_min = if before.memory {
             2 * MEMORY_AVAILABLE_PERCENT_MIN
         } else {
             MEMORY_AVAILABLE_PERCENT_MIN
         };
+        let is_memory_low = available_memory_percent(meminfo).is_some_and(|available| available < available_min);
         let now = NodePressure {
-            cpu: under_pressure(0, before.cpu),
-            memory: under_pressure(1, before.memory)
-                || available_memory_percent(memory).is_some_and(|left| left < least),
-            disk: under_pressure(2, before.disk),
+            cpu: CPU_LIMIT.is_exceeded(&cpu_stalls, before.cpu),
+            memory: MEMORY_LIMIT.is_exceeded(&memory_stalls, before.memory) || is_memory_low,
+            disk: DISK_LIMIT.is_exceeded(&disk_stalls, before.disk),
             disk_space: *self.is_disk_full.borrow(),
         };
-        (self.last_reported.replace(now) != Some(now)).then_some(now)
+        if self.last_reported == Some(now) {
+            return None;
+        }
+        self.last_reported = Some(now);
+        Some(now)
     }
 }
 
-/// Keeps `is_full` and `latest` up to date until the future is dropped. It runs apart from the session, because a busy disk must not
-/// delay a heartbeat.
+/// Keeps `is_full` and `latest` up to date until the future is dropped. It runs apart from the session, because a busy
+/// disk must not delay a heartbeat.
 pub(crate) async fn watch_disks(data_root: PathBuf, is_full: watch::Sender<bool>, latest: watch::Sender<Vec<Disk>>) {
     loop {
         let root = data_root.clone();

@@ -32,7 +32,7 @@ use super::outgoing::PendingReports;
 use super::pressure::PressureGauge;
 use crate::csi::NodePlugins;
 use crate::limits::{
-    ASSIGNMENT_BYTES_MAX, FRAME_QUEUE_CAPACITY, HEARTBEAT_DEFAULT, HEARTBEAT_RANGE, HEARTBEATS_MISSED,
+    ASSIGNMENT_BYTES_MAX, FRAME_QUEUE_CAPACITY, HEARTBEAT_DEFAULT, HEARTBEAT_MAX, HEARTBEAT_MIN, HEARTBEATS_MISSED,
     REGISTER_TIMEOUT, SILENT_LEADER_TIMEOUT,
 };
 use crate::{Authority, WorkerEvent};
@@ -97,8 +97,9 @@ pub(super) struct Stream {
     /// When the session ends without another frame, because the leader's host has stopped answering probes.
     reply_due: Option<Instant>,
     period: Duration,
-    /// For each heartbeat in flight, the last report and announcement that were sent. Its reply acknowledges both.
-    heartbeats: VecDeque<(Option<u64>, u64)>,
+    /// The heartbeats that have no reply yet, oldest first.
+    heartbeats: VecDeque<SentHeartbeat>,
+    /// The sequence number of the last task report that was sent.
     last_report: Option<u64>,
     /// The last revision that was reported as applied.
     applied: u64,
@@ -120,6 +121,14 @@ pub(super) struct Stream {
     pressure: PressureGauge,
     /// Marked as changed until this session has sent the current value.
     local_volumes: watch::Receiver<VolumeReport>,
+}
+
+/// What had been sent up to a heartbeat. The reply to the heartbeat acknowledges it.
+struct SentHeartbeat {
+    /// The sequence number of the last task report.
+    report: Option<u64>,
+    /// The number of the last announcement.
+    announcement: u64,
 }
 
 impl Stream {
@@ -201,12 +210,16 @@ impl Stream {
         let mut next_heartbeat = Instant::now() + self.period;
         let mut last_received = Instant::now();
         let mut tunnel_keys = parts.tunnel_keys.clone();
-        let (registered_keys, routes) = (self.registered_keys.clone(), self.routes.clone());
+        let registered_keys = self.registered_keys.clone();
+        let routes = self.routes.clone();
         let mut other_routes = std::pin::pin!(host_routes_changed_from(&routes));
-        let (mut plugins, mut released) = (self.plugins.clone(), parts.volumes.released());
+        let mut plugins = self.plugins.clone();
+        let mut released = parts.volumes.released();
         released.mark_changed();
-        let (mut hostname, mut announcements) = (self.hostname.clone(), self.announcer.subscribe());
-        let (mut peer_address, registered_address) = (parts.peer_address.clone(), self.peer_address.clone());
+        let mut hostname = self.hostname.clone();
+        let mut announcements = self.announcer.subscribe();
+        let mut peer_address = parts.peer_address.clone();
+        let registered_address = self.peer_address.clone();
         let mut local_volumes = self.local_volumes.clone();
         local_volumes.mark_changed();
         let mut load = parts.load.subscribe();
@@ -234,7 +247,7 @@ impl Stream {
                 pending = parts.outgoing.take() => self.send_pending(pending).await,
                 () = tokio::time::sleep_until(next_heartbeat) => {
                     next_heartbeat = Instant::now() + self.period;
-                    self.send_heartbeat(0).await
+                    self.send_heartbeat(NO_RENEWAL).await
                 }
                 () = tokio::time::sleep_until(deadline) => Err(SessionEnd::Timeout),
                 // These are sent only at registration, so a change ends the session.
@@ -270,30 +283,30 @@ impl Stream {
         let released = parts.volumes.released().borrow().clone();
         self.send_released(&released).await?;
         self.announced = announcement;
-        self.send_heartbeat(0).await
+        self.send_heartbeat(NO_RENEWAL).await
     }
 
-    /// Sends a heartbeat. A nonzero `lease` also requests that lease renewal.
+    /// Sends a heartbeat, which also requests the lease renewal with the number `lease`, unless that is [`NO_RENEWAL`].
     async fn send_heartbeat(&mut self, lease: u64) -> Result<(), SessionEnd> {
-        if let Some(model::NodePressure {
-            cpu,
-            memory,
-            disk,
-            disk_space,
-        }) = self.pressure.poll_change()
-        {
-            send(
-                &self.frames,
-                ToManager::Pressure(Pressure {
-                    cpu,
-                    memory,
-                    disk,
-                    disk_space,
-                }),
-            )
-            .await?;
+        if let Some(pressure) = self.pressure.poll_change() {
+            let model::NodePressure {
+                cpu,
+                memory,
+                disk,
+                disk_space,
+            } = pressure;
+            let pressure = Pressure {
+                cpu,
+                memory,
+                disk,
+                disk_space,
+            };
+            send(&self.frames, ToManager::Pressure(pressure)).await?;
         }
-        self.heartbeats.push_back((self.last_report, self.announced.number));
+        self.heartbeats.push_back(SentHeartbeat {
+            report: self.last_report,
+            announcement: self.announced.number,
+        });
         let departure = self.announced.departure.into();
         let heartbeat = Heartbeat {
             lease,
@@ -336,7 +349,7 @@ impl Stream {
                 if reply.time_ns > 0 {
                     self.ahead_ns_max = Some(wall_clock_ns().saturating_sub(reply.time_ns));
                 }
-                let Some((report, announcement)) = self.heartbeats.pop_front() else {
+                let Some(SentHeartbeat { report, announcement }) = self.heartbeats.pop_front() else {
                     return Ok(());
                 };
                 self.announcer.acknowledge(announcement);
@@ -346,7 +359,7 @@ impl Stream {
                 }
             }
             FromManager::Renewed(renewed) => parts.input(Input::LeaseRenewed { number: renewed.lease }).await,
-            FromManager::ImagePlan(it) => parts.input(Input::ImagePlan(codec::decode(&it.plan)?)).await,
+            FromManager::ImagePlan(frame) => parts.input(Input::ImagePlan(codec::decode(&frame.plan)?)).await,
             FromManager::Cluster(cluster) => handle_cluster_update(cluster, parts, manager_picker).await,
             FromManager::Logs(wanted) => {
                 parts.request_logs(codec::decode(&wanted.request)?);
@@ -403,45 +416,10 @@ impl Stream {
         if let Some(lease) = pending.renewal {
             self.send_heartbeat(lease).await?;
         }
-        let (sequence, applied) = (pending.sequence, pending.applied);
+        let sequence = pending.sequence;
+        let applied = pending.applied;
         if let Some(faults) = &pending.path_faults {
-            let kinds = [
-                &faults.unreachable,
-                &faults.low_mtu,
-                &faults.bad_checksum,
-                &faults.tcp_black_hole,
-                &faults.tunnel_unreachable,
-                &faults.on_fallback_port,
-            ];
-            let [
-                silent_ids,
-                narrow_ids,
-                garbled_ids,
-                stalled_ids,
-                unsealed_ids,
-                detoured_ids,
-            ] = kinds.map(|hosts| hosts.iter().map(ToString::to_string).collect());
-            let taken_ports = faults.ports_in_use.iter().cloned().collect();
-            let faults = PathFaults {
-                unreachable_ids: silent_ids,
-                low_mtu_ids: narrow_ids,
-                bad_checksum_ids: garbled_ids,
-                tcp_black_hole_ids: stalled_ids,
-                fallback_port_ids: detoured_ids,
-                daemon_away_ids: faults.daemon_away.iter().map(ToString::to_string).collect(),
-                software_checksums: faults.software_checksums,
-                tunnel_unreachable_ids: unsealed_ids,
-                ports_in_use: taken_ports,
-                tunnel_filtered: faults.tunnel_filtered,
-            };
-            send(&self.frames, ToManager::PathFaults(faults)).await?;
-        }
-        let faults = pending.path_faults.as_ref().zip(self.leader);
-        let is_leader_silent = faults.is_some_and(|(it, leader)| it.unreachable.contains(&leader));
-        // Each session repeats the report. A reply that queues behind its first assignments would end every one.
-        if is_leader_silent && self.applied > 0 {
-            self.reply_due.get_or_insert(Instant::now() + SILENT_LEADER_TIMEOUT);
-            self.send_heartbeat(0).await?;
+            self.send_path_faults(faults).await?;
         }
         if let Some(verification) = &pending.verified {
             let verification = codec::encode(verification)?.into();
@@ -452,36 +430,19 @@ impl Stream {
             send(&self.frames, ToManager::Attachments(Attachments { requests: specs })).await?;
         }
         // A report that the core made for the previous leader would make an older one end the session.
-        if let Some(report) = pending
-            .images
-            .as_ref()
-            .filter(|_| self.leader_version >= FormatVersion::V5)
+        if let Some(report) = &pending.images
+            && self.leader_version >= FormatVersion::V5
         {
-            send(
-                &self.frames,
-                ToManager::Images(Images {
-                    report: codec::encode(report)?.into(),
-                }),
-            )
-            .await?;
+            let report = codec::encode(report)?.into();
+            send(&self.frames, ToManager::Images(Images { report })).await?;
         }
         if let Some(reports) = &pending.moves {
-            send(
-                &self.frames,
-                ToManager::Moves(MoveStatuses {
-                    reports: codec::encode(reports)?.into(),
-                }),
-            )
-            .await?;
+            let reports = codec::encode(reports)?.into();
+            send(&self.frames, ToManager::Moves(MoveStatuses { reports })).await?;
         }
         if let Some(reports) = &pending.data_jobs {
-            send(
-                &self.frames,
-                ToManager::DataJobs(DataJobStatuses {
-                    reports: codec::encode(reports)?.into(),
-                }),
-            )
-            .await?;
+            let reports = codec::encode(reports)?.into();
+            send(&self.frames, ToManager::DataJobs(DataJobStatuses { reports })).await?;
         }
         if pending.has_reports() {
             let reports = codec::encode(&pending.reports())?.into();
@@ -494,24 +455,53 @@ impl Stream {
         }
     }
 
+    /// Reports the faults. If the leader's own host is unreachable, also gives the leader a short time to answer.
+    async fn send_path_faults(&mut self, faults: &model::PathFaults) -> Result<(), SessionEnd> {
+        send(&self.frames, ToManager::PathFaults(path_faults_frame(faults))).await?;
+        let is_leader_silent = self.leader.is_some_and(|leader| faults.unreachable.contains(&leader));
+        // Each new session repeats this report. Before it has applied assignments, the reply could queue behind them,
+        // and the short timeout would end every session.
+        if is_leader_silent && self.applied > 0 {
+            self.reply_due.get_or_insert(Instant::now() + SILENT_LEADER_TIMEOUT);
+            self.send_heartbeat(NO_RENEWAL).await?;
+        }
+        Ok(())
+    }
+
     async fn send_applied(&mut self, revision: u64) -> Result<(), SessionEnd> {
         self.applied = revision;
         let busy_task_ids = self.open_requests.borrow().iter().map(ToString::to_string).collect();
-        send(
-            &self.frames,
-            ToManager::Applied(Applied {
-                revision,
-                busy_task_ids,
-            }),
-        )
-        .await
+        let applied = Applied {
+            revision,
+            busy_task_ids,
+        };
+        send(&self.frames, ToManager::Applied(applied)).await
     }
 
     fn set_period(&mut self, milliseconds: u64) {
         if milliseconds > 0 {
-            self.period = Duration::from_millis(milliseconds).clamp(HEARTBEAT_RANGE.0, HEARTBEAT_RANGE.1);
+            self.period = Duration::from_millis(milliseconds).clamp(HEARTBEAT_MIN, HEARTBEAT_MAX);
         }
     }
+}
+
+fn path_faults_frame(faults: &model::PathFaults) -> PathFaults {
+    PathFaults {
+        unreachable_ids: id_texts(&faults.unreachable),
+        low_mtu_ids: id_texts(&faults.low_mtu),
+        bad_checksum_ids: id_texts(&faults.bad_checksum),
+        tcp_black_hole_ids: id_texts(&faults.tcp_black_hole),
+        fallback_port_ids: id_texts(&faults.on_fallback_port),
+        daemon_away_ids: id_texts(&faults.daemon_away),
+        software_checksums: faults.software_checksums,
+        tunnel_unreachable_ids: id_texts(&faults.tunnel_unreachable),
+        ports_in_use: faults.ports_in_use.iter().cloned().collect(),
+        tunnel_filtered: faults.tunnel_filtered,
+    }
+}
+
+fn id_texts(nodes: &BTreeSet<NodeId>) -> Vec<String> {
+    nodes.iter().map(ToString::to_string).collect()
 }
 
 /// Applies a cluster update from the manager and forwards it to the node.
@@ -555,6 +545,9 @@ fn wall_clock_ns() -> i64 {
 fn status_error(status: tonic::Status) -> SessionEnd {
     SessionEnd::Status(Box::new(status))
 }
+
+/// The lease number of a heartbeat that requests no renewal.
+const NO_RENEWAL: u64 = 0;
 
 /// Metadata key in which a follower's rejection gives the leader's address.
 const LEADER_METADATA: &str = "shoal-leader";

@@ -13,22 +13,23 @@ use tokio::signal::unix::{SignalKind, signal};
 pub fn run_tunnel(socket: &Path) -> io::Result<()> {
     // Other processes of this user must not read the keys.
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?
-        .block_on(async {
-            let mut terminate = signal(SignalKind::terminate())?;
-            tokio::select! {
-                _ = terminate.recv() => Ok(()),
-                failed = serve(UnixListener::bind(socket)?) => failed,
-            }
-        })
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let mut terminate = signal(SignalKind::terminate())?;
+        tokio::select! {
+            _ = terminate.recv() => Ok(()),
+            failed = serve(UnixListener::bind(socket)?) => failed,
+        }
+    })
 }
 
+/// A daemon first sends the descriptors, and then requests. The first setup starts the tunnel, and each reply is its
+/// status.
 async fn serve(listener: UnixListener) -> io::Result<()> {
     let mut tunnel: Option<Tunnel> = None;
     loop {
-        let mut channel = Channel(listener.accept().await?.0);
+        let (stream, _) = listener.accept().await?;
+        let mut channel = Channel(stream);
         // A daemon may be killed at any point, so a broken connection is no failure.
         let mut descriptors = channel.receive_descriptors().await.unwrap_or_default();
         while channel.next_tag().await.is_ok()

@@ -6,7 +6,7 @@ use shoal_engine::events::now;
 use shoal_proto::grpc::Departure;
 use shoal_worker_core::StateUpdate;
 
-use super::{Membership, Request, WorkerHandle};
+use super::{Membership, MembershipRequest, WorkerHandle};
 use crate::WorkerError;
 use crate::executor::{TaskShutdown, chain, task_of};
 use crate::state::StateFiles;
@@ -21,8 +21,9 @@ impl WorkerHandle {
     /// Announces a host shutdown, takes the tasks out of load balancing, stops all containers and unpublishes the
     /// cluster volumes. Needs no manager. No container starts afterwards, until the daemon is restarted.
     pub async fn shut_down_host(&self) -> Result<(), WorkerError> {
-        let (containers, volumes) = (&self.parts.containers, &self.parts.cluster_volumes);
-        let tasks = self.send_request(Request::ShutDown).await?;
+        let containers = &self.parts.containers;
+        let volumes = &self.parts.cluster_volumes;
+        let tasks = self.send_request(MembershipRequest::ShutDown).await?;
         containers.begin_shutdown();
         let stop_tasks = async {
             match tasks {
@@ -69,9 +70,9 @@ impl Membership {
         }
         let state = StateFiles::open(&self.config.data_root, &self.config.exec_root)?;
         let mut saved = state.load()?;
-        owned
-            .into_iter()
-            .for_each(|(_, key, _)| saved.interrupt(task_of(key), now()));
+        for (_, key, _) in owned {
+            saved.interrupt(task_of(key), now());
+        }
         let update = StateUpdate {
             assignments: None,
             ended: Some(saved.ended),

@@ -160,7 +160,8 @@ fn a_volume_with_options_is_mounted_while_containers_use_it() {
                 "/data",
             )
         };
-        let (mut serving, mut bad_device) = (task(1, &["serve"], None), task(2, &["serve"], None));
+        let mut serving = task(1, &["serve"], None);
+        let mut bad_device = task(2, &["serve"], None);
         spec(&mut serving).mounts = vec![with_options("fast", options("tmpfs", "size=1m"))];
         spec(&mut bad_device).mounts = vec![with_options("", options("/no/such/path", "bind"))];
         let (worker, mut leader) = start_worker(&host, &set(&[&serving, &bad_device])).await;
@@ -277,7 +278,10 @@ fn health_checks_execs_and_stats_work_on_the_bridge() {
         assert_eq!(sample.interfaces.keys().collect::<Vec<_>>(), ["eth0"]);
         let processes = containers.processes(&id).await.unwrap();
         assert_eq!(
-            processes.iter().map(|one| one.command.as_str()).collect::<Vec<_>>(),
+            processes
+                .iter()
+                .map(|process| process.command.as_str())
+                .collect::<Vec<_>>(),
             ["/probe serve"]
         );
         with_timeout(worker.handle.leave_swarm()).await.unwrap();
@@ -328,18 +332,18 @@ fn a_hundred_containers_start_and_are_removed() {
     in_namespace(async {
         let host = TestHost::new().await;
         let mut tasks: Vec<TaskAssignment> = (1..=100).map(|n| task(n, &["serve"], None)).collect();
-        tasks
-            .iter_mut()
-            .for_each(|assigned| spec(assigned).mounts = vec![scratch()]);
+        for assigned in tasks.iter_mut() {
+            spec(assigned).mounts = vec![scratch()];
+        }
         let start = std::time::Instant::now();
         let (worker, mut leader) = start_worker(&host, &set(&tasks.iter().collect::<Vec<_>>())).await;
         for n in 1..=100 {
             with_timeout(leader.until(n, TaskState::Running)).await;
         }
         let started = start.elapsed();
-        tasks
-            .iter_mut()
-            .for_each(|assigned| assigned.task.desired = TaskState::Shutdown);
+        for assigned in tasks.iter_mut() {
+            assigned.task.desired = TaskState::Shutdown;
+        }
         leader.send_assignments(&set(&tasks.iter().collect::<Vec<_>>())).await;
         for n in 1..=100 {
             with_timeout(leader.until(n, TaskState::Shutdown)).await;

@@ -25,9 +25,9 @@ fn frame(start: u64) -> Frame {
 }
 
 fn append(store: &mut Store, since: u64, seconds: u64) {
-    (since..since + seconds)
-        .step_by(15)
-        .for_each(|start| store.append(&frame(start)).unwrap());
+    for start in (since..since + seconds).step_by(15) {
+        store.append(&frame(start)).unwrap();
+    }
 }
 
 /// Counts the frames of a day from `since`, at each resolution.
@@ -43,7 +43,7 @@ fn counts(store: &Store, since: u64) -> [u64; 3] {
                 },
             )
             .iter()
-            .map(|it| it.restarts)
+            .map(|sample| sample.restarts)
             .sum()
     })
 }
@@ -96,7 +96,7 @@ fn a_week_is_kept_in_files_that_stop_growing() {
     for (age, step) in [(12_600, 15), (12_615, 60), (42 * 3600, 60), (43 * 3600, 600)] {
         let grid = Grid::covering(now - age, now - age + 600, now, 360);
         assert!(
-            grid.step == step && store.query("web", grid).iter().all(|it| it.seconds == step),
+            grid.step == step && store.query("web", grid).iter().all(|sample| sample.seconds == step),
             "{grid:?}"
         );
     }
@@ -255,5 +255,8 @@ fn the_format_is_stable() {
     );
     assert_eq!(sample.encode(), "15,2,3,4,5,6,7,8,9,10,11,12,13,14,1,,90,10");
     let bounds = [1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
-    assert_eq!([sample, Sample::default()].map(|it| it.latency_p95(bounds)), [7.5, 0.0]);
+    assert_eq!(
+        [sample, Sample::default()].map(|sample| sample.latency_p95(bounds)),
+        [7.5, 0.0]
+    );
 }

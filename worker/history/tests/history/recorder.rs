@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use shoal_fs::disk::space::Disk;
 use shoal_history::{
-    ContainerReading, Frame, NODE_SERIES, Reading, Recorder, RouteReading, Sample, route_series, service_series,
+    ContainerReading, Frame, NODE_SERIES, ProxyReading, Reading, Recorder, RouteReading, Sample, route_series,
+    service_series,
 };
 use shoal_proto::model::{HealthReport, Timestamp, Workload};
 
@@ -13,14 +14,14 @@ use crate::{START, service};
 const GIB: u64 = 1 << 30;
 
 /// A host with one task of a service that has one route.
-struct Host {
+struct TestHost {
     recorder: Recorder,
     reading: Reading,
     task: ContainerReading,
     route: RouteReading,
 }
 
-impl Host {
+impl TestHost {
     fn new() -> Self {
         let disk = Disk {
             path: "/data".into(),
@@ -63,7 +64,7 @@ impl Host {
     fn read(&mut self) -> Option<Frame> {
         let served = (self.route.totals.requests() > 0).then(|| self.route.clone());
         let mut reading = Reading {
-            routes: Some(Ok(Vec::from_iter(served))),
+            proxy: ProxyReading::Routes(Vec::from_iter(served)),
             ..self.reading.clone()
         };
         reading.containers.push(self.task.clone());
@@ -97,7 +98,7 @@ impl Host {
 
 #[test]
 fn counters_count_once_through_new_tasks_daemons_and_proxies() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     let requests = |frame: Frame| {
         frame
             .series
@@ -137,7 +138,7 @@ fn counters_count_once_through_new_tasks_daemons_and_proxies() {
 
 #[test]
 fn kills_count_once_and_are_reported_for_half_an_hour() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     let kills = |frame: Frame| frame.series[NODE_SERIES].oom_kills;
     // No reading has seen this service.
     host.recorder
@@ -155,7 +156,7 @@ fn kills_count_once_and_are_reported_for_half_an_hour() {
     assert_eq!(kills(host.tick()), 2);
     host.restart_daemon();
     assert_eq!(
-        Vec::from_iter(host.run(119, |_| ()).out_of_memory.iter().map(|it| it.count)),
+        Vec::from_iter(host.run(119, |_| ()).out_of_memory.iter().map(|kills| kills.count)),
         [3]
     );
     assert_eq!(host.run(1, |_| ()), HealthReport::default());
@@ -163,12 +164,12 @@ fn kills_count_once_and_are_reported_for_half_an_hour() {
 
 #[test]
 fn memory_and_throttling_have_hysteresis_and_steady_figures() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     let mut near_limit = |used| {
-        host.run(1, |it| it.task.totals.memory_peak = used)
+        host.run(1, |host| host.task.totals.memory_peak = used)
             .near_memory_limit
             .first()
-            .map(|it| it.1)
+            .map(|entry| entry.1)
     };
     assert_eq!(
         [90, 92, 95, 86, 84].map(&mut near_limit),
@@ -186,7 +187,7 @@ fn memory_and_throttling_have_hysteresis_and_steady_figures() {
 
 #[test]
 fn a_route_needs_several_errors_and_a_restart_does_not_clear_it() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     assert_eq!(host.run(2, |host| host.serve(1, 1)), HealthReport::default());
     let failing = host.run(1, |host| host.serve(1, 1));
     assert_eq!(failing.failing_routes[0].error_percent, 100);
@@ -201,13 +202,13 @@ fn a_route_needs_several_errors_and_a_restart_does_not_clear_it() {
 
 #[test]
 fn a_disk_is_reported_if_it_will_be_full_within_a_day_or_is_nearly_full() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.reading.disks[0].available_bytes = 20 * GIB;
     assert_eq!(
         host.run(1440, |host| host.reading.disks[0].available_bytes -= GIB / 2400),
         HealthReport::default()
     );
-    let fill = |host: &mut Host| host.reading.disks[0].available_bytes -= GIB / 240;
+    let fill = |host: &mut TestHost| host.reading.disks[0].available_bytes -= GIB / 240;
     let filling = host.run(1440, fill);
     assert!(
         filling.filling_disks[0]
@@ -218,7 +219,7 @@ fn a_disk_is_reported_if_it_will_be_full_within_a_day_or_is_nearly_full() {
     host.restart_daemon();
     assert_eq!(host.run(100, |_| ()), filling);
     assert_eq!(host.run(40, |_| ()), HealthReport::default());
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     let low = host.run(1, |host| host.reading.disks[0].available_bytes = 9 * GIB);
     assert_eq!(
         (low.filling_disks[0].used_percent, low.filling_disks[0].hours_left),

@@ -26,8 +26,46 @@ pub(super) struct Batcher<'a> {
 /// The manager has ended the call.
 struct CallEnded;
 
-/// A task's log record or read error.
-type Item = (TaskId, Result<LogRecord, ContainerError>);
+/// A task's log record, or the error that interrupted its log.
+struct Item {
+    task: TaskId,
+    record: Result<LogRecord, ContainerError>,
+}
+
+impl Item {
+    fn time(&self) -> Option<Timestamp> {
+        self.record.as_ref().ok().map(|record| record.time)
+    }
+}
+
+/// When the containers of a request are listed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Listing {
+    /// At the start. Only this listing includes archived logs, and only its logs are cut to a tail or resumed.
+    Initial,
+    /// After a container may have been created.
+    Later,
+}
+
+/// One log in a merge by time.
+struct MergingLog {
+    next: Item,
+    rest: BoxStream<'static, Item>,
+    /// If the log is followed: its last record when the merge began.
+    end: Option<LogRecord>,
+}
+
+impl MergingLog {
+    fn sort_key(&self) -> (Option<Timestamp>, TaskId) {
+        (self.next.time(), self.next.task)
+    }
+
+    /// Returns whether the merge ends for this log with its next item.
+    fn is_at_end(&self) -> bool {
+        let Some(end) = &self.end else { return false };
+        self.next.time() > Some(end.time) || self.next.record.as_ref().ok() == Some(end)
+    }
+}
 
 impl<'a> Batcher<'a> {
     pub(super) fn new(source: Arc<dyn LogSource>, request: &'a LogRequest) -> Self {
@@ -54,20 +92,17 @@ impl<'a> Batcher<'a> {
 
     async fn send_batches(&mut self, batches: &mpsc::Sender<LogBatch>) -> Result<(), CallEnded> {
         // Send an empty batch immediately to show that this node is responding.
-        send_batch(
-            batches,
-            LogBatch {
-                request_id: self.request.id.0,
-                ..LogBatch::default()
-            },
-        )
-        .await?;
+        let opening = LogBatch {
+            request_id: self.request.id.0,
+            ..LogBatch::default()
+        };
+        send_batch(batches, opening).await?;
         // Subscribe before listing so that a container created in between is not missed.
         let mut creations = self.source.container_creations();
         if self.request.options.ordered {
             self.send_in_order(batches).await?;
         } else {
-            self.open_unread(true).await;
+            self.open_unread(Listing::Initial).await;
         }
         while !self.is_over() {
             tokio::select! {
@@ -77,37 +112,38 @@ impl<'a> Batcher<'a> {
                         send_batch(batches, self.batch(item)).await?;
                     }
                 }
-                Some(()) = creations.next(), if self.request.options.follow => self.open_unread(false).await,
+                Some(()) = creations.next(), if self.request.options.follow => self.open_unread(Listing::Later).await,
             }
         }
-        send_batch(
-            batches,
-            LogBatch {
-                last: true,
-                ..LogBatch::default()
-            },
-        )
-        .await
+        let closing = LogBatch {
+            last: true,
+            ..LogBatch::default()
+        };
+        send_batch(batches, closing).await
     }
 
     /// Returns whether no more lines can arrive. A task has only one container, but a service can always get another.
     fn is_over(&self) -> bool {
-        let is_one = matches!(self.request.target, LogTarget::Task(_)) && !self.opened.is_empty();
-        self.items.is_empty() && (is_one || !self.request.options.follow)
+        let is_only_container_open = matches!(self.request.target, LogTarget::Task(_)) && !self.opened.is_empty();
+        let may_open_more = self.request.options.follow && !is_only_container_open;
+        self.items.is_empty() && !may_open_more
     }
 
-    /// Opens the logs of containers that are not open yet. `first` is set for the initial listing.
-    async fn open_unread(&mut self, first: bool) {
-        for (container, task) in self.unread(first).await {
-            let lines = open(&*self.source, &container, task, self.query(task, first)).await;
+    /// Opens the logs of containers that are not open yet.
+    async fn open_unread(&mut self, listing: Listing) {
+        for (container, task) in self.unread(listing).await {
+            let lines = open(&*self.source, &container, task, self.query(task, listing)).await;
             self.items.push(lines);
         }
     }
 
-    async fn unread(&mut self, first: bool) -> Vec<(String, TaskId)> {
+    /// Returns the containers whose logs are not open yet, with their tasks, and marks them as open.
+    async fn unread(&mut self, listing: Listing) -> Vec<(String, TaskId)> {
         let target = self.request.target;
         let mut found = Vec::new();
-        if first && let Some(service) = &self.request.options.archive {
+        if listing == Listing::Initial
+            && let Some(service) = &self.request.options.archive
+        {
             for name in self.source.all_tasks().await {
                 let Some(task) = name.rsplit('.').next().and_then(|id| id.parse().ok()) else {
                     continue;
@@ -128,74 +164,71 @@ impl<'a> Batcher<'a> {
 
     /// Merges the lines that exist now by their times. A log that is followed joins `items` after its last such line.
     async fn send_in_order(&mut self, batches: &mpsc::Sender<LogBatch>) -> Result<(), CallEnded> {
-        let key = |item: &Item| (time(item), item.0);
-        let mut heads = BTreeMap::new();
-        for (container, task) in self.unread(true).await {
-            let query = self.query(task, true);
-            let mut end = None;
-            if query.follow {
-                let last = LogQuery {
-                    follow: false,
-                    tail: Some(query.tail.unwrap_or(1).min(1)),
-                    ..query.clone()
-                };
-                end = open(&*self.source, &container, task, last)
-                    .await
-                    .next()
-                    .await
-                    .and_then(|(_, record)| record.ok());
-            }
-            let mut lines = open(&*self.source, &container, task, query).await;
+        let mut logs = BTreeMap::new();
+        for (container, task) in self.unread(Listing::Initial).await {
+            let query = self.query(task, Listing::Initial);
+            let end = if query.follow {
+                last_record(&*self.source, &container, task, &query).await
+            } else {
+                None
+            };
+            let mut rest = open(&*self.source, &container, task, query).await;
             if end.is_none() && self.request.options.follow {
-                self.items.push(lines);
-            } else if let Some(head) = lines.next().await {
-                heads.insert(key(&head), (head, lines, end));
+                self.items.push(rest);
+            } else if let Some(next) = rest.next().await {
+                let log = MergingLog { next, rest, end };
+                logs.insert(log.sort_key(), log);
             }
         }
         let mut batch = LogBatch::default();
         let mut bytes = 0;
-        while let Some(((time, _), (head, mut lines, end))) = heads.pop_first() {
-            let is_last = end
-                .as_ref()
-                .is_some_and(|end| time > Some(end.time) || head.1.as_ref().ok() == Some(end));
-            bytes += add(&mut batch, head);
+        while let Some((_, mut log)) = logs.pop_first() {
+            let is_at_end = log.is_at_end();
+            bytes += add(&mut batch, log.next);
             if bytes >= LOG_BATCH_BYTES {
                 send_batch(batches, std::mem::take(&mut batch)).await?;
                 bytes = 0;
             }
-            if is_last {
-                self.items.push(lines);
-            } else if let Some(head) = lines.next().await {
-                heads.insert(key(&head), (head, lines, end));
+            if is_at_end {
+                self.items.push(log.rest);
+            } else if let Some(next) = log.rest.next().await {
+                log.next = next;
+                logs.insert(log.sort_key(), log);
             }
         }
-        send_batch(
-            batches,
-            LogBatch {
-                caught_up: true,
-                ..batch
-            },
-        )
-        .await
+        batch.caught_up = true;
+        send_batch(batches, batch).await
     }
 
-    fn query(&self, task: TaskId, first: bool) -> LogQuery {
+    fn query(&self, task: TaskId, listing: Listing) -> LogQuery {
         let options = &self.request.options;
-        let resume = self.request.resume.as_ref().filter(|_| first);
-        let from = resume.and_then(|resume| match resume.after.get(&task) {
-            Some(last) => Some(Timestamp(last.0.saturating_add(1))),
-            // The tail has moved since the request began.
-            None if options.follow && options.tail.is_some() => Some(resume.started_at),
-            None => None,
-        });
+        let (from, tail) = match listing {
+            Listing::Initial => match self.resume_time(task) {
+                Some(from) => (Some(from), None),
+                None => (None, options.tail),
+            },
+            Listing::Later => (None, None),
+        };
         LogQuery {
             follow: options.follow,
             stdout: options.stdout,
             stderr: options.stderr,
             since: options.since.max(from),
             until: options.until,
-            tail: options.tail.filter(|_| first && from.is_none()),
+            tail,
             grep: self.pattern.clone(),
+        }
+    }
+
+    /// Returns the time from which a task's lines are still needed, if the request continues an interrupted one.
+    fn resume_time(&self, task: TaskId) -> Option<Timestamp> {
+        let options = &self.request.options;
+        let resume = self.request.resume.as_ref()?;
+        match resume.after.get(&task) {
+            Some(last) => Some(Timestamp(last.0.saturating_add(1))),
+            // The tail has moved since the request began.
+            None if options.follow && options.tail.is_some() => Some(resume.started_at),
+            None => None,
         }
     }
 
@@ -224,15 +257,33 @@ async fn open(source: &dyn LogSource, container: &str, task: TaskId, query: LogQ
         record
     };
     match source.lines(container, query).await {
-        Ok(lines) => lines.map(move |line| (task, line.map(&with_name))).boxed(),
+        Ok(lines) => lines
+            .map(move |line| Item {
+                task,
+                record: line.map(&with_name),
+            })
+            .boxed(),
         // The container and its log were removed after it was listed.
         Err(ContainerError::NotFound(_)) => empty().boxed(),
-        Err(error) => once(async move { (task, Err(error)) }).boxed(),
+        Err(error) => once(async move {
+            Item {
+                task,
+                record: Err(error),
+            }
+        })
+        .boxed(),
     }
 }
 
-fn time((_, outcome): &Item) -> Option<Timestamp> {
-    outcome.as_ref().ok().map(|record| record.time)
+/// Returns the last record that the query selects now.
+async fn last_record(source: &dyn LogSource, container: &str, task: TaskId, query: &LogQuery) -> Option<LogRecord> {
+    let last = LogQuery {
+        follow: false,
+        tail: Some(query.tail.unwrap_or(1).min(1)),
+        ..query.clone()
+    };
+    let mut lines = open(source, container, task, last).await;
+    lines.next().await?.record.ok()
 }
 
 async fn send_batch(batches: &mpsc::Sender<LogBatch>, batch: LogBatch) -> Result<(), CallEnded> {
@@ -240,9 +291,9 @@ async fn send_batch(batches: &mpsc::Sender<LogBatch>, batch: LogBatch) -> Result
 }
 
 /// Adds an item and returns its approximate size in bytes.
-fn add(batch: &mut LogBatch, (task, outcome): Item) -> usize {
-    let task_id = task.to_string();
-    match outcome {
+fn add(batch: &mut LogBatch, item: Item) -> usize {
+    let task_id = item.task.to_string();
+    match item.record {
         Ok(record) => {
             let details: usize = record.details.iter().map(|(key, value)| key.len() + value.len()).sum();
             let bytes = LINE_BYTES + record.line.len() + details;

@@ -27,13 +27,13 @@ type ContainerLog = (TaskId, Option<mpsc::Receiver<i64>>);
 
 /// Mock log source with one live log per container. Records the queries it receives.
 #[derive(Debug, Default)]
-struct Host {
+struct TestHost {
     logs: Mutex<BTreeMap<String, ContainerLog>>,
     created: Option<broadcast::Sender<()>>,
     last_verification: Mutex<Vec<LogQuery>>,
 }
 
-impl Host {
+impl TestHost {
     fn new() -> Arc<Self> {
         Arc::new(Self {
             created: Some(broadcast::channel(8).0),
@@ -54,7 +54,7 @@ impl Host {
 }
 
 #[shoal_boxed_async::boxed_async]
-impl LogSource for Host {
+impl LogSource for TestHost {
     fn containers(&self, target: LogTarget) -> Vec<(String, TaskId)> {
         let logs = self.logs.lock().unwrap();
         let all = logs.iter().map(|(id, (task, _))| (id.clone(), *task));
@@ -204,7 +204,7 @@ impl Call {
 }
 
 /// Starts a publisher for this host.
-fn publisher(host: &Arc<Host>) -> (mpsc::Sender<LogRequest>, JoinHandle<()>) {
+fn publisher(host: &Arc<TestHost>) -> (mpsc::Sender<LogRequest>, JoinHandle<()>) {
     let (send, requests) = mpsc::channel(4);
     let source: Arc<dyn LogSource> = host.clone();
     (
@@ -228,7 +228,8 @@ fn service() -> LogTarget {
 
 #[tokio::test]
 async fn existing_lines_are_published_followed_by_a_last_batch() {
-    let (host, mut manager) = (Host::new(), Manager::start().await);
+    let host = TestHost::new();
+    let mut manager = Manager::start().await;
     let writer = host.add_container(1);
     for time in 0..5 {
         writer.send(time).await.unwrap();
@@ -240,7 +241,8 @@ async fn existing_lines_are_published_followed_by_a_last_batch() {
     requests.send(manager.request(service(), false)).await.unwrap();
     let mut call = manager.call().await;
     assert_eq!(call.batch().await.request_id, 7);
-    let (mut lines, mut gaps) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut gaps = Vec::new();
     loop {
         let batch = call.batch().await;
         lines.extend(batch.lines);
@@ -271,7 +273,8 @@ async fn existing_lines_are_published_followed_by_a_last_batch() {
 
 #[tokio::test]
 async fn follow_includes_new_containers_until_the_manager_ends_the_call() {
-    let (host, mut manager) = (Host::new(), Manager::start().await);
+    let host = TestHost::new();
+    let mut manager = Manager::start().await;
     let first = host.add_container(1);
     let (requests, _running) = publisher(&host);
     requests.send(manager.request(service(), true)).await.unwrap();
@@ -300,7 +303,8 @@ async fn follow_includes_new_containers_until_the_manager_ends_the_call() {
 
 #[tokio::test]
 async fn task_exit_ends_the_stream_and_a_resumed_request_continues_from_its_cursor() {
-    let (host, mut manager) = (Host::new(), Manager::start().await);
+    let host = TestHost::new();
+    let mut manager = Manager::start().await;
     let (requests, _running) = publisher(&host);
     let resume = LogResume {
         started_at: Timestamp(50),
@@ -319,7 +323,8 @@ async fn task_exit_ends_the_stream_and_a_resumed_request_continues_from_its_curs
     assert_eq!(call.lines(1).await, ["line 71\n"]);
     assert!(call.batch().await.last);
     drop(host.add_container(2));
-    let (known, later) = (LogTarget::Task(task_id(1)), LogTarget::Task(task_id(2)));
+    let known = LogTarget::Task(task_id(1));
+    let later = LogTarget::Task(task_id(2));
     for (id, target, follow, expected) in [
         (8, known, false, (Some(Timestamp(71)), None)),
         (9, later, true, (Some(Timestamp(50)), None)),
@@ -366,7 +371,8 @@ impl LogSource for Flood {
                 read.fetch_add(1, Ordering::Relaxed) < 1 << 20,
                 "lines are read although nothing consumes them"
             );
-            let (stream, line) = (OutputStream::Stdout, "a line of some length\n".into());
+            let stream = OutputStream::Stdout;
+            let line = "a line of some length\n".into();
             Ok(LogRecord {
                 stream,
                 time: Timestamp(1),

@@ -8,7 +8,8 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sched::{CloneFlags, unshare};
+use rustix::mount::{UnmountFlags, unmount};
+use rustix::thread::UnshareFlags;
 use sha2::{Digest, Sha256};
 use shoal_proto::model::{
     GenericResources, Id, LocalNetwork, Meta, NodeId, ServiceId, Task, TaskAssignment, TaskSpec, TaskState, TaskStatus,
@@ -38,14 +39,18 @@ pub(super) struct UnmountGuard(PathBuf);
 
 impl Drop for UnmountGuard {
     fn drop(&mut self) {
-        let _absent = nix::mount::umount2(&self.0, nix::mount::MntFlags::MNT_DETACH);
+        let _absent = unmount(&self.0, UnmountFlags::DETACH);
     }
 }
 
 /// Runs a test in a new network namespace, with loopback up.
 pub(super) fn in_namespace(test: impl Future<Output = ()> + Send + 'static) {
     let thread = std::thread::spawn(move || {
-        unshare(CloneFlags::CLONE_NEWNET).unwrap();
+        #[expect(
+            deprecated,
+            reason = "its unsafe replacement is needed only to unshare the file descriptors"
+        )]
+        rustix::thread::unshare(UnshareFlags::NEWNET).unwrap();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()

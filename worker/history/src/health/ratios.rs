@@ -1,0 +1,108 @@
+//! Watches a ratio, such as errors per request, for each of many subjects, and reports those above a threshold.
+//!
+//! A subject is a workload or a route. Its ratio is summed over a window of its latest samples. The threshold has
+//! hysteresis, and a reported percentage follows only large changes, so that the report rarely changes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem::take;
+
+use crate::limits::{PERCENT_DRIFT, REPORT_ENTRIES_MAX, Threshold};
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Ratio {
+    part: u64,
+    whole: u64,
+}
+
+impl Ratio {
+    pub(super) fn new(part: u64, whole: u64) -> Self {
+        Self { part, whole }
+    }
+
+    fn sum(window: &VecDeque<Self>) -> Self {
+        Self {
+            part: window.iter().map(|ratio| ratio.part).sum(),
+            whole: window.iter().map(|ratio| ratio.whole).sum(),
+        }
+    }
+
+    fn percent(self) -> f64 {
+        if self.whole == 0 {
+            0.0
+        } else {
+            100.0 * self.part as f64 / self.whole as f64
+        }
+    }
+}
+
+/// Finds the subjects whose ratio exceeds a threshold.
+#[derive(Debug)]
+pub(super) struct RatioMonitor<Subject> {
+    threshold: &'static Threshold,
+    samples_seen: usize,
+    /// The latest samples of each subject, newest first.
+    windows: BTreeMap<Subject, VecDeque<Ratio>>,
+    /// The percentages of the subjects that are above the threshold.
+    reported: BTreeMap<Subject, u8>,
+}
+
+impl<Subject: Ord + Clone> RatioMonitor<Subject> {
+    /// `reported` is the previous daemon's result. Its entries stay until the first window has filled.
+    pub(super) fn new(threshold: &'static Threshold, reported: Vec<(Subject, u8)>) -> Self {
+        Self {
+            threshold,
+            samples_seen: 0,
+            windows: BTreeMap::new(),
+            reported: reported.into_iter().collect(),
+        }
+    }
+
+    /// Takes a sample of each subject, and returns the percentages to report. Subjects without a sample are forgotten.
+    pub(super) fn observe(&mut self, samples: Vec<(Subject, Ratio)>) -> Vec<(Subject, u8)> {
+        self.samples_seen += 1;
+        let mut earlier_windows = take(&mut self.windows);
+        let previously_reported = take(&mut self.reported);
+        if self.is_warming_up() {
+            // This keeps subjects without a sample too, such as a route that a new proxy has not yet served.
+            self.reported.clone_from(&previously_reported);
+        }
+        for (subject, sample) in samples {
+            let mut window = earlier_windows.remove(&subject).unwrap_or_default();
+            window.truncate(self.threshold.samples - 1);
+            window.push_front(sample);
+            let total = Ratio::sum(&window);
+            let previous = previously_reported.get(&subject).copied();
+            if let Some(percent) = self.percent_to_report(total, previous) {
+                self.reported.insert(subject.clone(), percent);
+            }
+            if total.whole > 0 {
+                self.windows.insert(subject, window);
+            }
+        }
+        self.reported
+            .iter()
+            .take(REPORT_ENTRIES_MAX)
+            .map(|(subject, percent)| (subject.clone(), *percent))
+            .collect()
+    }
+
+    /// Returns whether the monitor has seen too few samples to fill a window.
+    fn is_warming_up(&self) -> bool {
+        self.samples_seen < self.threshold.samples
+    }
+
+    /// Returns `None` if the subject is not to be reported. `previous` is its percentage in the last report.
+    fn percent_to_report(&self, total: Ratio, previous: Option<u8>) -> Option<u8> {
+        let exact = total.percent();
+        let percent = exact.min(100.0).round() as u8;
+        let exceeds_start = exact > f64::from(self.threshold.start) && total.part >= self.threshold.part_min;
+        match previous {
+            None if exceeds_start => Some(percent),
+            None => None,
+            Some(previous) if self.is_warming_up() => Some(previous),
+            Some(_) if percent < self.threshold.end => None,
+            Some(previous) if previous.abs_diff(percent) < PERCENT_DRIFT => Some(previous),
+            Some(_) => Some(percent),
+        }
+    }
+}
