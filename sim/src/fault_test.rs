@@ -30,7 +30,7 @@ use shoal_proto::model::{
 use shoal_worker_core::{Action, WorkerCore};
 
 use crate::event::{Event, Outcome};
-use crate::host::Host;
+use crate::host::SimHost;
 use crate::limits::{
     CAS_CLIENTS, CLIENTS, EVENTS, FORMATION_MAX, HOSTS, MANAGERS, OPEN_REQUESTS, RACK, RECENTLY_UNREACHABLE, STEPS,
 };
@@ -113,12 +113,11 @@ impl World<FaultTest> {
             } else {
                 0
             };
-            Host::new(
-                HostId(number),
-                node,
-                description(number),
-                (i64::try_from(offset).unwrap_or(0), rate),
-            )
+            SimHost {
+                clock_offset: i64::try_from(offset).unwrap_or(0),
+                clock_rate: rate,
+                ..SimHost::new(HostId(number), node, description(number))
+            }
         };
         let hosts = (0..HOSTS).map(host).collect();
         let eager = rng.chance(250);
@@ -222,11 +221,11 @@ impl World<FaultTest> {
                 status.state == NodeState::Ready && now.since(status.since) > RECENTLY_UNREACHABLE
             })
         };
-        let routes_to_task = |other: &&Host| {
+        let routes_to_task = |other: &&SimHost| {
             let services = other.kernel.services.as_ref();
             was_reachable(other.node) && services.is_some_and(|services| services.routes_to(service, task))
         };
-        let has_request = |other: &&Host| {
+        let has_request = |other: &&SimHost| {
             was_reachable(other.node) && other.kernel.open_requests.get(&task).is_some_and(|end| *end > now)
         };
         if let Some(other) = self.hosts.iter().find(has_request) {
@@ -246,7 +245,12 @@ impl World<FaultTest> {
     /// fits its node.
     fn check_deleted_tasks(&mut self) {
         for task in self.scenario.checks.history.take_deleted() {
-            let is_up = |host: &&Host| host.kernel.containers.get(&task.id).is_some_and(|it| it.is_running());
+            let is_up = |host: &&SimHost| {
+                host.kernel
+                    .containers
+                    .get(&task.id)
+                    .is_some_and(|container| container.is_running())
+            };
             let Some(host) = self.hosts.iter().find(is_up).map(|host| host.id) else {
                 continue;
             };
@@ -263,7 +267,7 @@ impl World<FaultTest> {
 
     /// Checks that no other task of an at-most-one service is running anywhere.
     fn check_at_most_one(&mut self, host: HostId, task: TaskId) {
-        let Some((_, service)) = at_most_one_tasks(&self.hosts[host.0]).find(|(one, _)| *one == task) else {
+        let Some((_, service)) = at_most_one_tasks(&self.hosts[host.0]).find(|(found, _)| *found == task) else {
             return;
         };
         let others = self
@@ -320,7 +324,7 @@ fn description(number: usize) -> NodeDescription {
 }
 
 /// Returns the at-most-one tasks that run on a host, with their service names.
-fn at_most_one_tasks(host: &Host) -> impl Iterator<Item = (TaskId, &str)> {
+fn at_most_one_tasks(host: &SimHost) -> impl Iterator<Item = (TaskId, &str)> {
     let running = host
         .kernel
         .containers

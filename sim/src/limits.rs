@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use shoal_backoff::Backoff;
+
 /// The hosts in a fault test: as many as the project promises to support. A [`crate::network::HostSet`] holds at
 /// most 64.
 pub(crate) const HOSTS: usize = 50;
@@ -93,7 +95,10 @@ pub(crate) const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A worker's initial and maximum pause between connection attempts, as in the real shell.
-pub(crate) const RECONNECT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+pub(crate) const RECONNECT: Backoff = Backoff {
+    first: Duration::from_millis(100),
+    longest: Duration::from_secs(2),
+};
 
 /// How long a manager must be rejected as a non-member before it accepts that, as in the real shell.
 pub(crate) const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);

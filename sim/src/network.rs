@@ -194,7 +194,8 @@ mod tests {
     #[test]
     fn cuts_are_directed_and_heal() {
         let mut network = Network::new();
-        let (one, other) = (HostId(3), HostId(49));
+        let one = HostId(3);
+        let other = HostId(49);
         let id = network.cut(Cut {
             from: HostSet::default().with(one),
             to: HostSet::first(50),

@@ -118,13 +118,16 @@ fn change(change: &shoal_manager_core::Change) -> String {
         Change::StackRevision(difference) => {
             format!(
                 "revision {:?}",
-                difference.after.as_ref().map(|it| (it.number, it.state))
+                difference
+                    .after
+                    .as_ref()
+                    .map(|revision| (revision.number, revision.state))
             )
         }
         Change::RevisionEntry(difference) => {
             format!(
                 "revision entry {:?}",
-                difference.after.as_ref().map(|it| (&it.name, it.stage))
+                difference.after.as_ref().map(|entry| (&entry.name, entry.stage))
             )
         }
         Change::Home(difference) => format!("home {:?}", difference.after),
@@ -135,7 +138,10 @@ fn change(change: &shoal_manager_core::Change) -> String {
         Change::User(difference) => format!("user {:?}", difference.after),
         Change::StackPolicy(difference) => format!("policy {:?}", difference.after),
         Change::BackupRecord(difference) => format!("backup record {:?}", difference.after),
-        Change::Certificate(difference) => format!("certificate {:?}", difference.after.as_ref().map(|it| &it.subject)),
+        Change::Certificate(difference) => format!(
+            "certificate {:?}",
+            difference.after.as_ref().map(|certificate| &certificate.subject)
+        ),
         Change::VolumeRecord(difference) => match &difference.after {
             Some(record) => format!(
                 "volume {} on {}, current: {}",

@@ -24,7 +24,7 @@ use shoal_manager_core::SessionId;
 use shoal_proto::model::Timestamp;
 
 use crate::event::{DaemonEvent, Event};
-use crate::host::Host;
+use crate::host::SimHost;
 use crate::network::{HostId, Network};
 use crate::queue::Queue;
 use crate::rng::SimRng;
@@ -42,7 +42,7 @@ pub(crate) struct World<S> {
     pub(crate) rng: SimRng,
     pub(crate) network: Network,
     pub(crate) fault_rates: FaultRates,
-    pub(crate) hosts: Vec<Host>,
+    pub(crate) hosts: Vec<SimHost>,
     pub(crate) streams: BTreeMap<SessionId, Stream>,
     pub(crate) trace: Trace,
     /// The number of initial managers. They are the first entries of `hosts`.
@@ -58,7 +58,7 @@ pub(crate) struct World<S> {
 #[derive(Debug)]
 pub(crate) struct WorldParts<S> {
     pub(crate) scenario: S,
-    pub(crate) hosts: Vec<Host>,
+    pub(crate) hosts: Vec<SimHost>,
     /// The number of initial managers. They are the first entries of `hosts`.
     pub(crate) initial_managers: usize,
     pub(crate) latencies: Latencies,
@@ -126,7 +126,7 @@ impl<S: Scenario> World<S> {
     pub(crate) fn leader(&self) -> Option<HostId> {
         self.hosts
             .iter()
-            .find(|host| host.manager.as_ref().is_some_and(|it| it.is_leader()))
+            .find(|host| host.manager.as_ref().is_some_and(|manager| manager.is_leader()))
             .map(|host| host.id)
     }
 
@@ -172,7 +172,7 @@ impl<S: Scenario> World<S> {
                 to,
                 message,
                 snapshot,
-            } => self.on_raft_message((from, to), message, snapshot),
+            } => self.on_raft_message(from, to, message, snapshot),
             Event::Opening {
                 agent,
                 generation,

@@ -18,7 +18,8 @@ fn runs_are_deterministic_per_seed() {
                 trace: false,
             })
         };
-        let (one, other) = (run(), run());
+        let one = run();
+        let other = run();
         assert_eq!(
             (one.trace_hash, one.steps, one.violation),
             (other.trace_hash, other.steps, other.violation)

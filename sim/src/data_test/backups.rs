@@ -73,7 +73,7 @@ pub(super) fn request(swarm: &mut Swarm, request: BackupAction) -> Result<Contro
 pub(super) fn perform(swarm: &mut Swarm, wanted: BackupAction, activity: Activity) -> String {
     request(swarm, wanted).unwrap();
     swarm.run_while("it ends", |swarm| {
-        record(swarm).is_none_or(|it| it.switch.is_some() || it.job(activity).is_some())
+        record(swarm).is_none_or(|record| record.switch.is_some() || record.job(activity).is_some())
     });
     record(swarm).unwrap().outcomes[&activity].message.clone()
 }
@@ -164,9 +164,13 @@ fn without_a_lease_the_task_outlives_the_quorum_and_a_failover_needs_the_users_w
     swarm.update(|spec| spec.labels = labelled(MANUAL).labels);
     settle(&mut swarm);
     let [home, standby] = swarm.source_and_target();
-    (0..MANAGERS).for_each(|host| swarm.begin_fault(HostId(host), Fault::Reboot));
+    for host in 0..MANAGERS {
+        swarm.begin_fault(HostId(host), Fault::Reboot);
+    }
     swarm.run_for(seconds(60));
-    (0..MANAGERS).for_each(|host| swarm.repair(HostId(host)));
+    for host in 0..MANAGERS {
+        swarm.repair(HostId(host));
+    }
     settle(&mut swarm);
     swarm.begin_fault(home, Fault::Partition);
     swarm.run_for(seconds(60));
@@ -328,7 +332,7 @@ fn each_replica_gets_one_scheduled_backup_a_minute_and_one_at_a_time() {
                 .tables()
                 .unwrap()
                 .backup_records()
-                .flat_map(|it| &it.jobs)
+                .flat_map(|record| &record.jobs)
                 .filter(|job| job.issued_at.is_some())
                 .count()
                 <= 1
@@ -477,7 +481,9 @@ fn run(seed: u64) -> usize {
             victims.push(victim);
         }
         swarm.run_for(rng.millis(0..25_000));
-        victims.into_iter().for_each(|victim| swarm.repair(victim));
+        for victim in victims {
+            swarm.repair(victim);
+        }
         swarm.run_for(rng.millis(0..8000));
     }
     settle(&mut swarm);

@@ -57,12 +57,13 @@ fn under_faults_a_flaky_version_is_rolled_back_and_a_good_one_is_promoted() {
             for _ in 0..3 {
                 let [before, during] = [0..4, 1..12].map(|range| site.rng.number(range));
                 site.run(before);
-                let host = site
-                    .swarm
-                    .world
-                    .leader()
-                    .filter(|_| site.rng.chance(500))
-                    .unwrap_or(HostId(site.rng.index(HOSTS)));
+                let leader = site.swarm.world.leader();
+                let targets_leader = leader.is_some() && site.rng.chance(500);
+                let random = HostId(site.rng.index(HOSTS));
+                let host = match leader {
+                    Some(leader) if targets_leader => leader,
+                    Some(_) | None => random,
+                };
                 site.swarm
                     .begin_fault(host, [Fault::Kill, Fault::Partition, Fault::Reboot][site.rng.index(3)]);
                 site.run(during);
@@ -214,8 +215,9 @@ fn a_failed_canary_in_the_lowest_slot_does_not_displace_the_stable_task() {
 fn a_canary_is_ready_only_when_all_its_tasks_run() {
     let mut site = with_canary(12, 6, "50%", "2");
     site.swarm.run_until("the canary is ready", |tables| {
-        tables.services().any(|it| {
-            it.canary
+        tables.services().any(|service| {
+            service
+                .canary
                 .as_ref()
                 .is_some_and(|canary| canary.stage == CanaryStage::Ready)
         })

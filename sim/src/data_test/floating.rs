@@ -20,6 +20,7 @@ const ADDRESS: &str = "198.51.100.9";
 const FLOATING_COMMAND: &str = "shoal.floating.command";
 const PROXY_NODES: &str = "shoal.proxy.nodes";
 
+/// Returns a LAN with one floating address, and the host that holds it.
 fn held(seed: u64) -> (Lan, HostId) {
     let mut lan = Lan::new(seed);
     let holder = lan.float(ADDRESS)[0];
@@ -122,13 +123,17 @@ fn the_holder_keeps_the_address_without_a_quorum_even_if_its_daemon_restarts() {
     let holder = HostId(MANAGERS);
     pin(&mut lan, holder);
     lan.must_serve = true;
-    (0..MANAGERS).for_each(|host| lan.fail(HostId(host), Fault::Reboot));
+    for host in 0..MANAGERS {
+        lan.fail(HostId(host), Fault::Reboot);
+    }
     lan.run_for(10);
     lan.fail(holder, Fault::Kill);
     lan.run_for(1);
     lan.repair(holder);
     lan.run_for(70);
-    (0..MANAGERS).for_each(|host| lan.repair(HostId(host)));
+    for host in 0..MANAGERS {
+        lan.repair(HostId(host));
+    }
     assert_eq!(lan.settle(), [holder]);
 }
 
@@ -240,9 +245,9 @@ fn an_address_leaves_a_failed_proxy_and_does_not_circle_between_nodes_that_canno
         let holder = lan.settle()[0];
         assert!(!tried.contains(&holder), "{tried:?}");
         // A node's error ends with its role.
-        tried[1..]
-            .iter()
-            .for_each(|host| lan.report(*host, HealthReport::default()));
+        for host in &tried[1..] {
+            lan.report(*host, HealthReport::default());
+        }
         lan.report(
             holder,
             HealthReport {
@@ -268,7 +273,7 @@ fn the_command_is_retried_with_the_newest_facts_and_holds_up_a_handover() {
     let pauses: Vec<u64> = lan
         .runs
         .windows(2)
-        .map(|pair| pair[1].0.since(pair[0].0).as_secs())
+        .map(|pair| pair[1].started.since(pair[0].started).as_secs())
         .collect();
     assert_eq!(pauses, [1, 2, 4, 8]);
     assert!(
@@ -290,7 +295,10 @@ fn the_command_is_retried_with_the_newest_facts_and_holds_up_a_handover() {
         let host = &lan.swarm.world.hosts[host.0];
         format!("{ADDRESS} h{} {} {}", host.id.0, host.node, host.ip())
     };
-    let told: Vec<&String> = lan.runs[5..].iter().map(|(_, facts)| &facts["SHOAL_HOLDERS"]).collect();
+    let told: Vec<&String> = lan.runs[5..]
+        .iter()
+        .map(|run| &run.environment["SHOAL_HOLDERS"])
+        .collect();
     assert_eq!(told, [&line(second), &line(third)]);
     assert!(lan.status().command.unwrap().is_current);
     assert_eq!(lan.problem(Rule::FloatingCommandFailing), None);
@@ -314,9 +322,9 @@ fn the_command_follows_the_serving_nodes_without_an_address_and_never_gets_none(
         lan.fail(HostId(host), Fault::Reboot);
         lan.settle();
     }
-    let count = |name: &str| Vec::from_iter(lan.runs.iter().map(|(_, facts)| facts[name].split(' ').count()));
+    let count = |name: &str| Vec::from_iter(lan.runs.iter().map(|run| run.environment[name].split(' ').count()));
     assert_eq!(count("SHOAL_SERVING_NAMES"), [2, 2, 1]);
-    let facts = &lan.runs[2].1;
+    let facts = &lan.runs[2].environment;
     assert_eq!(
         [&facts["SHOAL_SERVING_NAMES"], &facts["SHOAL_SERVING_ADDRESSES"]],
         ["h4", "192.0.2.5"]
@@ -338,12 +346,14 @@ fn after_any_faults_each_address_has_one_holder_and_the_command_knows_it() {
                 lan.fail(host, fault);
                 lan.run_for(rng.millis(0..5000).as_secs());
             }
-            hosts.into_iter().for_each(|host| lan.repair(host));
+            for host in hosts {
+                lan.repair(host);
+            }
             lan.run_for(rng.millis(0..4000).as_secs());
         }
         lan.run_for(10);
         let holders = lan.settle();
-        let facts = &lan.runs.last().unwrap().1;
+        let facts = &lan.runs.last().unwrap().environment;
         let told = facts["SHOAL_HOLDERS"]
             .lines()
             .map(|line| line.split(' ').nth(1).unwrap().to_owned());

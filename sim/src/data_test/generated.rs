@@ -46,7 +46,8 @@ fn change_service(spec: &mut ServiceSpec, rng: &mut SimRng) {
         5 => *rollback = update_config(rng),
         6 => {
             let mode = pick(rng, &[PublishMode::Host, PublishMode::Ingress]);
-            let (name, protocol) = (String::new(), PortProtocol::Tcp);
+            let name = String::new();
+            let protocol = PortProtocol::Tcp;
             let port = PortConfig {
                 name,
                 protocol,
@@ -262,10 +263,12 @@ fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
         },
         kind => {
             let mut spec = Box::new(service.spec.clone());
-            (0..rng.number(1..3)).for_each(|_| change_service(&mut spec, rng));
+            for _ in 0..rng.number(1..3) {
+                change_service(&mut spec, rng);
+            }
             swarm.allows_overlap |= [&spec.update, &spec.rollback]
                 .iter()
-                .any(|it| it.order == UpdateOrder::StartFirst);
+                .any(|config| config.order == UpdateOrder::StartFirst);
             let rollback = if kind == 11 { Rollback::Previous } else { Rollback::No };
             ControlRequest::UpdateService {
                 service: service.id,
@@ -307,7 +310,9 @@ fn run(seed: u64) {
     }
     // Waiting must end: once every node is back, the first slot runs on the data that it began with.
     swarm.run_for(Duration::from_secs(5));
-    (0..HOSTS).for_each(|host| assert!(swarm.set_availability(HostId(host), Availability::Active)));
+    for host in 0..HOSTS {
+        assert!(swarm.set_availability(HostId(host), Availability::Active));
+    }
     swarm
         .request(ControlRequest::RemoveService {
             reference: "db".to_owned(),
@@ -319,11 +324,13 @@ fn run(seed: u64) {
     ensure_service(&mut swarm, &spec);
     swarm.run_while("the task runs again", |swarm| swarm.writers().is_empty());
     swarm.run_until("all moves have ended", |tables| {
-        tables.moves().all(|it| it.is_finished() && !it.holds_slot)
+        tables.moves().all(|object| object.is_finished() && !object.holds_slot)
     });
 }
 
 #[test]
 fn a_waiting_task_never_starts_without_its_volumes() {
-    seeds(SEEDS).for_each(run);
+    for seed in seeds(SEEDS) {
+        run(seed);
+    }
 }

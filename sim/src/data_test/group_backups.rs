@@ -30,7 +30,7 @@ fn restore_on_target() -> BackupAction {
 }
 
 fn started(seed: u64, services: &[ServiceSpec]) -> Project {
-    let mut it = Project::new(seed);
+    let mut project = Project::new(seed);
     let spec = SecretOrConfigSpec {
         name: "keys".to_owned(),
         data: b"RESTIC_PASSWORD=x".to_vec().into(),
@@ -40,9 +40,9 @@ fn started(seed: u64, services: &[ServiceSpec]) -> Project {
         kind: SecretOrConfigKind::Secret,
         spec: Box::new(spec),
     };
-    it.swarm.request(request).unwrap();
-    it.up_on_source(services);
-    it
+    project.swarm.request(request).unwrap();
+    project.up_on_source(services);
+    project
 }
 
 impl Project {
@@ -76,13 +76,13 @@ impl Project {
             .tables()
             .unwrap()
             .backup_records()
-            .filter_map(|it| Some(it.standby.as_ref()?.point.at))
+            .filter_map(|record| Some(record.standby.as_ref()?.point.at))
             .max();
         self.swarm.run_for(seconds(5));
         self.swarm.run_until("the standby copy is fresh", |tables| {
             tables
                 .backup_records()
-                .filter_map(|it| it.standby.as_ref())
+                .filter_map(|record| record.standby.as_ref())
                 .any(|standby| Some(standby.point.at) > began)
         });
         let standby = self
@@ -90,7 +90,7 @@ impl Project {
             .tables()
             .unwrap()
             .backup_records()
-            .find_map(|it| it.standby.as_ref())
+            .find_map(|record| record.standby.as_ref())
             .unwrap();
         standby.point.trees.iter().map(|tree| tree.name().to_owned()).collect()
     }
@@ -116,13 +116,19 @@ fn the_labels_of_any_member_make_one_copy_and_a_failover_takes_every_member() {
     for index in [1, 3] {
         services[index].labels.insert(STANDBY.to_owned(), "2s".to_owned());
     }
-    let mut it = started(1, &services);
-    assert_eq!(it.fresh_standby(), ["cache-1", "cache-2", "data", "keys", "uploads"]);
+    let mut project = started(1, &services);
     assert_eq!(
-        (it.swarm.tables().unwrap().backup_records().count(), standbys(&it.swarm)),
+        project.fresh_standby(),
+        ["cache-1", "cache-2", "data", "keys", "uploads"]
+    );
+    assert_eq!(
+        (
+            project.swarm.tables().unwrap().backup_records().count(),
+            standbys(&project.swarm)
+        ),
         (1, vec![TARGET])
     );
-    let Ok(ControlReply::VolumeRecords(views)) = it.swarm.request(ControlRequest::ListVolumeRecords) else {
+    let Ok(ControlReply::VolumeRecords(views)) = project.swarm.request(ControlRequest::ListVolumeRecords) else {
         panic!()
     };
     assert!(
@@ -134,52 +140,53 @@ fn the_labels_of_any_member_make_one_copy_and_a_failover_takes_every_member() {
     );
 
     assert_has(
-        &it.request_action("s_key", FAILOVER, Activity::Failover)
+        &project
+            .request_action("s_key", FAILOVER, Activity::Failover)
             .unwrap()
             .message,
         "with all writes",
     );
-    it.expect_on(TARGET, 4);
-    it.fresh_standby();
+    project.expect_on(TARGET, 4);
+    project.fresh_standby();
     assert_eq!(
         (
-            it.swarm.copies(),
-            it.swarm.world.hosts[SOURCE.0].kernel.data.set_aside.len()
+            project.swarm.copies(),
+            project.swarm.world.hosts[SOURCE.0].kernel.data.set_aside.len()
         ),
         (vec![TARGET], 5)
     );
-    assert_eq!(it.swarm.losses, 0);
+    assert_eq!(project.swarm.losses, 0);
 }
 
 #[test]
 fn every_member_gets_a_lease_for_an_automatic_failover() {
     for (seed, fault) in (2..).zip(FAULTS) {
         let mut services = shop();
-        let mut it = started(seed, &services);
+        let mut project = started(seed, &services);
         // The other members' specs do not change.
         services[0] = labelled(labelled(services[0].clone(), STANDBY, "2s"), FAILOVER_AFTER, "1s");
-        it.up(&services);
-        it.fresh_standby();
-        let running = it
+        project.up(&services);
+        project.fresh_standby();
+        let running = project
             .swarm
             .tables()
             .unwrap()
             .tasks()
             .filter(|task| task.status.state == TaskState::Running);
         assert_eq!(Vec::from_iter(running.map(|task| task.is_leased())), [true; 4]);
-        it.swarm.begin_fault(SOURCE, fault);
-        it.expect_on(TARGET, 4);
-        it.swarm.repair(SOURCE);
-        it.fresh_standby();
-        assert_eq!(it.swarm.copies(), [TARGET]);
+        project.swarm.begin_fault(SOURCE, fault);
+        project.expect_on(TARGET, 4);
+        project.swarm.repair(SOURCE);
+        project.fresh_standby();
+        assert_eq!(project.swarm.copies(), [TARGET]);
 
-        it.up(&shop());
-        it.swarm.run_until("the leases end", |tables| {
+        project.up(&shop());
+        project.swarm.run_until("the leases end", |tables| {
             tables
                 .tasks()
                 .all(|task| !task.is_leased() || task.status.state.is_terminal())
         });
-        it.expect_on(TARGET, 4);
+        project.expect_on(TARGET, 4);
     }
 }
 
@@ -187,20 +194,22 @@ fn every_member_gets_a_lease_for_an_automatic_failover() {
 fn no_member_starts_on_the_old_home_after_a_forced_failover() {
     let mut services = shop();
     services[0].labels.insert(STANDBY.to_owned(), "2s".to_owned());
-    let mut it = started(5, &services);
-    it.fresh_standby();
-    it.swarm.begin_fault(SOURCE, Fault::Partition);
-    it.swarm.begin_fault(SOURCE, Fault::Reboot);
-    it.swarm.run_for(seconds(30));
+    let mut project = started(5, &services);
+    project.fresh_standby();
+    project.swarm.begin_fault(SOURCE, Fault::Partition);
+    project.swarm.begin_fault(SOURCE, Fault::Reboot);
+    project.swarm.run_for(seconds(30));
     assert_has(
-        &it.request_action("s_web", FAILOVER, Activity::Failover).unwrap_err(),
+        &project
+            .request_action("s_web", FAILOVER, Activity::Failover)
+            .unwrap_err(),
         "make sure that the host is off",
     );
-    it.request_action("s_web", FORCED, Activity::Failover).unwrap();
-    it.swarm.world.boot(SOURCE);
-    it.swarm.run_for(seconds(10));
-    assert_eq!(it.swarm.world.hosts[SOURCE.0].kernel.running().count(), 0);
-    it.expect_on(TARGET, 4);
+    project.request_action("s_web", FORCED, Activity::Failover).unwrap();
+    project.swarm.world.boot(SOURCE);
+    project.swarm.run_for(seconds(10));
+    assert_eq!(project.swarm.world.hosts[SOURCE.0].kernel.running().count(), 0);
+    project.expect_on(TARGET, 4);
 }
 
 #[test]
@@ -208,28 +217,30 @@ fn a_restore_takes_the_group_and_keeps_the_standby_copy_of_another_member() {
     let mut services = shop();
     with_backups(&mut services[0]);
     services[1].labels.insert(STANDBY.to_owned(), "2s".to_owned());
-    let mut it = started(6, &services);
-    it.request_action("s_db", BackupAction::Backup, Activity::Backup)
+    let mut project = started(6, &services);
+    project
+        .request_action("s_db", BackupAction::Backup, Activity::Backup)
         .unwrap();
-    it.fresh_standby();
+    project.fresh_standby();
     assert_has(
-        &it.request_action("s_key", RESTORE, Activity::Restore).unwrap_err(),
+        &project.request_action("s_key", RESTORE, Activity::Restore).unwrap_err(),
         "name one of s_db, s_web",
     );
     assert_has(
-        &it.request_action("s_web", RESTORE, Activity::Restore).unwrap_err(),
+        &project.request_action("s_web", RESTORE, Activity::Restore).unwrap_err(),
         "s_db does that for its group",
     );
     assert_has(
-        &it.request_action("s_db", restore_on_target(), Activity::Restore)
+        &project
+            .request_action("s_db", restore_on_target(), Activity::Restore)
             .unwrap()
             .message,
         "restored the backup",
     );
-    it.expect_on(TARGET, 4);
-    it.fresh_standby();
-    let set_aside = [SOURCE, TARGET].map(|host| it.swarm.world.hosts[host.0].kernel.data.set_aside.len());
-    assert_eq!((set_aside, it.swarm.copies()), ([5, 5], vec![TARGET]));
+    project.expect_on(TARGET, 4);
+    project.fresh_standby();
+    let set_aside = [SOURCE, TARGET].map(|host| project.swarm.world.hosts[host.0].kernel.data.set_aside.len());
+    assert_eq!((set_aside, project.swarm.copies()), ([5, 5], vec![TARGET]));
 }
 
 #[test]
@@ -237,38 +248,42 @@ fn a_backup_from_before_the_group_leaves_no_volume_behind() {
     let mut services = [member("db", &["data"]), member("web", &["uploads"])];
     with_backups(&mut services[0]);
     let mut before = services.clone().map(|spec| on(SOURCE.0, spec));
-    before.iter_mut().for_each(|spec| drop(spec.labels.remove(HOME)));
-    let mut it = started(7, &before);
-    it.request_action("s_db", BackupAction::Backup, Activity::Backup)
+    for spec in &mut before {
+        spec.labels.remove(HOME);
+    }
+    let mut project = started(7, &before);
+    project
+        .request_action("s_db", BackupAction::Backup, Activity::Backup)
         .unwrap();
     services[1].task.container.mounts.push(data("data:ro"));
-    it.up(&services);
+    project.up(&services);
 
-    let failed = it
+    let failed = project
         .request_action("s_web", restore_on_target(), Activity::Restore)
         .unwrap();
     assert_has(
         &failed.message,
         "the copy lacks uploads, which its group has on h3; restore it there",
     );
-    let restored = it.request_action("s_web", RESTORE, Activity::Restore).unwrap();
+    let restored = project.request_action("s_web", RESTORE, Activity::Restore).unwrap();
     assert_has(&restored.details.warning, "keep their present data: uploads");
-    it.expect_on(SOURCE, 2);
+    project.expect_on(SOURCE, 2);
 
-    it.swarm.lose_and_remove(SOURCE);
-    let failed = it
+    project.swarm.lose_and_remove(SOURCE);
+    let failed = project
         .request_action("s_db", restore_on_target(), Activity::Restore)
         .unwrap();
     assert_has(&failed.message, "shoal volume forget uploads --node h3");
-    it.allow_copies();
-    it.swarm.request(forget("uploads", SOURCE)).unwrap();
+    project.allow_copies();
+    project.swarm.request(forget("uploads", SOURCE)).unwrap();
     assert_has(
-        &it.request_action("s_db", restore_on_target(), Activity::Restore)
+        &project
+            .request_action("s_db", restore_on_target(), Activity::Restore)
             .unwrap()
             .message,
         "restored the backup",
     );
-    it.expect_on(TARGET, 2);
+    project.expect_on(TARGET, 2);
 }
 
 #[test]
@@ -276,24 +291,27 @@ fn a_failover_needs_a_choice_about_each_host_path() {
     let mut services = shop();
     services[0].labels.insert(STANDBY.to_owned(), "2s".to_owned());
     services[1].task.container.mounts.push(data("/srv/logs"));
-    let mut it = started(8, &services);
-    it.fresh_standby();
-    assert_has(&it.problems(), "snapshots leave out /mnt/-srv-logs of s_web");
+    let mut project = started(8, &services);
+    project.fresh_standby();
+    assert_has(&project.problems(), "snapshots leave out /mnt/-srv-logs of s_web");
     assert_has(
-        &it.request_action("s_db", FORCED, Activity::Failover).unwrap_err(),
+        &project.request_action("s_db", FORCED, Activity::Failover).unwrap_err(),
         SNAPSHOT_SKIP,
     );
     services[1]
         .labels
         .insert(SNAPSHOT_SKIP.to_owned(), "/mnt/-srv-logs".to_owned());
-    it.up(&services);
-    assert_eq!(it.problems(), "");
-    it.swarm.shared = None;
+    project.up(&services);
+    assert_eq!(project.problems(), "");
+    project.swarm.shared = None;
     assert_has(
-        &it.request_action("s_db", FAILOVER, Activity::Failover).unwrap().message,
+        &project
+            .request_action("s_db", FAILOVER, Activity::Failover)
+            .unwrap()
+            .message,
         "with all writes",
     );
-    it.expect_on(TARGET, 4);
+    project.expect_on(TARGET, 4);
 }
 
 #[test]
@@ -301,21 +319,21 @@ fn a_failover_needs_a_choice_about_a_path_that_a_container_of_compose_reads() {
     let mut services = shop();
     services[0].labels.insert(STANDBY.to_owned(), "2s".to_owned());
     services[1].task.container.mounts.push(data("/srv/media:ro"));
-    let mut it = started(8, &services);
-    it.fresh_standby();
-    assert_eq!(it.problems(), "");
+    let mut project = started(8, &services);
+    project.fresh_standby();
+    assert_eq!(project.problems(), "");
     services[1].labels.insert(
         HOME_PATHS_ON.to_owned(),
-        it.swarm.world.hosts[SOURCE.0].node.to_string(),
+        project.swarm.world.hosts[SOURCE.0].node.to_string(),
     );
     services[1]
         .task
         .container
         .labels
         .insert(COMPOSE_CONTAINER.to_owned(), "digest-0".to_owned());
-    it.up(&services);
+    project.up(&services);
     assert_has(
-        &it.request_action("s_db", FORCED, Activity::Failover).unwrap_err(),
+        &project.request_action("s_db", FORCED, Activity::Failover).unwrap_err(),
         "snapshots leave out /mnt/-srv-media",
     );
 }
@@ -325,15 +343,15 @@ fn a_failover_warns_of_a_path_that_another_service_reads_at_its_home() {
     let mut services = shop();
     services[0].labels.insert(STANDBY.to_owned(), "2s".to_owned());
     services[1].task.container.mounts.push(data("/srv/media:ro"));
-    let mut it = started(8, &services);
+    let mut project = started(8, &services);
     services[1].labels.insert(
         HOME_PATHS_ON.to_owned(),
-        it.swarm.world.hosts[SOURCE.0].node.to_string(),
+        project.swarm.world.hosts[SOURCE.0].node.to_string(),
     );
-    it.up(&services);
-    it.fresh_standby();
-    it.swarm.shared = None;
-    let outcome = it.request_action("s_db", FAILOVER, Activity::Failover).unwrap();
+    project.up(&services);
+    project.fresh_standby();
+    project.swarm.shared = None;
+    let outcome = project.request_action("s_db", FAILOVER, Activity::Failover).unwrap();
     assert_has(&format!("{outcome:?}"), "/mnt/-srv-media of s_web was not copied");
 }
 
@@ -341,19 +359,19 @@ fn a_failover_warns_of_a_path_that_another_service_reads_at_its_home() {
 fn a_standby_copy_gets_a_new_volume_before_its_interval_has_passed() {
     let mut services = shop();
     services[0].labels.insert(STANDBY.to_owned(), "1h".to_owned());
-    let mut it = started(8, &services);
-    it.swarm.run_until("there is a standby copy", |tables| {
-        tables.backup_records().any(|it| it.standby.is_some())
+    let mut project = started(8, &services);
+    project.swarm.run_until("there is a standby copy", |tables| {
+        tables.backup_records().any(|record| record.standby.is_some())
     });
     services[1].task.container.mounts.push(data("added"));
-    it.up(&services);
-    it.swarm.run_for(seconds(10));
-    let standby = it
+    project.up(&services);
+    project.swarm.run_for(seconds(10));
+    let standby = project
         .swarm
         .tables()
         .unwrap()
         .backup_records()
-        .find_map(|it| it.standby.as_ref())
+        .find_map(|record| record.standby.as_ref())
         .unwrap();
     assert!(
         standby.point.trees.iter().any(|tree| tree.name() == "added"),
@@ -365,25 +383,27 @@ fn a_standby_copy_gets_a_new_volume_before_its_interval_has_passed() {
 fn a_deployers_labels_reach_no_other_stack() {
     let mut own = labelled(member("web", &["shared"]), CONFINED, "true,shared");
     own = labelled(labelled(own, STANDBY, "2s"), FAILOVER_AFTER, "1s");
-    let mut it = started(9, &[own]);
+    let mut project = started(9, &[own]);
     let bank = ServiceSpec {
         name: "bank".to_owned(),
         ..member("bank", &["shared:ro", "accounts"])
     };
-    it.swarm
+    project
+        .swarm
         .request(ControlRequest::CreateService { spec: Box::new(bank) })
         .unwrap();
-    it.expect_on(SOURCE, 2);
-    assert_eq!(it.fresh_standby(), ["shared"]);
+    project.expect_on(SOURCE, 2);
+    assert_eq!(project.fresh_standby(), ["shared"]);
     assert!(
-        it.swarm
+        project
+            .swarm
             .tables()
             .unwrap()
             .tasks()
             .all(|task| task.is_leased() == (task.service_name == "s_web"))
     );
     assert_has(
-        &it.request_action("s_web", FORCED, Activity::Failover).unwrap_err(),
+        &project.request_action("s_web", FORCED, Activity::Failover).unwrap_err(),
         "snapshots leave out service bank",
     );
 }

@@ -11,6 +11,7 @@ use shoal_proto::model::{
 use super::backups::{FAULTS, assert_has, seconds};
 use super::project::{Project, data, labelled, member, specs};
 use super::swarm::{Fault, HOSTS, drain_with_volumes};
+use crate::host::SimHost;
 use crate::network::HostId;
 use crate::rng::SimRng;
 
@@ -34,9 +35,9 @@ pub(super) fn shop() -> Vec<ServiceSpec> {
         .labels
         .insert(NAMESPACES.to_owned(), "pid=service:s_db".to_owned());
     let mut services = vec![member("db", &["data", "uploads:ro"]), web, key, sidecar];
-    services
-        .iter_mut()
-        .for_each(|spec| spec.task.placement.constraints = vec!["node.role==worker".to_owned()]);
+    for spec in &mut services {
+        spec.task.placement.constraints = vec!["node.role==worker".to_owned()];
+    }
     services
 }
 
@@ -59,9 +60,11 @@ impl Project {
     /// Waits until the host runs this many tasks, and checks that it has every home, task and current volume.
     pub(super) fn expect_on(&mut self, host: HostId, tasks: usize) {
         self.swarm.run_while("the group runs", |swarm| {
-            let hosts = swarm.world.hosts.iter();
-            let mut counts = hosts.map(|it| (it.kernel.running().count(), if it.id == host { tasks } else { 0 }));
-            swarm.tables().is_none() || counts.any(|(running, expected)| running != expected)
+            let runs_as_expected = |other: &SimHost| {
+                let expected = if other.id == host { tasks } else { 0 };
+                other.kernel.running().count() == expected
+            };
+            swarm.tables().is_none() || !swarm.world.hosts.iter().all(runs_as_expected)
         });
         let tables = self.swarm.tables().unwrap();
         let node = self.swarm.world.hosts[host.0].node;
@@ -78,7 +81,7 @@ impl Project {
     /// Waits until the newest move has finished, and checks that the whole group is on its home.
     fn settle_move(&mut self, tasks: usize) -> Move {
         self.swarm.run_while("the move finishes", |swarm| {
-            !swarm.newest_move().is_some_and(|it| it.is_finished())
+            !swarm.newest_move().is_some_and(|object| object.is_finished())
         });
         let object = self.swarm.newest_move().unwrap();
         let home = if object.home == self.swarm.world.hosts[SOURCE.0].node {
@@ -110,14 +113,15 @@ pub(super) fn make_movable(stack: &mut StackSpecs, rng: &mut SimRng) {
             .retain(|mount| !matches!(mount.kind, MountKind::Bind { .. }));
         if !spec.mode.is_job() && rng.chance(250) {
             spec.labels.insert(STANDBY.to_owned(), "2s".to_owned());
-            spec.labels
-                .extend(rng.chance(400).then(|| (FAILOVER_AFTER.to_owned(), "1s".to_owned())));
+            if rng.chance(400) {
+                spec.labels.insert(FAILOVER_AFTER.to_owned(), "1s".to_owned());
+            }
         }
     }
 }
 
 /// Requests a random move, drain, failover or cancellation, and describes it. Many are refused.
-pub(super) fn move_or_fail_over(it: &mut Project, host: HostId, rng: &mut SimRng) -> String {
+pub(super) fn move_or_fail_over(project: &mut Project, host: HostId, rng: &mut SimRng) -> String {
     let reference = ["s_one", "s_job", "s_two", "s_three", "s_four"][rng.index(5)].to_owned();
     let request = match rng.index(8) {
         0 => ControlRequest::CancelMove {
@@ -131,41 +135,45 @@ pub(super) fn move_or_fail_over(it: &mut Project, host: HostId, rng: &mut SimRng
             request: BackupAction::Failover { is_forced: false },
         },
     };
-    format!("{request:?}: {:?}", it.swarm.request(request.clone()).err())
+    format!("{request:?}: {:?}", project.swarm.request(request.clone()).err())
 }
 
 fn started(seed: u64) -> Project {
-    let mut it = Project::new(seed);
-    it.up_on_source(&shop());
-    it
+    let mut project = Project::new(seed);
+    project.up_on_source(&shop());
+    project
 }
 
 #[test]
 fn any_member_moves_the_whole_group_and_a_finished_job_does_not_run_again() {
-    let mut it = started(1);
+    let mut project = started(1);
     for (name, target) in [
         ("s_web", TARGET),
         ("s_key", SOURCE),
         ("s_sidecar", TARGET),
         ("s_web.2", SOURCE),
     ] {
-        it.move_to(name, target).unwrap();
-        assert_has(&it.move_to("s_db", target).unwrap_err().message, "already being moved");
-        let object = it.settle_move(4);
+        project.move_to(name, target).unwrap();
+        assert_has(
+            &project.move_to("s_db", target).unwrap_err().message,
+            "already being moved",
+        );
+        let object = project.settle_move(4);
         assert_eq!(object.subject.members(), ["s_db", "s_key", "s_sidecar", "s_web"]);
         assert_eq!(
             object.subject.volumes(),
             ["cache-1", "cache-2", "data", "keys", "uploads"]
         );
         assert_eq!(
-            (object.phase, it.swarm.copies()),
+            (object.phase, project.swarm.copies()),
             (MovePhase::Started, vec![target]),
             "{}",
             object.error
         );
     }
     assert_eq!(
-        it.swarm
+        project
+            .swarm
             .world
             .scenario
             .starts
@@ -183,16 +191,21 @@ fn a_drained_group_stays_together_after_a_fault_at_every_step() {
     quiet.settle_move(4);
     let mut outcomes = Vec::new();
     for milestone in 1..=quiet.swarm.world.scenario.milestones {
-        let mut it = started(milestone as u64);
-        it.swarm.request(drain_with_volumes(SOURCE)).unwrap();
-        it.swarm.run_while("the milestone is reached", |swarm| {
-            swarm.world.scenario.milestones < milestone && !swarm.newest_move().is_some_and(|it| it.is_finished())
+        let mut project = started(milestone as u64);
+        project.swarm.request(drain_with_volumes(SOURCE)).unwrap();
+        project.swarm.run_while("the milestone is reached", |swarm| {
+            swarm.world.scenario.milestones < milestone
+                && !swarm.newest_move().is_some_and(|object| object.is_finished())
         });
-        let host = [SOURCE, TARGET, it.swarm.world.leader().unwrap()][milestone % 3];
-        let duration = Duration::from_millis(if it.swarm.world.rng.chance(500) { 200 } else { 6_000 });
-        it.swarm.inject(host, FAULTS[milestone / 3 % 3], duration);
-        outcomes.push(it.settle_move(4).phase);
-        assert_eq!(it.swarm.copies().len(), 1, "{}", it.swarm.case);
+        let host = [SOURCE, TARGET, project.swarm.world.leader().unwrap()][milestone % 3];
+        let duration = Duration::from_millis(if project.swarm.world.rng.chance(500) {
+            200
+        } else {
+            6_000
+        });
+        project.swarm.inject(host, FAULTS[milestone / 3 % 3], duration);
+        outcomes.push(project.settle_move(4).phase);
+        assert_eq!(project.swarm.copies().len(), 1, "{}", project.swarm.case);
     }
     assert!(
         outcomes.contains(&MovePhase::Started) && outcomes.contains(&MovePhase::Aborted),
@@ -202,18 +215,18 @@ fn a_drained_group_stays_together_after_a_fault_at_every_step() {
 
 #[test]
 fn a_source_that_reboots_without_a_manager_starts_no_member() {
-    let mut it = started(2);
-    it.swarm.submit(move_request("s_db", TARGET));
-    it.swarm.run_while("the source is fenced", |swarm| {
+    let mut project = started(2);
+    project.swarm.submit(move_request("s_db", TARGET));
+    project.swarm.run_while("the source is fenced", |swarm| {
         swarm.world.hosts[SOURCE.0].kernel.data.records.is_empty()
     });
-    it.swarm.begin_fault(SOURCE, Fault::Partition);
-    it.swarm.begin_fault(SOURCE, Fault::Reboot);
-    it.swarm.world.boot(SOURCE);
-    it.swarm.run_for(seconds(10));
-    assert_eq!(it.swarm.world.hosts[SOURCE.0].kernel.running().count(), 0);
-    it.swarm.repair(SOURCE);
-    assert_eq!(it.settle_move(4).phase, MovePhase::Aborted);
+    project.swarm.begin_fault(SOURCE, Fault::Partition);
+    project.swarm.begin_fault(SOURCE, Fault::Reboot);
+    project.swarm.world.boot(SOURCE);
+    project.swarm.run_for(seconds(10));
+    assert_eq!(project.swarm.world.hosts[SOURCE.0].kernel.running().count(), 0);
+    project.swarm.repair(SOURCE);
+    assert_eq!(project.settle_move(4).phase, MovePhase::Aborted);
 }
 
 #[test]
@@ -222,52 +235,54 @@ fn a_release_that_adds_a_member_aborts_the_move_or_follows_it() {
         (MovePhase::Stopping, MovePhase::Aborted),
         (MovePhase::Committed, MovePhase::Started),
     ] {
-        let mut it = started(3);
-        it.swarm.submit(move_request("s_db", TARGET));
-        it.swarm.run_to_phase(phase);
+        let mut project = started(3);
+        project.swarm.submit(move_request("s_db", TARGET));
+        project.swarm.run_to_phase(phase);
         let mut services = shop();
         services.push(member("new", &["uploads", "own"]));
-        it.send(ReleaseTarget::Specs(specs(&services))).unwrap();
-        assert_eq!(it.settle_move(5).phase, outcome);
-        it.finish();
-        assert_eq!(it.swarm.copies().len(), 1);
+        project.send(ReleaseTarget::Specs(specs(&services))).unwrap();
+        assert_eq!(project.settle_move(5).phase, outcome);
+        project.finish();
+        assert_eq!(project.swarm.copies().len(), 1);
     }
 }
 
 #[test]
 fn a_forced_cancellation_returns_every_member() {
-    let mut it = started(4);
-    it.swarm.submit(move_request("s_db", TARGET));
-    it.swarm.run_to_phase(MovePhase::Committed);
-    it.swarm.begin_fault(TARGET, Fault::Reboot);
-    it.swarm
+    let mut project = started(4);
+    project.swarm.submit(move_request("s_db", TARGET));
+    project.swarm.run_to_phase(MovePhase::Committed);
+    project.swarm.begin_fault(TARGET, Fault::Reboot);
+    project
+        .swarm
         .request(ControlRequest::CancelMove {
             reference: "s_web".to_owned(),
             force: true,
         })
         .unwrap();
-    it.expect_on(SOURCE, 4);
-    it.swarm.repair(TARGET);
-    assert_eq!(it.settle_move(4).phase, MovePhase::Abandoned);
+    project.expect_on(SOURCE, 4);
+    project.swarm.repair(TARGET);
+    assert_eq!(project.settle_move(4).phase, MovePhase::Abandoned);
 }
 
 #[test]
 fn a_group_without_data_moves_and_a_removed_one_stays_together() {
-    let mut it = Project::new(5);
-    it.up_on_source(&[member("proxy", &["/var/run/docker.sock"])]);
-    it.move_to("s_proxy", TARGET).unwrap();
-    assert_eq!(it.settle_move(1).phase, MovePhase::Started);
+    let mut project = Project::new(5);
+    project.up_on_source(&[member("proxy", &["/var/run/docker.sock"])]);
+    project.move_to("s_proxy", TARGET).unwrap();
+    assert_eq!(project.settle_move(1).phase, MovePhase::Started);
 
-    let mut it = started(6);
-    it.down();
-    let Ok(ControlReply::Moves(moves)) = it.swarm.request(drain_with_volumes(SOURCE)) else {
+    let mut project = started(6);
+    project.down();
+    let Ok(ControlReply::Moves(moves)) = project.swarm.request(drain_with_volumes(SOURCE)) else {
         panic!("no moves")
     };
     assert_eq!(moves.len(), 1);
-    it.swarm.run_to_phase(MovePhase::Started);
+    project.swarm.run_to_phase(MovePhase::Started);
     let node = moves[0].object.target;
     assert!(
-        it.swarm
+        project
+            .swarm
             .tables()
             .unwrap()
             .volume_records()
@@ -277,41 +292,41 @@ fn a_group_without_data_moves_and_a_removed_one_stays_together() {
 
 #[test]
 fn a_service_that_reads_a_path_of_its_node_moves_only_without_the_label() {
-    let mut it = Project::new(7);
+    let mut project = Project::new(7);
     let mut services = shop();
     services[1].task.container.mounts.push(data("/srv/media:ro"));
-    let source = it.swarm.world.hosts[SOURCE.0].node.to_string();
+    let source = project.swarm.world.hosts[SOURCE.0].node.to_string();
     services[1].labels.insert(HOME_PATHS_ON.to_owned(), source);
-    it.up_on_source(&services);
+    project.up_on_source(&services);
     for request in [move_request("s_db", TARGET), drain_with_volumes(SOURCE)] {
         assert_has(
-            &it.swarm.request(request).unwrap_err().message,
+            &project.swarm.request(request).unwrap_err().message,
             "--label-rm shoal.home.paths-on s_web",
         );
     }
     services[1].labels.remove(HOME_PATHS_ON);
-    it.up(&services);
-    it.swarm.request(move_request("s_db", TARGET)).unwrap();
+    project.up(&services);
+    project.swarm.request(move_request("s_db", TARGET)).unwrap();
 }
 
 #[test]
 fn a_move_is_refused_for_host_paths_for_lack_of_room_and_for_an_old_node() {
-    let mut it = Project::new(7);
+    let mut project = Project::new(7);
     let mut services = shop();
     services[1].task.container.mounts.push(data("/srv/media"));
-    it.up_on_source(&services);
+    project.up_on_source(&services);
     for request in [move_request("s_db", TARGET), drain_with_volumes(SOURCE)] {
         assert_has(
-            &it.swarm.request(request).unwrap_err().message,
+            &project.swarm.request(request).unwrap_err().message,
             "does not copy the host path /srv/media of s_web",
         );
     }
 
     // Each task would fit on the target, but not all three.
     let mut services = shop();
-    services[..2]
-        .iter_mut()
-        .for_each(|spec| spec.task.resources.reservations.memory_bytes = 1 << 30);
+    for spec in &mut services[..2] {
+        spec.task.resources.reservations.memory_bytes = 1 << 30;
+    }
     let mut other = ServiceSpec {
         name: "s_other".to_owned(),
         ..services[0].clone()
@@ -321,17 +336,17 @@ fn a_move_is_refused_for_host_paths_for_lack_of_room_and_for_an_old_node() {
     other.task.resources.reservations.memory_bytes = 2 << 30;
     other.task.placement.constraints = vec!["node.hostname==h4".to_owned()];
     services.push(other);
-    it.up(&services);
+    project.up(&services);
     assert_has(
-        &it.move_to("s_db", TARGET).unwrap_err().message,
+        &project.move_to("s_db", TARGET).unwrap_err().message,
         "s_web cannot run on h4",
     );
 
-    it.swarm.world.hosts[TARGET.0].description.format_version = FormatVersion::V12;
-    it.swarm.inject(TARGET, Fault::Kill, Duration::from_millis(200));
-    it.swarm.run_for(seconds(5));
+    project.swarm.world.hosts[TARGET.0].description.format_version = FormatVersion::V12;
+    project.swarm.inject(TARGET, Fault::Kill, Duration::from_millis(200));
+    project.swarm.run_for(seconds(5));
     assert_has(
-        &it.move_to("s_db", TARGET).unwrap_err().message,
+        &project.move_to("s_db", TARGET).unwrap_err().message,
         "cannot move a group: upgrade it",
     );
 }

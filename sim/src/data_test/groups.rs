@@ -116,7 +116,7 @@ impl Project {
 
 #[test]
 fn the_home_suits_a_member_that_is_released_last_and_takes_every_kind_of_task() {
-    let mut it = Project::new(1);
+    let mut project = Project::new(1);
     let web = ServiceSpec {
         mode: ServiceMode::Replicated { replicas: 3 },
         ..member("web", &["uploads", "/srv/a"])
@@ -135,108 +135,111 @@ fn the_home_suits_a_member_that_is_released_last_and_takes_every_kind_of_task() 
         args: vec!["hook".to_owned()],
         ..OneOff::default()
     });
-    let view = it.send(ReleaseTarget::Specs(stack)).unwrap();
+    let view = project.send(ReleaseTarget::Specs(stack)).unwrap();
     assert_eq!(
         Vec::from_iter(view.homes.iter().map(|view| view.home.hostname.as_str())),
         ["h4"; 3]
     );
-    it.finish();
-    assert_eq!((it.hosts(), it.swarm.copies()), (vec![4], vec![HostId(4)]));
+    project.finish();
+    assert_eq!((project.hosts(), project.swarm.copies()), (vec![4], vec![HostId(4)]));
 }
 
 #[test]
 fn a_namespace_joins_services_and_their_constraints_must_agree() {
-    let mut it = Project::new(2);
+    let mut project = Project::new(2);
     let mut app = on(3, member("app", &[]));
     app.task
         .container
         .labels
         .insert(NAMESPACES.to_owned(), "pid=service:s_vpn".to_owned());
-    let message = it.refusal(specs(&[app.clone(), on(4, member("vpn", &[]))]));
+    let message = project.refusal(specs(&[app.clone(), on(4, member("vpn", &[]))]));
     assert!(
         message.starts_with("no node can be the home of s_app, s_vpn"),
         "{message}"
     );
-    let release = it.release(ReleaseTarget::Specs(specs(&[app, member("vpn", &[])])));
-    let Ok(ControlReply::Revisions(views)) = it.swarm.request(ControlRequest::CheckRelease { release }) else {
+    let release = project.release(ReleaseTarget::Specs(specs(&[app, member("vpn", &[])])));
+    let Ok(ControlReply::Revisions(views)) = project.swarm.request(ControlRequest::CheckRelease { release }) else {
         panic!()
     };
     assert_eq!(
         Vec::from_iter(views[0].homes.iter().map(|view| view.home.hostname.as_str())),
         ["h3"; 2]
     );
-    assert_eq!(it.swarm.tables().unwrap().homes().count(), 0);
+    assert_eq!(project.swarm.tables().unwrap().homes().count(), 0);
 }
 
 #[test]
 fn a_group_goes_to_a_volume_that_only_a_report_shows() {
-    let mut it = Project::new(3);
+    let mut project = Project::new(3);
     let external = StackSpecs {
         external_volumes: vec!["old".to_owned()],
         ..specs(&[member("db", &["old"])])
     };
     assert!(
-        it.refusal(external.clone())
+        project
+            .refusal(external.clone())
             .starts_with("external volume \"old\" not found")
     );
-    it.fill(3, "old");
-    it.fill(3, "twice");
-    it.fill(4, "twice");
-    let message = it.refusal(specs(&[member("db", &["twice"])]));
+    project.fill(3, "old");
+    project.fill(3, "twice");
+    project.fill(4, "twice");
+    let message = project.refusal(specs(&[member("db", &["twice"])]));
     assert!(message.contains("choose one with a constraint"), "{message}");
-    let message = it.refusal(specs(&[on(4, member("db", &["old"]))]));
+    let message = project.refusal(specs(&[on(4, member("db", &["old"]))]));
     assert!(
         message.starts_with("volume old is on h3, but s_db cannot run on h3"),
         "{message}"
     );
-    it.up(&[on(4, member("db", &["twice"]))]);
-    assert_eq!(it.hosts(), [4]);
-    it.down();
+    project.up(&[on(4, member("db", &["twice"]))]);
+    assert_eq!(project.hosts(), [4]);
+    project.down();
 
     // The leader loses a report with its session, as a new leader has none.
-    it.swarm.begin_fault(HostId(3), Fault::Kill);
-    it.swarm.run_for(Duration::from_millis(200));
+    project.swarm.begin_fault(HostId(3), Fault::Kill);
+    project.swarm.run_for(Duration::from_millis(200));
     assert_eq!(
-        it.send(ReleaseTarget::Specs(external.clone())).unwrap_err().kind,
+        project.send(ReleaseTarget::Specs(external.clone())).unwrap_err().kind,
         ControlErrorKind::Unavailable
     );
-    it.swarm.repair(HostId(3));
-    it.swarm.run_for(SETTLE);
-    it.send(ReleaseTarget::Specs(external)).unwrap();
-    it.finish();
-    assert_eq!(it.hosts(), [3]);
+    project.swarm.repair(HostId(3));
+    project.swarm.run_for(SETTLE);
+    project.send(ReleaseTarget::Specs(external)).unwrap();
+    project.finish();
+    assert_eq!(project.hosts(), [3]);
 }
 
 #[test]
 fn a_project_from_before_homes_keeps_its_node_also_after_a_rollback_and_a_rename() {
-    let mut it = Project::new(4);
+    let mut project = Project::new(4);
     let db = member("db", &["/srv/db"]);
-    it.up(&[on(3, without_home(db.clone()))]);
-    it.up(&[without_home(db.clone())]);
-    let elsewhere = it.node(4);
-    it.up(&[labelled(changed(db), HOME_PATHS_ON, &elsewhere)]);
-    assert_eq!(it.hosts(), [3]);
+    project.up(&[on(3, without_home(db.clone()))]);
+    project.up(&[without_home(db.clone())]);
+    let elsewhere = project.node(4);
+    project.up(&[labelled(changed(db), HOME_PATHS_ON, &elsewhere)]);
+    assert_eq!(project.hosts(), [3]);
     // Only the record keeps the task from following the load.
     let load = ServiceSpec {
         mode: ServiceMode::Replicated { replicas: 3 },
         ..on(3, without_home(member("load", &[])))
     };
-    it.swarm
+    project
+        .swarm
         .request(ControlRequest::CreateService { spec: Box::new(load) })
         .unwrap();
-    it.send(ReleaseTarget::Revision(Some(2))).unwrap();
-    it.finish();
-    assert_eq!(it.hosts(), [3]);
-    it.send(ReleaseTarget::Specs(specs(&[member("renamed", &["/srv/db"])])))
+    project.send(ReleaseTarget::Revision(Some(2))).unwrap();
+    project.finish();
+    assert_eq!(project.hosts(), [3]);
+    project
+        .send(ReleaseTarget::Specs(specs(&[member("renamed", &["/srv/db"])])))
         .unwrap();
     assert!(
-        it.swarm.tables().unwrap().service_named("s_db").is_none(),
+        project.swarm.tables().unwrap().service_named("s_db").is_none(),
         "two databases would share the directory"
     );
-    it.finish();
-    it.down();
-    it.up(&[labelled(member("third", &["/srv/db"]), HOME_PREFER, &elsewhere)]);
-    assert_eq!(it.hosts(), [3]);
+    project.finish();
+    project.down();
+    project.up(&[labelled(member("third", &["/srv/db"]), HOME_PREFER, &elsewhere)]);
+    assert_eq!(project.hosts(), [3]);
 }
 
 #[test]
@@ -253,163 +256,172 @@ fn a_rollback_to_another_directory_warns_and_does_not_create_it() {
         };
         db
     };
-    let creates_source = |it: &Project| {
-        let db = it.swarm.tables().unwrap().service_named("s_db").unwrap();
+    let creates_source = |project: &Project| {
+        let db = project.swarm.tables().unwrap().service_named("s_db").unwrap();
         matches!(&db.spec.task.container.mounts[0].kind, MountKind::Bind { options, .. } if options.create_source)
     };
-    let mut it = Project::new(4);
-    it.up(&[db_in("/srv/old/data")]);
-    it.up(&[changed(db_in("/srv/old/data"))]);
+    let mut project = Project::new(4);
+    project.up(&[db_in("/srv/old/data")]);
+    project.up(&[changed(db_in("/srv/old/data"))]);
     assert_eq!(
-        it.send(ReleaseTarget::Revision(None)).unwrap().warnings,
+        project.send(ReleaseTarget::Revision(None)).unwrap().warnings,
         [] as [&str; 0]
     );
-    it.finish();
-    assert!(creates_source(&it));
+    project.finish();
+    assert!(creates_source(&project));
 
-    it.up(&[db_in("/srv/new/data")]);
+    project.up(&[db_in("/srv/new/data")]);
     for (earlier, left) in [("/srv/old/data", "/srv/new/data"), ("/srv/new/data", "/srv/old/data")] {
-        let warnings = it.send(ReleaseTarget::Revision(None)).unwrap().warnings.concat();
+        let warnings = project.send(ReleaseTarget::Revision(None)).unwrap().warnings.concat();
         assert!(
             warnings.contains(&format!("{earlier} again, which lacks what it has written to {left}")),
             "{warnings}"
         );
-        it.finish();
-        assert!(!creates_source(&it));
+        project.finish();
+        assert!(!creates_source(&project));
     }
 }
 
 #[test]
 fn a_new_anonymous_volume_goes_to_the_node_of_the_previous_task() {
-    let mut it = Project::new(5);
+    let mut project = Project::new(5);
     let load = ServiceSpec {
         mode: ServiceMode::Replicated { replicas: 3 },
         ..on(4, without_home(member("load", &[])))
     };
-    it.up(&[on(4, without_home(member("db", &[]))), load.clone()]);
+    project.up(&[on(4, without_home(member("db", &[]))), load.clone()]);
     let mut db = without_home(member("db", &["db-{{.Task.Slot}}"]));
     let MountKind::Volume { options, .. } = &mut db.task.container.mounts[0].kind else {
         panic!()
     };
     options.labels.insert(ANONYMOUS.to_owned(), "true".to_owned());
-    it.up(&[db, load]);
-    assert_eq!(it.hosts(), [4]);
+    project.up(&[db, load]);
+    assert_eq!(project.hosts(), [4]);
 }
 
 #[test]
 fn separate_copies_are_refused_with_commands_that_resolve_it() {
     for source in ["uploads", "/srv/uploads"] {
-        let mut it = Project::new(6);
-        it.allow_copies();
+        let mut project = Project::new(6);
+        project.allow_copies();
         let services = [member("web", &[source]), member("worker", &[source])];
-        it.up(&[
+        project.up(&[
             on(3, without_home(services[0].clone())),
             on(4, without_home(services[1].clone())),
         ]);
-        let message = it.refusal(specs(&services));
-        it.follow(&message, "to give up the data on h3: ");
-        it.up(&services);
-        assert_eq!(it.hosts(), [4], "{source}");
+        let message = project.refusal(specs(&services));
+        project.follow(&message, "to give up the data on h3: ");
+        project.up(&services);
+        assert_eq!(project.hosts(), [4], "{source}");
     }
 }
 
 #[test]
 fn a_host_path_is_found_again_after_its_service_has_had_another_home() {
-    let mut it = Project::new(7);
-    it.up(&[on(3, member("db", &["/srv/db"]))]);
-    it.up(&[on(4, member("db", &["data"]))]);
+    let mut project = Project::new(7);
+    project.up(&[on(3, member("db", &["/srv/db"]))]);
+    project.up(&[on(4, member("db", &["data"]))]);
     let both = [member("db", &["data", "/srv/db"])];
-    let message = it.refusal(specs(&both));
-    it.up(&[member("db", &["/srv/db"])]);
-    assert_eq!(it.hosts(), [3]);
-    it.up(&[member("db", &["data"])]);
-    it.allow_copies();
-    it.follow(
+    let message = project.refusal(specs(&both));
+    project.up(&[member("db", &["/srv/db"])]);
+    assert_eq!(project.hosts(), [3]);
+    project.up(&[member("db", &["data"])]);
+    project.allow_copies();
+    project.follow(
         message.replace("shoal service scale s_db=0, then ", "").as_str(),
         "to give up the data on h3: ",
     );
-    it.up(&both);
-    assert_eq!(it.hosts(), [4]);
+    project.up(&both);
+    assert_eq!(project.hosts(), [4]);
 }
 
 #[test]
 fn a_service_that_is_about_to_be_removed_leaves_the_records_of_its_group_alone() {
-    let mut it = Project::new(12);
+    let mut project = Project::new(12);
     let kept = member("kept", &["/srv/db"]);
-    it.up(&[kept.clone(), member("removed", &["/srv/db"])]);
+    project.up(&[kept.clone(), member("removed", &["/srv/db"])]);
     let never_ready = on(HOSTS, without_home(member("other", &[])));
-    it.send(ReleaseTarget::Specs(specs(&[kept, never_ready]))).unwrap();
-    it.swarm.fail_containers(HostId(it.hosts()[0]));
-    it.expect_steady_homes();
-    assert!(it.swarm.tables().unwrap().homes().all(|home| home.paths == ["/srv/db"]));
+    project.send(ReleaseTarget::Specs(specs(&[kept, never_ready]))).unwrap();
+    project.swarm.fail_containers(HostId(project.hosts()[0]));
+    project.expect_steady_homes();
+    assert!(
+        project
+            .swarm
+            .tables()
+            .unwrap()
+            .homes()
+            .all(|home| home.paths == ["/srv/db"])
+    );
 }
 
 #[test]
 fn a_group_waits_for_its_home_until_that_is_forgotten() {
     for (sources, reason) in [(["data"], TaskReason::LocalVolume), (["/srv/db"], TaskReason::Home)] {
-        let mut it = Project::new(8);
-        let home = it.node(3);
+        let mut project = Project::new(8);
+        let home = project.node(3);
         let services = [
             labelled(member("a", &sources), HOME_PREFER, &home),
             member("b", &sources),
         ];
-        it.up(&services);
-        it.swarm.set_availability(HostId(3), Availability::Drain);
-        it.swarm.run_for(SETTLE);
-        assert_eq!((it.hosts(), it.pending_reasons()), (vec![3], vec![reason; 2]));
+        project.up(&services);
+        project.swarm.set_availability(HostId(3), Availability::Drain);
+        project.swarm.run_for(SETTLE);
+        assert_eq!((project.hosts(), project.pending_reasons()), (vec![3], vec![reason; 2]));
         assert!(
-            it.explain("s_a")
+            project
+                .explain("s_a")
                 .contains("h3, which is drained; it shares that node with s_b")
         );
-        let Ok(ControlReply::FailuresAnalyzed(found)) = it.swarm.request(ControlRequest::Survive { by: String::new() })
+        let Ok(ControlReply::FailuresAnalyzed(found)) =
+            project.swarm.request(ControlRequest::Survive { by: String::new() })
         else {
             panic!("no analysis")
         };
         assert_eq!(found.domains[3].volumes.len(), 2, "{:?}", found.domains[3]);
-        it.swarm.lose_and_remove(HostId(3));
-        it.swarm.run_for(SETTLE);
-        assert!(it.hosts().is_empty());
-        let message = it.refusal(specs(&services.clone().map(changed)));
-        it.allow_copies();
-        it.follow(&message, "without any data on this one: ");
-        it.swarm.run_for(SETTLE);
-        assert_eq!((it.hosts().len(), it.pending_reasons()), (1, vec![]));
+        project.swarm.lose_and_remove(HostId(3));
+        project.swarm.run_for(SETTLE);
+        assert!(project.hosts().is_empty());
+        let message = project.refusal(specs(&services.clone().map(changed)));
+        project.allow_copies();
+        project.follow(&message, "without any data on this one: ");
+        project.swarm.run_for(SETTLE);
+        assert_eq!((project.hosts().len(), project.pending_reasons()), (1, vec![]));
     }
 }
 
 #[test]
 fn a_group_without_data_can_leave_a_drained_or_removed_node() {
-    let mut it = Project::new(9);
-    let home = it.node(3);
+    let mut project = Project::new(9);
+    let home = project.node(3);
     let mut proxy = labelled(member("proxy", &["/var/run/docker.sock"]), HOME_PREFER, &home);
     proxy.task.placement.constraints = vec!["node.role==worker".to_owned()];
-    it.up(&[proxy]);
+    project.up(&[proxy]);
     let forget = ControlRequest::ForgetHome {
         service: "s_proxy".to_owned(),
         node: "h3".to_owned(),
     };
     assert_eq!(
-        it.swarm.request(forget).unwrap_err().kind,
+        project.swarm.request(forget).unwrap_err().kind,
         ControlErrorKind::FailedPrecondition
     );
-    it.swarm.set_availability(HostId(3), Availability::Drain);
-    it.swarm.run_for(SETTLE);
-    let message = it.explain("s_proxy");
-    it.follow(&message, "without any data on this one: ");
-    it.swarm.run_for(SETTLE);
-    assert_eq!(it.hosts(), [4]);
-    it.swarm.set_availability(HostId(3), Availability::Active);
-    it.swarm.lose_and_remove(HostId(4));
-    it.swarm.run_for(SETTLE);
-    assert_eq!(it.hosts(), [3]);
-    it.down();
-    assert_eq!(it.swarm.tables().unwrap().homes().count(), 0);
+    project.swarm.set_availability(HostId(3), Availability::Drain);
+    project.swarm.run_for(SETTLE);
+    let message = project.explain("s_proxy");
+    project.follow(&message, "without any data on this one: ");
+    project.swarm.run_for(SETTLE);
+    assert_eq!(project.hosts(), [4]);
+    project.swarm.set_availability(HostId(3), Availability::Active);
+    project.swarm.lose_and_remove(HostId(4));
+    project.swarm.run_for(SETTLE);
+    assert_eq!(project.hosts(), [3]);
+    project.down();
+    assert_eq!(project.swarm.tables().unwrap().homes().count(), 0);
 }
 
 #[test]
 fn a_group_leaves_together_and_only_if_every_member_allows_it() {
-    let mut it = Project::new(10);
-    let home = it.node(3);
+    let mut project = Project::new(10);
+    let home = project.node(3);
     let leaving = |name| {
         labelled(
             labelled(member(name, &["cache"]), WAIT_FOR_VOLUMES, "false"),
@@ -417,14 +429,15 @@ fn a_group_leaves_together_and_only_if_every_member_allows_it() {
             &home,
         )
     };
-    it.up(&[leaving("a"), member("b", &["cache"])]);
-    it.swarm.set_availability(HostId(3), Availability::Drain);
-    it.swarm.run_for(SETTLE);
-    assert_eq!(it.hosts(), [3]);
-    it.allow_copies();
-    it.send(ReleaseTarget::Specs(specs(&[leaving("a"), leaving("b")])))
+    project.up(&[leaving("a"), member("b", &["cache"])]);
+    project.swarm.set_availability(HostId(3), Availability::Drain);
+    project.swarm.run_for(SETTLE);
+    assert_eq!(project.hosts(), [3]);
+    project.allow_copies();
+    project
+        .send(ReleaseTarget::Specs(specs(&[leaving("a"), leaving("b")])))
         .unwrap();
-    it.swarm.run_while("both have left", |swarm| {
+    project.swarm.run_while("both have left", |swarm| {
         let writers = swarm.writers();
         assert!(
             writers.windows(2).all(|pair| pair[0] == pair[1]),
@@ -433,7 +446,8 @@ fn a_group_leaves_together_and_only_if_every_member_allows_it() {
         writers.len() < 2 || writers[0] == HostId(3)
     });
     assert_eq!(
-        it.swarm
+        project
+            .swarm
             .records()
             .iter()
             .filter(|record| record.ends_with(" left"))
@@ -444,22 +458,24 @@ fn a_group_leaves_together_and_only_if_every_member_allows_it() {
 
 #[test]
 fn removing_the_volumes_leaves_no_home_and_start_first_gets_a_warning() {
-    let mut it = Project::new(11);
+    let mut project = Project::new(11);
     let mut db = on(3, member("db", &["data"]));
     db.update.order = UpdateOrder::StartFirst;
     assert!(
-        it.up(&[db])
+        project
+            .up(&[db])
             .warnings
             .iter()
             .any(|text| text.contains("two of its tasks write to data at once"))
     );
-    it.down();
-    assert_eq!(it.swarm.tables().unwrap().homes().count(), 1);
-    it.allow_copies();
-    it.swarm.prune();
-    it.swarm
+    project.down();
+    assert_eq!(project.swarm.tables().unwrap().homes().count(), 1);
+    project.allow_copies();
+    project.swarm.prune();
+    project
+        .swarm
         .run_until("the home is dropped", |tables| tables.homes().count() == 0);
-    it.up(&[on(4, member("db", &["data"]))]);
+    project.up(&[on(4, member("db", &["data"]))]);
 }
 
 const SOURCES: [&str; 6] = ["a", "b", "c", "/srv/x", "/srv/x/y", "/srv/z"];
@@ -516,10 +532,13 @@ fn generate_stack(before: &StackSpecs, rng: &mut SimRng) -> StackSpecs {
             .services
             .iter()
             .find(|(spec, _)| spec.name == format!("s_{name}"));
-        let service = match known.filter(|(spec, _)| spec.labels.get(DEPENDS_ON).is_none_or(has)) {
-            _ if rng.chance(200) && name != "one" => continue,
+        let known = known.filter(|(spec, _)| spec.labels.get(DEPENDS_ON).is_none_or(has));
+        if rng.chance(200) && name != "one" {
+            continue;
+        }
+        let service = match known {
             Some((spec, hooks)) if rng.chance(700) => (changed(spec.clone()), hooks.clone()),
-            _ => generate_service(name, &stack.services, rng),
+            Some(_) | None => generate_service(name, &stack.services, rng),
         };
         stack.services.push(service);
     }
@@ -527,41 +546,51 @@ fn generate_stack(before: &StackSpecs, rng: &mut SimRng) -> StackSpecs {
 }
 
 /// Performs one random operation. Admission refuses some of them, which changes nothing.
-fn step(it: &mut Project, stack: &mut StackSpecs, has_moves: bool, rng: &mut SimRng) -> String {
-    it.swarm.run_until("there is a leader", |_| true);
-    let up = it.swarm.world.hosts.iter().filter(|host| host.up).map(|host| host.id);
-    let hosts: Vec<HostId> = up.chain(it.swarm.writers()).chain(it.swarm.world.leader()).collect();
+fn step(project: &mut Project, stack: &mut StackSpecs, moves: Moves, rng: &mut SimRng) -> String {
+    project.swarm.run_until("there is a leader", |_| true);
+    let up = project
+        .swarm
+        .world
+        .hosts
+        .iter()
+        .filter(|host| host.up)
+        .map(|host| host.id);
+    let hosts: Vec<HostId> = up
+        .chain(project.swarm.writers())
+        .chain(project.swarm.world.leader())
+        .collect();
     let host = hosts[rng.index(hosts.len())];
-    if has_moves && rng.chance(400) {
-        return move_or_fail_over(it, host, rng);
+    if moves == Moves::Included && rng.chance(400) {
+        return move_or_fail_over(project, host, rng);
     }
     match rng.index(16) {
         0 | 1 => {
-            it.swarm.fail_containers(host);
+            project.swarm.fail_containers(host);
             format!("fail containers on {host:?}")
         }
         2..=4 => {
             let fault = [Fault::Kill, Fault::Reboot, Fault::Partition][rng.index(3)];
-            it.swarm
+            project
+                .swarm
                 .inject(host, fault, Duration::from_millis([300, 6000][rng.index(2)]));
             format!("{fault:?} {host:?}")
         }
         5 | 6 => {
             let availability = [Availability::Active, Availability::Pause, Availability::Drain][rng.index(3)];
-            it.swarm.set_availability(host, availability);
+            project.swarm.set_availability(host, availability);
             format!("{availability:?} {host:?}")
         }
         7 => {
-            it.down();
+            project.down();
             "down".to_owned()
         }
-        8 => format!("roll back: {:?}", it.send(ReleaseTarget::Revision(None)).err()),
+        8 => format!("roll back: {:?}", project.send(ReleaseTarget::Revision(None)).err()),
         _ => {
             let mut next = generate_stack(stack, rng);
-            if has_moves {
+            if moves == Moves::Included {
                 make_movable(&mut next, rng);
             }
-            let refusal = it.send(ReleaseTarget::Specs(next.clone())).err();
+            let refusal = project.send(ReleaseTarget::Specs(next.clone())).err();
             let describe = |(spec, _): &(ServiceSpec, _)| {
                 let mounts = spec
                     .task
@@ -588,50 +617,69 @@ fn step(it: &mut Project, stack: &mut StackSpecs, has_moves: bool, rng: &mut Sim
     }
 }
 
-/// Returns the number of containers that have started, and the number of moves that have succeeded.
-fn run(seed: u64, has_moves: bool) -> (usize, usize) {
-    let mut it = Project::new(seed);
+/// Whether a generated run includes moves, drains with volumes and failovers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Moves {
+    Included,
+    Excluded,
+}
+
+/// Shows that a run has tested something.
+struct Counts {
+    started_containers: usize,
+    successful_moves: usize,
+}
+
+fn run(seed: u64, moves: Moves) -> Counts {
+    let mut project = Project::new(seed);
     let mut rng = SimRng::new(!seed);
     let mut stack = StackSpecs::default();
     let removal = rng.chance(300).then(|| rng.index(STEPS));
     for number in 0..STEPS {
         if removal == Some(number) {
-            it.swarm.lose_and_remove(HostId(MANAGERS));
+            project.swarm.lose_and_remove(HostId(MANAGERS));
         }
         // The test harness shows this if the test fails.
         println!(
             "seed {seed} at {:?}: {}",
-            it.swarm.world.now(),
-            step(&mut it, &mut stack, has_moves, &mut rng)
+            project.swarm.world.now(),
+            step(&mut project, &mut stack, moves, &mut rng)
         );
         let longest = [50, 500, 3000][rng.index(3)];
-        it.swarm.run_for(rng.millis(0..longest));
+        project.swarm.run_for(rng.millis(0..longest));
     }
-    let starts = it.swarm.world.scenario.starts.len();
-    it.swarm.run_until("the moves have ended", |tables| {
-        tables.moves().all(|it| it.phase >= MovePhase::Committed)
+    let started_containers = project.swarm.world.scenario.starts.len();
+    project.swarm.run_until("the moves have ended", |tables| {
+        tables.moves().all(|object| object.phase >= MovePhase::Committed)
     });
-    let moves = it
+    let successful_moves = project
         .swarm
         .tables()
         .unwrap()
         .moves()
-        .filter(|it| it.phase == MovePhase::Started)
+        .filter(|object| object.phase == MovePhase::Started)
         .count();
     if removal.is_none() {
         // Once every node is back, new services find each piece of data on exactly one node.
-        it.swarm.run_for(Duration::from_secs(5));
-        (0..HOSTS).for_each(|host| assert!(it.swarm.set_availability(HostId(host), Availability::Active)));
-        it.down();
+        project.swarm.run_for(Duration::from_secs(5));
+        for host in (0..HOSTS).map(HostId) {
+            assert!(project.swarm.set_availability(host, Availability::Active));
+        }
+        project.down();
         let reader = |(index, source): (usize, &&str)| member(&format!("last{index}"), &[source]);
-        it.up(&Vec::from_iter(SOURCES.iter().enumerate().map(reader)));
+        project.up(&Vec::from_iter(SOURCES.iter().enumerate().map(reader)));
     }
-    (starts, moves)
+    Counts {
+        started_containers,
+        successful_moves,
+    }
 }
 
 #[test]
 fn no_move_or_failover_separates_a_group() {
-    let moves: Vec<usize> = seeds(SEEDS).map(|seed| run(seed, true).1).collect();
+    let moves: Vec<usize> = seeds(SEEDS)
+        .map(|seed| run(seed, Moves::Included).successful_moves)
+        .collect();
     assert!(
         2 * moves.iter().sum::<usize>() >= moves.len(),
         "too few moves succeeded to show anything: {moves:?}"
@@ -640,7 +688,9 @@ fn no_move_or_failover_separates_a_group() {
 
 #[test]
 fn no_service_of_a_group_runs_on_a_copy_that_another_does_not_see() {
-    let starts: Vec<usize> = seeds(SEEDS).map(|seed| run(seed, false).0).collect();
+    let starts: Vec<usize> = seeds(SEEDS)
+        .map(|seed| run(seed, Moves::Excluded).started_containers)
+        .collect();
     assert!(
         starts.iter().sum::<usize>() >= 5 * starts.len(),
         "too few tasks ran to show anything: {starts:?}"
@@ -649,10 +699,10 @@ fn no_service_of_a_group_runs_on_a_copy_that_another_does_not_see() {
 
 #[test]
 fn a_service_that_is_being_removed_creates_no_volume_that_another_reads_elsewhere() {
-    run(24, false);
+    run(24, Moves::Excluded);
 }
 
 #[test]
 fn a_drain_puts_no_volume_into_two_moves() {
-    run(60, true);
+    run(60, Moves::Included);
 }

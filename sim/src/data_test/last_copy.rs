@@ -253,7 +253,13 @@ fn a_repository_is_verified_on_a_schedule_and_needs_one_for_backups() {
     );
     assert_has(&swarm.explain(), "no backup is scheduled");
     perform(&mut swarm, BackupAction::Backup, Activity::Backup);
-    let verified_at = |swarm: &Swarm| record(swarm).unwrap().outcomes.get(&Activity::Verify).map(|it| it.at);
+    let verified_at = |swarm: &Swarm| {
+        record(swarm)
+            .unwrap()
+            .outcomes
+            .get(&Activity::Verify)
+            .map(|outcome| outcome.at)
+    };
     swarm.run_while("it is verified", |swarm| verified_at(swarm).is_none());
     let first = verified_at(&swarm);
     swarm.run_while("it is verified again", |swarm| verified_at(swarm) == first);
@@ -301,7 +307,13 @@ fn has_complete_standby(swarm: &Swarm) -> bool {
         .spec
         .labels
         .contains_key("shoal.standby");
-    is_wanted && record(swarm).is_some_and(|it| it.standby.as_ref().is_some_and(|copy| Some(copy.copy.node) != it.home))
+    is_wanted
+        && record(swarm).is_some_and(|object| {
+            object
+                .standby
+                .as_ref()
+                .is_some_and(|copy| Some(copy.copy.node) != object.home)
+        })
 }
 
 /// Performs one random operation. Admission refuses some of them, which changes nothing.

@@ -57,7 +57,7 @@ fn shut_down(swarm: &mut Swarm, host: HostId) {
         swarm.world.hosts[host.0]
             .agent
             .as_ref()
-            .is_some_and(|it| !it.core.is_shut_down() || it.saving.is_some())
+            .is_some_and(|agent| !agent.core.is_shut_down() || agent.saving.is_some())
     });
     swarm.world.kill_daemon(host, true);
 }
@@ -164,7 +164,8 @@ fn a_database_restarts_in_place_during_maintenance_and_an_update_adds_no_second_
     shut_down(&mut swarm, home);
     boot_and_end(&mut swarm, home);
     swarm.run_while("the update runs", |swarm| {
-        swarm.world.scenario.starts.last().unwrap().2 != "db new"
+        let (.., command) = swarm.world.scenario.starts.last().unwrap();
+        command != "db new"
     });
     assert_eq!(swarm.writers(), [home]);
 }

@@ -74,7 +74,8 @@ fn a_move_pauses_briefly_and_can_be_reversed() {
 fn survives_every_fault(workload: Workload) {
     let (mut quiet, _) = begin(0, workload, "no fault");
     quiet.settle();
-    let (mut seed, mut outcomes) = (0, Vec::new());
+    let mut seed = 0;
+    let mut outcomes = Vec::new();
     for milestone in 1..=quiet.world.scenario.milestones {
         for victim in 0..3 {
             for fault in [Fault::Kill, Fault::Reboot, Fault::Partition] {
@@ -123,7 +124,8 @@ fn moves_survive_failing_steps_and_repeated_crashes() {
         let world = &mut swarm.world;
         world.fault_rates.randomize(&mut world.rng);
         for _ in 0..4 {
-            let (wait, host) = (swarm.world.rng.millis(0..300), hosts[swarm.world.rng.index(2)]);
+            let wait = swarm.world.rng.millis(0..300);
+            let host = hosts[swarm.world.rng.index(2)];
             swarm.run_for(wait);
             swarm.world.crash(host);
         }
@@ -325,14 +327,16 @@ fn volumes_move_without_a_task() {
                     reference: "db".to_owned(),
                 })
                 .unwrap();
-            (0..MANAGERS).for_each(|manager| assert!(swarm.set_availability(HostId(manager), Availability::Pause)));
+            for manager in 0..MANAGERS {
+                assert!(swarm.set_availability(HostId(manager), Availability::Pause));
+            }
         } else {
             swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 0 });
         }
         swarm.run_until("the task is deleted", |tables| tables.task_count() == 0);
         swarm.request(drain(source)).unwrap();
         swarm.run_until("the move has ended", |tables| {
-            tables.moves().any(|it| it.is_finished() && !it.holds_slot)
+            tables.moves().any(|object| object.is_finished() && !object.holds_slot)
         });
         assert_eq!(
             (swarm.newest_move().unwrap().phase, swarm.copies()),

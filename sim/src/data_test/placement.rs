@@ -323,7 +323,7 @@ fn without_the_label_a_start_elsewhere_is_predicted_reported_and_reversible() {
     let warnings = create(&mut swarm, service("data"));
     assert!(warnings[0].contains("shoal.wait-for-volumes=always"), "{warnings:?}");
     swarm.run_until("the task runs", |tables| {
-        tables.tasks().any(|it| it.status.state == TaskState::Running)
+        tables.tasks().any(|task| task.status.state == TaskState::Running)
     });
     let [home, other] = swarm.source_and_target();
     let Ok(ControlReply::FailuresAnalyzed(survival)) = swarm.request(ControlRequest::Survive { by: String::new() })
@@ -333,8 +333,8 @@ fn without_the_label_a_start_elsewhere_is_predicted_reported_and_reversible() {
     let fatal: Vec<&str> = survival
         .domains
         .iter()
-        .filter(|it| !it.survives())
-        .map(|it| it.name.as_str())
+        .filter(|domain| !domain.survives())
+        .map(|domain| domain.name.as_str())
         .collect();
     assert_eq!(fatal, [format!("h{}", home.0)]);
     let lose = WhatIf {

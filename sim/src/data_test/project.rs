@@ -43,14 +43,15 @@ impl SharedData {
                     }
                 }
                 if self.seen.insert(task) {
-                    swarm.world.scenario.mounts[&task]
-                        .iter()
-                        .for_each(|mount| self.use_path(swarm, host.id, task, mount));
+                    for mount in &swarm.world.scenario.mounts[&task] {
+                        self.use_path(swarm, host.id, task, mount);
+                    }
                 }
             }
         }
     }
 
+    /// Checks that a task with a bind mount runs where the path has been written, and records a first write.
     fn use_path(&mut self, swarm: &Swarm, host: HostId, task: TaskId, mount: &Mount) {
         let MountKind::Bind { source, .. } = &mount.kind else {
             return;
@@ -80,7 +81,7 @@ pub(super) fn data(source: &str) -> Mount {
     let name = source.trim_end_matches(":ro");
     let mut mount = mount(
         name,
-        &format!("/mnt/{}", name.replace(|it: char| !it.is_alphanumeric(), "-")),
+        &format!("/mnt/{}", name.replace(|letter: char| !letter.is_alphanumeric(), "-")),
     );
     if name.starts_with('/') {
         mount.kind = MountKind::Bind {

@@ -220,7 +220,11 @@ impl Run {
         }
         match result {
             Ok(()) | Err(Failure::Unavailable(_)) => self.accepted = (self.files.clone(), self.checkout),
-            Err(Failure::Refused(_)) => (self.files, self.checkout) = self.accepted.clone(),
+            Err(Failure::Refused(_)) => {
+                let (files, checkout) = self.accepted.clone();
+                self.files = files;
+                self.checkout = checkout;
+            }
         }
     }
 
@@ -272,7 +276,8 @@ impl Run {
 
 fn is_busy(project: &Project) -> bool {
     project.swarm.tables().is_none_or(|tables| {
-        tables.active_revision(client::STACK).is_some() || tables.moves().any(|it| it.phase < MovePhase::Committed)
+        tables.active_revision(client::STACK).is_some()
+            || tables.moves().any(|object| object.phase < MovePhase::Committed)
     })
 }
 

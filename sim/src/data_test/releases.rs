@@ -116,7 +116,7 @@ impl Releases {
             .unwrap()
             .stack_revisions("s")
             .iter()
-            .map(|it| it.state)
+            .map(|revision| revision.state)
             .collect()
     }
 
@@ -128,7 +128,7 @@ impl Releases {
 
     fn wait_start(&mut self, command: &str) {
         self.swarm.run_while(command, |swarm| {
-            !swarm.world.scenario.starts.iter().any(|it| it.2 == command)
+            !swarm.world.scenario.starts.iter().any(|start| start.2 == command)
         });
     }
 
@@ -136,19 +136,25 @@ impl Releases {
         self.swarm.run_until("all are ready", |tables| {
             tables
                 .active_revision("s")
-                .is_some_and(|it| it.state == RevisionState::Monitoring)
+                .is_some_and(|revision| revision.state == RevisionState::Monitoring)
         });
     }
 
     fn take_starts(&mut self) -> Vec<String> {
-        self.swarm.world.scenario.starts.drain(..).map(|it| it.2).collect()
+        self.swarm
+            .world
+            .scenario
+            .starts
+            .drain(..)
+            .map(|start| start.2)
+            .collect()
     }
 
     /// Returns `NAME=VERSION` for each service.
     fn versions(&self) -> String {
         let services = self.swarm.tables().unwrap().services();
         let mut all: Vec<_> = services
-            .map(|it| format!("{}={}", &it.spec.name[2..], it.spec.task.container.args[0]))
+            .map(|service| format!("{}={}", &service.spec.name[2..], service.spec.task.container.args[0]))
             .collect();
         all.sort();
         all.join(" ")
@@ -156,8 +162,10 @@ impl Releases {
 
     fn crash(&mut self, service: &str) {
         for (task, start, command) in self.swarm.world.scenario.starts.clone() {
-            for host in (0..HOSTS).filter(|_| command.starts_with(service)) {
-                self.swarm.world.on_container_exit(HostId(host), task, start, 1);
+            if command.starts_with(service) {
+                for host in 0..HOSTS {
+                    self.swarm.world.on_container_exit(HostId(host), task, start, 1);
+                }
             }
         }
     }
@@ -179,7 +187,7 @@ impl Releases {
                     .world
                     .hosts
                     .iter()
-                    .position(|host| host.kernel.running().any(|it| it == task));
+                    .position(|host| host.kernel.running().any(|running| running == task));
                 if let Some(host) = host
                     && let Some(code) = exit(&command, elapsed)
                 {
@@ -217,35 +225,36 @@ fn under_faults_every_release_is_whole_and_no_hook_runs_twice() {
     let mut outcomes = Vec::new();
     for seed in 0..seeds {
         let mut rng = SimRng::new(seed);
-        let mut it = Releases::new(seed, stack(1));
-        it.swarm.world.latencies.job_failures = 150;
+        let mut releases = Releases::new(seed, stack(1));
+        releases.swarm.world.latencies.job_failures = 150;
         let mut good = 1;
         for version in 2..6 {
-            let request = it.request(ReleaseTarget::Specs(stack(version)));
-            it.swarm.submit(request.clone());
+            let request = releases.request(ReleaseTarget::Specs(stack(version)));
+            releases.swarm.submit(request.clone());
             for _ in 0..3 {
                 let pause = if rng.chance(200) { 0..5 } else { 0..2500 };
-                it.swarm.run_for(rng.millis(pause));
+                releases.swarm.run_for(rng.millis(pause));
                 if rng.chance(150) {
-                    it.crash("s_worker");
+                    releases.crash("s_worker");
                 }
-                let host = it
-                    .swarm
-                    .world
-                    .leader()
-                    .filter(|_| rng.chance(700))
-                    .unwrap_or(HostId(rng.index(HOSTS)));
-                it.swarm.inject(
+                let leader = releases.swarm.world.leader();
+                let targets_leader = leader.is_some() && rng.chance(700);
+                let random = HostId(rng.index(HOSTS));
+                let host = match leader {
+                    Some(leader) if targets_leader => leader,
+                    Some(_) | None => random,
+                };
+                releases.swarm.inject(
                     host,
                     [Fault::Kill, Fault::Partition, Fault::Reboot][rng.index(3)],
                     rng.millis(100..6000),
                 );
             }
             // The sender repeats a request whose reply it has not seen.
-            while it.swarm.request(request.clone()).is_err() {
-                it.swarm.run_for(Duration::from_millis(200));
+            while releases.swarm.request(request.clone()).is_err() {
+                releases.swarm.run_for(Duration::from_millis(200));
             }
-            let outcome = it.finish();
+            let outcome = releases.finish();
             if outcome == RevisionState::Succeeded {
                 good = version;
             } else {
@@ -253,11 +262,11 @@ fn under_faults_every_release_is_whole_and_no_hook_runs_twice() {
             }
             outcomes.push(outcome);
             assert_eq!(
-                it.versions(),
+                releases.versions(),
                 format!("api={good} db={good} worker={good}"),
                 "seed {seed}"
             );
-            it.swarm.run_until("only that version runs", |tables| {
+            releases.swarm.run_until("only that version runs", |tables| {
                 tables
                     .tasks()
                     .filter(|task| task.status.state == TaskState::Running)
@@ -265,11 +274,11 @@ fn under_faults_every_release_is_whole_and_no_hook_runs_twice() {
                     .eq([good; 3].map(Ok))
             });
         }
-        let starts = it.take_starts();
+        let starts = releases.take_starts();
         for version in 1..6 {
             let hooks = starts
                 .iter()
-                .filter(|it| **it == format!("s_api hook {version}"))
+                .filter(|start| **start == format!("s_api hook {version}"))
                 .count();
             assert!(
                 hooks == 1 || (hooks == 0 && !starts.contains(&format!("s_api {version}"))),
@@ -298,21 +307,21 @@ fn a_release_keeps_its_order_and_a_rollback_runs_no_hook_or_job() {
         specs.services[2].0 = service("worker", version, "seed:completed");
         specs
     };
-    let mut it = Releases::new(1, with_job(1));
+    let mut releases = Releases::new(1, with_job(1));
     assert_eq!(
-        it.take_starts(),
+        releases.take_starts(),
         ["s_db 1", "s_api hook 1", "s_api 1", "s_seed 1", "s_worker 1"]
     );
-    it.deploy(with_job(1));
-    assert_eq!(it.states().len(), 1);
+    releases.deploy(with_job(1));
+    assert_eq!(releases.states().len(), 1);
     let mut second = with_job(2);
     second
         .services
         .push((service("extra", 2, "worker:healthy"), Vec::new()));
-    it.deploy(second);
-    it.finish();
+    releases.deploy(second);
+    releases.finish();
     assert_eq!(
-        it.take_starts(),
+        releases.take_starts(),
         [
             "s_db 2",
             "s_api hook 2",
@@ -322,34 +331,35 @@ fn a_release_keeps_its_order_and_a_rollback_runs_no_hook_or_job() {
             "s_extra 2"
         ]
     );
-    it.send(ReleaseTarget::Revision(None)).unwrap();
-    assert_eq!(it.finish(), RevisionState::Succeeded);
-    assert_eq!(it.take_starts(), ["s_db 1", "s_api 1", "s_worker 1"]);
-    assert_eq!(it.versions(), "api=1 db=1 seed=1 worker=1");
+    releases.send(ReleaseTarget::Revision(None)).unwrap();
+    assert_eq!(releases.finish(), RevisionState::Succeeded);
+    assert_eq!(releases.take_starts(), ["s_db 1", "s_api 1", "s_worker 1"]);
+    assert_eq!(releases.versions(), "api=1 db=1 seed=1 worker=1");
 }
 
 #[test]
 fn a_superseding_release_that_fails_returns_to_the_last_good_one() {
-    let mut it = Releases::new(2, stack(1));
-    it.swarm.world.latencies.job_millis = 100_000..100_001;
-    it.deploy(stack(2));
-    it.wait_start("s_api hook 2");
-    it.deploy(stack(2));
-    it.swarm.world.latencies.job_millis = 20..21;
-    it.deploy(stack(3));
-    it.wait_monitoring();
-    it.finish_failing("s_worker 3");
+    let mut releases = Releases::new(2, stack(1));
+    releases.swarm.world.latencies.job_millis = 100_000..100_001;
+    releases.deploy(stack(2));
+    releases.wait_start("s_api hook 2");
+    releases.deploy(stack(2));
+    releases.swarm.world.latencies.job_millis = 20..21;
+    releases.deploy(stack(3));
+    releases.wait_monitoring();
+    releases.finish_failing("s_worker 3");
     assert_eq!(
-        it.states(),
+        releases.states(),
         [
             RevisionState::Succeeded,
             RevisionState::Superseded,
             RevisionState::Reverted
         ]
     );
-    assert_eq!(it.versions(), "api=1 db=1 worker=1");
+    assert_eq!(releases.versions(), "api=1 db=1 worker=1");
     assert!(
-        it.send(ReleaseTarget::Revision(Some(2)))
+        releases
+            .send(ReleaseTarget::Revision(Some(2)))
             .unwrap_err()
             .message
             .contains("never applied in full")
@@ -358,30 +368,29 @@ fn a_superseding_release_that_fails_returns_to_the_last_good_one() {
 
 #[test]
 fn an_invalid_release_changes_nothing() {
-    let mut it = Releases::new(3, stack(1));
+    let mut releases = Releases::new(3, stack(1));
     let mut cycle = stack(2);
     cycle.services[1].0 = service("db", 2, "worker");
     let mut same_port = stack(2);
-    same_port
-        .services
-        .iter_mut()
-        .for_each(|(spec, _)| spec.endpoint.ports = port(80));
+    for (spec, _) in &mut same_port.services {
+        spec.endpoint.ports = port(80);
+    }
     let mut other_mode = stack(2);
     other_mode.services[2].0.mode = ServiceMode::Global;
     let mut missing = stack(2);
     missing.services.remove(1);
-    let index = it.swarm.tables().unwrap().index();
+    let index = releases.swarm.tables().unwrap().index();
     for (specs, expected) in [
         (cycle, "s_db -> s_worker -> s_api -> s_db"),
         (same_port, "port '80' is already in use"),
         (other_mode, "service s_worker: service mode change"),
         (missing, "s_db, which does not exist"),
     ] {
-        let error = it.send(ReleaseTarget::Specs(specs)).unwrap_err();
+        let error = releases.send(ReleaseTarget::Specs(specs)).unwrap_err();
         assert!(error.message.contains(expected), "{error}");
     }
-    it.swarm.run_for(Duration::from_secs(1));
-    assert_eq!(it.swarm.tables().unwrap().index(), index);
+    releases.swarm.run_for(Duration::from_secs(1));
+    assert_eq!(releases.swarm.tables().unwrap().index(), index);
 }
 
 #[test]
@@ -393,8 +402,8 @@ fn a_revert_restores_swapped_ports_and_keeps_a_service_that_was_to_be_pruned() {
         }
         specs
     };
-    let holders = |it: &Releases| {
-        let tables = it.swarm.tables().unwrap();
+    let holders = |releases: &Releases| {
+        let tables = releases.swarm.tables().unwrap();
         [80, 81, 82].map(|port| {
             tables
                 .service(tables.publisher(PortProtocol::Tcp, port).unwrap())
@@ -404,141 +413,159 @@ fn a_revert_restores_swapped_ports_and_keeps_a_service_that_was_to_be_pruned() {
                 .clone()
         })
     };
-    let mut it = Releases::new(4, with_ports(1, [80, 81, 82]));
+    let mut releases = Releases::new(4, with_ports(1, [80, 81, 82]));
     let mut second = with_ports(2, [81, 80, 82]);
     second.services[2].0.name = "s_renamed".to_owned();
-    it.deploy(second.clone());
-    it.wait_monitoring();
-    assert_eq!(holders(&it), ["s_db", "s_api", "s_renamed"]);
-    assert_eq!(it.finish_failing("s_renamed 2"), RevisionState::Reverted);
-    assert_eq!(holders(&it), ["s_api", "s_db", "s_worker"]);
-    it.deploy(second);
-    it.finish();
-    assert_eq!(it.versions(), "api=2 db=2 renamed=2");
+    releases.deploy(second.clone());
+    releases.wait_monitoring();
+    assert_eq!(holders(&releases), ["s_db", "s_api", "s_renamed"]);
+    assert_eq!(releases.finish_failing("s_renamed 2"), RevisionState::Reverted);
+    assert_eq!(holders(&releases), ["s_api", "s_db", "s_worker"]);
+    releases.deploy(second);
+    releases.finish();
+    assert_eq!(releases.versions(), "api=2 db=2 renamed=2");
 }
 
 #[test]
 fn without_atomic_a_failed_hook_stops_only_its_dependents() {
-    let mut it = Releases::new(5, stack(1));
-    it.policy = ReleasePolicy::default();
-    it.swarm.world.latencies.job_failures = 1000;
+    let mut releases = Releases::new(5, stack(1));
+    releases.policy = ReleasePolicy::default();
+    releases.swarm.world.latencies.job_failures = 1000;
     let mut second = stack(2);
     second.services.push((service("other", 2, "db:healthy"), Vec::new()));
-    it.deploy(second);
-    assert_eq!(it.finish(), RevisionState::Failed);
-    assert_eq!(it.versions(), "api=1 db=2 other=2 worker=1");
+    releases.deploy(second);
+    assert_eq!(releases.finish(), RevisionState::Failed);
+    assert_eq!(releases.versions(), "api=1 db=2 other=2 worker=1");
 }
 
 #[test]
 fn scaling_and_a_drain_leave_a_release_running_but_an_update_ends_it() {
-    let mut it = Releases::new(6, stack(1));
-    it.deploy(stack(2));
-    it.update("s_worker", |spec| spec.mode = ServiceMode::Replicated { replicas: 5 });
-    it.wait_start("s_worker 2");
-    assert!(it.swarm.set_availability(HostId(4), Availability::Drain));
-    it.finish();
-    assert_eq!(it.states()[1..], [RevisionState::Succeeded, RevisionState::Recorded]);
+    let mut releases = Releases::new(6, stack(1));
+    releases.deploy(stack(2));
+    releases.update("s_worker", |spec| spec.mode = ServiceMode::Replicated { replicas: 5 });
+    releases.wait_start("s_worker 2");
+    assert!(releases.swarm.set_availability(HostId(4), Availability::Drain));
+    releases.finish();
     assert_eq!(
-        it.swarm.tables().unwrap().service_named("s_worker").unwrap().spec.mode,
+        releases.states()[1..],
+        [RevisionState::Succeeded, RevisionState::Recorded]
+    );
+    assert_eq!(
+        releases
+            .swarm
+            .tables()
+            .unwrap()
+            .service_named("s_worker")
+            .unwrap()
+            .spec
+            .mode,
         ServiceMode::Replicated { replicas: 5 }
     );
-    it.deploy(stack(3));
-    it.update("s_api", |spec| spec.task.container.args = vec!["fix".to_owned()]);
-    it.wait_start("s_api fix");
-    assert_eq!(it.states()[3], RevisionState::Superseded);
+    releases.deploy(stack(3));
+    releases.update("s_api", |spec| spec.task.container.args = vec!["fix".to_owned()]);
+    releases.wait_start("s_api fix");
+    assert_eq!(releases.states()[3], RevisionState::Superseded);
     for count in 0..25 {
-        it.update("s_db", |spec| {
+        releases.update("s_db", |spec| {
             drop(spec.labels.insert("count".to_owned(), count.to_string()))
         });
     }
-    assert_eq!(it.states().len(), 20);
-    assert_eq!(it.swarm.tables().unwrap().revision_entries().count(), 20);
+    assert_eq!(releases.states().len(), 20);
+    assert_eq!(releases.swarm.tables().unwrap().revision_entries().count(), 20);
 }
 
 #[test]
 fn a_release_that_breaks_an_unchanged_service_is_reverted() {
-    let mut it = Releases::new(7, stack(1));
-    it.policy.monitor = Duration::from_secs(30);
+    let mut releases = Releases::new(7, stack(1));
+    releases.policy.monitor = Duration::from_secs(30);
     let mut second = stack(1);
     second.services[1].0 = service("db", 2, "");
-    it.deploy(second);
-    it.wait_monitoring();
-    assert_eq!(it.finish_failing("s_worker 1"), RevisionState::Reverted);
+    releases.deploy(second);
+    releases.wait_monitoring();
+    assert_eq!(releases.finish_failing("s_worker 1"), RevisionState::Reverted);
 }
 
 #[test]
 fn a_failure_at_the_end_of_the_monitor_period_reverts_the_release() {
-    let mut it = Releases::new(11, stack(1));
-    it.policy.monitor = Duration::from_secs(30);
-    it.deploy(stack(2));
-    it.wait_monitoring();
-    it.swarm.run_for(Duration::from_secs(28));
-    assert_eq!(it.finish_failing("s_worker 2"), RevisionState::Reverted);
+    let mut releases = Releases::new(11, stack(1));
+    releases.policy.monitor = Duration::from_secs(30);
+    releases.deploy(stack(2));
+    releases.wait_monitoring();
+    releases.swarm.run_for(Duration::from_secs(28));
+    assert_eq!(releases.finish_failing("s_worker 2"), RevisionState::Reverted);
 }
 
 #[test]
 fn a_dependency_that_is_down_delays_no_restart() {
-    let mut it = Releases::new(8, stack(1));
-    it.swarm
+    let mut releases = Releases::new(8, stack(1));
+    releases
+        .swarm
         .request(ControlRequest::RemoveService {
             reference: "s_db".to_owned(),
         })
         .unwrap();
-    it.crash("s_api");
-    it.take_starts();
-    it.wait_start("s_api 1");
-    assert_eq!(it.take_starts(), ["s_api 1"]);
+    releases.crash("s_api");
+    releases.take_starts();
+    releases.wait_start("s_api 1");
+    assert_eq!(releases.take_starts(), ["s_api 1"]);
 }
 
 #[test]
 fn a_hook_runs_where_its_service_has_its_volume() {
-    let mut it = Releases::new(9, stack(1));
-    it.swarm.allows_overlap = true;
+    let mut releases = Releases::new(9, stack(1));
+    releases.swarm.allows_overlap = true;
     for version in 2..6 {
         let mut specs = stack(version);
         specs.services[0].0.task.container.mounts = vec![mount("data", "/data")];
-        it.deploy(specs);
-        assert_eq!(it.finish(), RevisionState::Succeeded);
-        assert_eq!(it.swarm.copies().len(), 1);
+        releases.deploy(specs);
+        assert_eq!(releases.finish(), RevisionState::Succeeded);
+        assert_eq!(releases.swarm.copies().len(), 1);
     }
 }
 
 #[test]
 fn older_managers_refuse_a_release_and_record_no_history() {
-    let mut it = Releases {
+    let mut releases = Releases {
         swarm: Swarm::form(10, FormatVersion::V6, "older"),
         count: 0,
         policy: ATOMIC,
     };
     assert!(
-        it.send(ReleaseTarget::Specs(stack(1)))
+        releases
+            .send(ReleaseTarget::Specs(stack(1)))
             .unwrap_err()
             .message
             .contains("requires format version 7")
     );
     let mut spec = Box::new(service("db", 1, ""));
     spec.labels.remove(DEPENDS_ON);
-    it.swarm.request(ControlRequest::CreateService { spec }).unwrap();
-    assert_eq!(it.states(), []);
+    releases.swarm.request(ControlRequest::CreateService { spec }).unwrap();
+    assert_eq!(releases.states(), []);
 }
 
 #[test]
 fn a_reboot_does_not_repeat_a_hook() {
-    let mut it = Releases::new(1, stack(1));
-    it.deploy(stack(2));
-    it.wait_start("s_api hook 2");
-    let task = it.swarm.world.scenario.starts.last().unwrap().0;
-    let host = it
+    let mut releases = Releases::new(1, stack(1));
+    releases.deploy(stack(2));
+    releases.wait_start("s_api hook 2");
+    let task = releases.swarm.world.scenario.starts.last().unwrap().0;
+    let host = releases
         .swarm
         .world
         .hosts
         .iter()
-        .position(|host| host.kernel.running().any(|it| it == task))
+        .position(|host| host.kernel.running().any(|running| running == task))
         .unwrap();
-    it.swarm.inject(HostId(host), Fault::Reboot, Duration::from_millis(100));
-    assert_eq!(it.finish(), RevisionState::Reverted);
+    releases
+        .swarm
+        .inject(HostId(host), Fault::Reboot, Duration::from_millis(100));
+    assert_eq!(releases.finish(), RevisionState::Reverted);
     assert_eq!(
-        it.take_starts().iter().filter(|start| *start == "s_api hook 2").count(),
+        releases
+            .take_starts()
+            .iter()
+            .filter(|start| *start == "s_api hook 2")
+            .count(),
         1
     );
 }

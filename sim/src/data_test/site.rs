@@ -139,7 +139,9 @@ impl Site {
     pub(super) fn crash(&mut self, version: &str) {
         let starts = self.swarm.world.scenario.starts.clone();
         for (task, start, _) in starts.into_iter().filter(|start| start.2 == format!("db {version}")) {
-            (0..HOSTS).for_each(|host| self.swarm.world.on_container_exit(HostId(host), task, start, 1));
+            for host in 0..HOSTS {
+                self.swarm.world.on_container_exit(HostId(host), task, start, 1);
+            }
         }
     }
 
@@ -196,7 +198,7 @@ impl Site {
             .backends
             .keys()
             .chain(record.canary.iter().flat_map(|canary| canary.backends.keys()));
-        for task in tasks.filter(|task| assigned.get(task).is_some_and(|it| it.reports_cpu)) {
+        for task in tasks.filter(|task| assigned.get(task).is_some_and(|assignment| assignment.reports_cpu)) {
             report
                 .cpu
                 .insert(*task, (self.millicores / record.backends.len().max(1) as u64).min(1000));

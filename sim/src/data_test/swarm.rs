@@ -20,7 +20,7 @@ use shoal_worker_core::{Action, WorkerCore};
 use super::project::SharedData;
 use crate::event::{Outcome, Reply, RequestBody};
 use crate::host::moves::{Content, IDENTITY, VolumeMount, identities};
-use crate::host::{Host, Requester};
+use crate::host::{Requester, SimHost};
 use crate::network::{Cut, HostId, HostSet};
 use crate::rng::SimRng;
 use crate::scenario::{Latencies, Scenario};
@@ -107,9 +107,9 @@ impl Scenario for Observer {
         }
         self.milestones += actions
             .iter()
-            .filter(|it| {
+            .filter(|action| {
                 matches!(
-                    it,
+                    action,
                     Action::Move { .. } | Action::ReportMoves(_) | Action::BeginDataJob(_) | Action::ReportDataJobs(_)
                 )
             })
@@ -212,7 +212,7 @@ impl Swarm {
                 .request(ControlRequest::CreateService { spec: Box::new(spec) })
                 .unwrap();
             swarm.run_until("the task runs", |tables| {
-                tables.tasks().any(|it| it.status.state == TaskState::Running)
+                tables.tasks().any(|task| task.status.state == TaskState::Running)
             });
         } else {
             let data = &mut swarm.world.hosts[MANAGERS].kernel.data;
@@ -243,12 +243,7 @@ impl Swarm {
                 peer_address: Some(format!("h{number}:2377")),
                 ..NodeDescription::default()
             };
-            Host::new(
-                HostId(number),
-                NodeId::from_random(rng.wide_bits()),
-                description,
-                (0, 0),
-            )
+            SimHost::new(HostId(number), NodeId::from_random(rng.wide_bits()), description)
         };
         let hosts = (0..size).map(host).collect();
         let world = World::new(WorldParts {
@@ -378,7 +373,9 @@ impl Swarm {
                     self.case
                 );
             }
-            mounts.into_iter().for_each(|mount| self.use_volume(host, mount));
+            for mount in mounts {
+                self.use_volume(host, mount);
+            }
         }
         self.check_last_copies();
         if let Some(mut shared) = self.shared.take() {
@@ -465,7 +462,7 @@ impl Swarm {
 
     /// Does what `volume prune --all` does on every host whose daemon runs.
     pub(super) fn prune(&mut self) {
-        for Host { agent, kernel, .. } in &mut self.world.hosts {
+        for SimHost { agent, kernel, .. } in &mut self.world.hosts {
             let Some(agent) = agent else { continue };
             let mounts = kernel
                 .containers
@@ -504,7 +501,7 @@ impl Swarm {
             let Some(switch) = object
                 .switch
                 .as_ref()
-                .filter(|it| it.stage == SwitchStage::Committed && !it.is_lossless)
+                .filter(|switch| switch.stage == SwitchStage::Committed && !switch.is_lossless)
             else {
                 continue;
             };
@@ -598,9 +595,9 @@ impl Swarm {
             .running()
             .map(|task| (task, kernel.containers[&task].start))
             .collect();
-        running
-            .into_iter()
-            .for_each(|(task, start)| self.world.on_container_exit(host, task, start, 1));
+        for (task, start) in running {
+            self.world.on_container_exit(host, task, start, 1);
+        }
     }
 
     /// Updates the service `db`.
@@ -609,7 +606,8 @@ impl Swarm {
         let current = self.tables().unwrap().service_named("db").unwrap();
         let mut spec = Box::new(current.spec.clone());
         change(&mut spec);
-        let (service, version) = (current.id, current.meta.version);
+        let service = current.id;
+        let version = current.meta.version;
         self.request(ControlRequest::UpdateService {
             service,
             version,
@@ -659,13 +657,13 @@ impl Swarm {
             panic!("{}: expected the volume records", self.case)
         };
         let left = |problem: &str| if problem.is_empty() { "" } else { " left" };
-        let rows = views.iter().map(|it| {
+        let rows = views.iter().map(|view| {
             format!(
                 "{} {} {}{}",
-                it.record.name,
-                it.record.hostname,
-                it.user_name,
-                left(&it.problem)
+                view.record.name,
+                view.record.hostname,
+                view.user_name,
+                left(&view.problem)
             )
         });
         rows.collect()
@@ -699,7 +697,7 @@ impl Swarm {
                 "{}: timed out until {what}: {:?} {:?}",
                 self.case,
                 self.newest_move(),
-                self.tables().and_then(|it| it.backup_records().next())
+                self.tables().and_then(|tables| tables.backup_records().next())
             );
             self.step();
         }
@@ -716,7 +714,7 @@ impl Swarm {
 
     pub(super) fn run_to_phase(&mut self, phase: MovePhase) {
         self.run_while("the move reaches its phase", |swarm| {
-            swarm.newest_move().is_none_or(|it| it.phase != phase)
+            swarm.newest_move().is_none_or(|object| object.phase != phase)
         });
     }
 

@@ -89,7 +89,9 @@ fn a_volume_that_is_created_by_hand_later_does_not_hold_a_service() {
         !swarm.tables().unwrap().has_volume_records(),
         "a swarm without volumes stores nothing new"
     );
-    (0..HOSTS).for_each(|host| add_volume(&mut swarm, host));
+    for host in 0..HOSTS {
+        add_volume(&mut swarm, host);
+    }
     swarm.run_for(Duration::from_secs(3));
     swarm.request(create(waiting("always"))).unwrap();
     swarm.run_while("the task runs", |swarm| swarm.writers().is_empty());

@@ -14,13 +14,16 @@ use crate::world::World;
 impl World<FaultTest> {
     /// Starts the compare-and-swap clients. Their client numbers follow those of the ordinary clients.
     pub(super) fn start_cas_clients(&mut self) {
-        (0..self.scenario.cas_clients.len()).for_each(|cas_client| self.pause_cas_client(cas_client));
+        for cas_client in 0..self.scenario.cas_clients.len() {
+            self.pause_cas_client(cas_client);
+        }
     }
 
     fn pause_cas_client(&mut self, number: usize) {
         let cas_client = &mut self.scenario.cas_clients[number];
         cas_client.attempt += 1;
-        let (pause, attempt) = (cas_client.rng.millis(CAS_PAUSE_MILLIS), cas_client.attempt);
+        let pause = cas_client.rng.millis(CAS_PAUSE_MILLIS);
+        let attempt = cas_client.attempt;
         self.queue.schedule(
             pause,
             Event::Client {
@@ -36,7 +39,8 @@ impl World<FaultTest> {
             return;
         }
         self.scenario.cas_clients[number].give_up();
-        let (now, managers) = (self.queue.now(), self.known_managers());
+        let now = self.queue.now();
+        let managers = self.known_managers();
         let nodes = self
             .hosts
             .iter()
@@ -45,7 +49,8 @@ impl World<FaultTest> {
         let objects: Vec<SharedObject> = nodes.chain([SharedObject::Service("shared")]).collect();
         let cas_client = &mut self.scenario.cas_clients[number];
         cas_client.attempt += 1;
-        let (client, attempt) = (CLIENTS + number, cas_client.attempt);
+        let client = CLIENTS + number;
+        let attempt = cas_client.attempt;
         let Some(request) = cas_client.next_request(&objects, now) else {
             return;
         };

@@ -17,7 +17,8 @@ impl World<FaultTest> {
             let nodes: Vec<_> = self.hosts.iter().map(|host| host.node).collect();
             let client = &mut self.scenario.clients[number];
             client.learn_nodes(nodes.into_iter());
-            let (first, attempt) = (client.rng.millis(1..1_000), client.attempt);
+            let first = client.rng.millis(1..1_000);
+            let attempt = client.attempt;
             self.queue.schedule(
                 first,
                 Event::Client {

@@ -38,7 +38,8 @@ impl World<FaultTest> {
 
     /// Starts an orderly shutdown of a host.
     pub(super) fn shut_down(&mut self, host: HostId) {
-        let (now, target) = (self.queue.now(), &mut self.hosts[host.0]);
+        let now = self.queue.now();
+        let target = &mut self.hosts[host.0];
         let is_awake = target.suspended_until <= now;
         let Some(agent) = target
             .agent

@@ -9,7 +9,7 @@ use shoal_proto::model::Timestamp;
 
 use super::{FaultTest, Theme};
 use crate::event::Event;
-use crate::host::Host;
+use crate::host::SimHost;
 use crate::limits::{CALM_WORK_MILLIS, FAULT_MILLIS, RACK};
 use crate::network::{Cut, HostId, HostSet, LinkConditions};
 use crate::rng::SimRng;
@@ -93,7 +93,9 @@ impl Faults {
             kinds.retain(|_| rng.chance(250));
             kinds.push(always);
             // In a subset, rare faults are as frequent as the others.
-            kinds.iter_mut().for_each(|(_, weight)| *weight = 1);
+            for (_, weight) in kinds.iter_mut() {
+                *weight = 1;
+            }
         }
         let slower = if uses_subset { [1, 2, 5][rng.index(3)] } else { 1 };
         Self {
@@ -141,8 +143,8 @@ impl World<FaultTest> {
         let managers: Vec<HostId> = self
             .hosts
             .iter()
-            .filter(|it| it.raft_id.is_some())
-            .map(|it| it.id)
+            .filter(|manager| manager.raft_id.is_some())
+            .map(|manager| manager.id)
             .collect();
         let Some(manager) = self.rng.one_of(&managers).copied() else {
             return;
@@ -179,17 +181,31 @@ impl World<FaultTest> {
             }
             Fault::LeaseRunsOut => self.lease_runs_out(leader),
             Fault::LeadershipTransfer => self.feed_manager(leader, Input::TransferLeadership),
-            Fault::ManagersCrash => managers.into_iter().for_each(|manager| self.crash(manager)),
-            Fault::AllCrash => (0..self.hosts.len()).for_each(|host| self.crash(HostId(host))),
+            Fault::ManagersCrash => {
+                for manager in managers {
+                    self.crash(manager);
+                }
+            }
+            Fault::AllCrash => {
+                for host in 0..self.hosts.len() {
+                    self.crash(HostId(host));
+                }
+            }
             Fault::AddressChange => match self.rng.index(4) {
-                0 => managers.into_iter().for_each(|manager| self.change_address(manager)),
+                0 => {
+                    for manager in managers {
+                        self.change_address(manager);
+                    }
+                }
                 1 => self.change_address(manager),
                 _ => self.change_address(any_host),
             },
             Fault::Upgrade => self.upgrade(),
             Fault::ManyHostsCrash => {
                 let crashing: Vec<HostId> = (0..10).map(|_| HostId(self.rng.index(self.hosts.len()))).collect();
-                crashing.into_iter().for_each(|host| self.crash(host));
+                for host in crashing {
+                    self.crash(host);
+                }
             }
             fault @ (Fault::DaemonAway | Fault::AnnouncedRestart | Fault::HostShutdown) => {
                 let host = if self.rng.chance(250) { leader } else { any_host };
@@ -253,11 +269,11 @@ impl World<FaultTest> {
 
     /// Cuts a host that runs an at-most-one task off from the managers, for about as long as its lease lasts.
     fn lease_runs_out(&mut self, leader: HostId) {
-        let leased = |host: &&Host| {
+        let leased = |host: &&SimHost| {
             host.kernel
                 .containers
                 .values()
-                .any(|it| it.at_most_one_service.is_some() && it.is_running())
+                .any(|container| container.at_most_one_service.is_some() && container.is_running())
         };
         let hosts: Vec<HostId> = self.hosts.iter().filter(leased).map(|host| host.id).collect();
         let Some(host) = self.rng.one_of(&hosts).copied() else {
@@ -289,7 +305,7 @@ impl World<FaultTest> {
                 all.without(HostSet::default().with(host)),
             )
         };
-        let pair = |one, other| (HostSet::default().with(one), HostSet::default().with(other));
+        let pair = |first, other| (HostSet::default().with(first), HostSet::default().with(other));
         let shape = self.rng.number(0..100);
         let (one, other) = match shape {
             0..25 => alone(leader),
@@ -370,13 +386,11 @@ impl World<FaultTest> {
 
     /// Stops the clients from starting new operations.
     pub(super) fn stop_clients(&mut self) {
-        self.scenario
-            .clients
-            .iter_mut()
-            .for_each(|client| client.stopped = true);
-        self.scenario
-            .cas_clients
-            .iter_mut()
-            .for_each(|cas_client| cas_client.stopped = true);
+        for client in &mut self.scenario.clients {
+            client.stopped = true;
+        }
+        for cas_client in &mut self.scenario.cas_clients {
+            cas_client.stopped = true;
+        }
     }
 }

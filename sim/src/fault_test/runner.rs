@@ -30,7 +30,8 @@ pub struct RunResult {
 impl fmt::Display for RunResult {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seed = self.config.seed;
-        let (simulated, took) = (self.simulated_nanos as f64 / 1e9, self.took.as_millis());
+        let simulated = self.simulated_nanos as f64 / 1e9;
+        let took = self.took.as_millis();
         write!(
             out,
             "seed {seed}: {} events in {simulated:.1} s, took {took} ms, trace {:016x}",

@@ -2,8 +2,8 @@
 //! the leader.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Duration;
 
+use shoal_backoff::Delays;
 use shoal_manager_core::SessionId;
 use shoal_proto::model::{ImageGrant, NodeDescription, NodeId, Revision, TaskId, Timestamp};
 use shoal_worker_core::{Action, CoreConfig, PersistedState, PullId, StateUpdate, WorkerCore, WriteQueue};
@@ -48,7 +48,8 @@ pub(crate) struct LeaderSearch {
     pub(crate) hint: Option<String>,
     pub(crate) next_manager: usize,
     pub(crate) redirects: u32,
-    pub(crate) pause: Duration,
+    /// The pauses between attempts, before jitter.
+    pub(crate) pauses: Delays,
     /// The stream that has been opened but not accepted yet.
     pub(crate) opening: Option<SessionId>,
 }
@@ -89,7 +90,7 @@ impl AgentProcess {
                 hint: None,
                 next_manager: 0,
                 redirects: 0,
-                pause: RECONNECT.0,
+                pauses: RECONNECT.start(),
                 opening: None,
             },
             session: None,
@@ -130,7 +131,7 @@ impl LiveSession {
 impl LeaderSearch {
     /// Ends the search. If the session is lost, the same manager is tried first.
     pub(crate) fn on_welcome(&mut self) {
-        self.pause = RECONNECT.0;
+        self.pauses.reset();
         self.redirects = 0;
         self.next_manager = self.next_manager.wrapping_sub(1);
     }

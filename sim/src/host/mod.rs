@@ -24,7 +24,7 @@ use crate::network::HostId;
 
 /// One simulated host.
 #[derive(Debug)]
-pub(crate) struct Host {
+pub(crate) struct SimHost {
     pub(crate) id: HostId,
     /// How many times its address has changed.
     pub(crate) address_changes: u8,
@@ -61,14 +61,9 @@ pub(crate) struct Host {
     pub(crate) kernel: Kernel,
 }
 
-impl Host {
-    /// Creates a host with a running daemon that is not in any swarm.
-    pub(crate) fn new(
-        id: HostId,
-        node: NodeId,
-        description: NodeDescription,
-        (clock_offset, clock_rate): (i64, i64),
-    ) -> Self {
+impl SimHost {
+    /// Creates a host with an exact clock, and a running daemon that is not in any swarm.
+    pub(crate) fn new(id: HostId, node: NodeId, description: NodeDescription) -> Self {
         Self {
             id,
             address_changes: 0,
@@ -78,8 +73,8 @@ impl Host {
             desired_role: None,
             up: true,
             generation: 0,
-            clock_offset,
-            clock_rate,
+            clock_offset: 0,
+            clock_rate: 0,
             suspended_until: Timestamp::default(),
             managers: Vec::new(),
             attempt: 0,

@@ -80,7 +80,8 @@ impl Runner {
                 spec.task.container.image = newer(&spec.task.container.image);
                 // There is no traffic to judge a canary.
                 spec.labels.remove(CANARY);
-                let (version, rollback) = (stored.meta.version, Rollback::No);
+                let version = stored.meta.version;
+                let rollback = Rollback::No;
                 Some(ControlRequest::UpdateService {
                     service: id,
                     version,
@@ -103,7 +104,9 @@ impl Runner {
         let volumes = dry_run::local_volumes_on(self.tables(), &self.lost);
         let voters = self.tables().members();
         let managers = voters.iter().filter(|voter| self.lost.contains(&voter.node)).count();
-        hosts.iter().for_each(|host| self.world.kill_daemon(*host, true));
+        for host in hosts.iter() {
+            self.world.kill_daemon(*host, true);
+        }
         let report = self.finish_phase()?;
         Ok(LossReport {
             domain,
@@ -212,7 +215,7 @@ impl Runner {
             waiting: explanation
                 .tasks
                 .into_iter()
-                .filter(|it| it.stage != Stage::Running && !is_excused(it.node))
+                .filter(|task| task.stage != Stage::Running && !is_excused(task.node))
                 .collect(),
         })
     }
@@ -224,7 +227,7 @@ impl Runner {
                 .kernel
                 .containers
                 .values()
-                .filter(|it| it.is_running() && it.service == Some(service));
+                .filter(|container| container.is_running() && container.service == Some(service));
             let count = containers.count() as u64;
             if count > 0 {
                 hosts.insert(host.description.hostname.clone(), count);

@@ -12,7 +12,7 @@ use shoal_proto::model::{
 
 use super::{OperationTimes, StackSimConfig, StackSimError};
 use crate::event::{Outcome, Reply, RequestBody};
-use crate::host::{Host, Requester};
+use crate::host::{Requester, SimHost};
 use crate::limits::{
     CHECK_PERIOD, FORMATION_MAX, NO_LEADER_TIMEOUT, PHASE_MAX, RESPONSE_TIMEOUT, SETTLE_TIME, SETTLE_TIME_MIN,
 };
@@ -79,7 +79,7 @@ impl Scenario for Observer {
             self.tables_changed |= set
                 .changes
                 .iter()
-                .any(|it| matches!(it, Change::Task(_) | Change::Service(_)));
+                .any(|change| matches!(change, Change::Task(_) | Change::Service(_)));
         }
     }
 
@@ -108,10 +108,12 @@ impl Runner {
         let own_rng = rng.fork();
         let host = |(number, node): (usize, &super::SimNode)| {
             let id = NodeId::from_random(rng.wide_bits());
-            Host::new(HostId(number), id, node.description.clone(), (0, 0))
+            SimHost::new(HostId(number), id, node.description.clone())
         };
         let hosts = config.nodes.iter().enumerate().map(host).collect();
-        let (scenario, managers, pace) = (Observer::default(), config.managers, latencies(config.times));
+        let scenario = Observer::default();
+        let managers = config.managers;
+        let pace = latencies(config.times);
         let world = World::new(WorldParts {
             scenario,
             hosts,
@@ -198,9 +200,9 @@ impl Runner {
                 .containers
                 .values()
                 .filter(|container| container.is_running());
-            running
-                .filter_map(|container| container.service)
-                .for_each(|id| *counts.entry(id).or_default() += 1);
+            for id in running.filter_map(|container| container.service) {
+                *counts.entry(id).or_default() += 1;
+            }
         }
         let now = self.world.now();
         for (id, task_counts) in &mut self.services {
@@ -211,7 +213,8 @@ impl Runner {
     /// Starts a phase.
     pub(super) fn begin_phase(&mut self) {
         let now = self.world.now();
-        (self.phase_started, self.last_change) = (now, now);
+        self.phase_started = now;
+        self.last_change = now;
         self.last_tables = self.tables().clone();
         for (_, task_counts) in &mut self.services {
             *task_counts = TaskCounts {

@@ -52,7 +52,7 @@ fn the_count_rises_once_and_falls_once_in_a_day() {
         let changes = day(seed, |time| 550.0 - 450.0 * (time * TAU).cos());
         let turns = changes
             .windows(3)
-            .filter(|it| (it[0] < it[1]) != (it[1] < it[2]))
+            .filter(|window| (window[0] < window[1]) != (window[1] < window[2]))
             .count();
         assert_eq!((turns, changes.last()), (1, Some(&3)), "{changes:?}");
     }

@@ -12,7 +12,7 @@ use shoal_worker_core::{Action, Input};
 use super::World;
 use crate::event::{DaemonEvent, Event};
 use crate::host::{AgentProcess, LiveSession, host_at, jitter};
-use crate::limits::{AGENT_QUEUE, HEARTBEAT, RECONNECT, REGISTER_TIMEOUT, SESSION_TIMEOUT};
+use crate::limits::{AGENT_QUEUE, HEARTBEAT, REGISTER_TIMEOUT, SESSION_TIMEOUT};
 use crate::network::HostId;
 use crate::scenario::Scenario;
 use crate::stream::{Down, Up};
@@ -29,9 +29,9 @@ impl<S: Scenario> World<S> {
 
     pub(crate) fn adopt_existing(&mut self, host: HostId) {
         let (networks, containers) = self.hosts[host.0].kernel.adopt();
-        containers
-            .iter()
-            .for_each(|found| self.schedule_health_check(host, found.task));
+        for found in &containers {
+            self.schedule_health_check(host, found.task);
+        }
         self.feed_attachments(host);
         self.feed_move_records(host);
         self.feed_images(host);
@@ -130,7 +130,8 @@ impl<S: Scenario> World<S> {
                     if let Some(agent) = &mut host_state.agent {
                         agent.timer = Some(at);
                     }
-                    let (due, generation) = (host_state.world_time(at), host_state.generation);
+                    let due = host_state.world_time(at);
+                    let generation = host_state.generation;
                     let daemon_event = DaemonEvent::Timer { at };
                     self.queue.schedule_at(
                         due,
@@ -261,8 +262,7 @@ impl<S: Scenario> World<S> {
         let Some(agent) = &mut self.hosts[host.0].agent else {
             return;
         };
-        let pause = jitter(agent.leader_search.pause, &mut self.rng);
-        agent.leader_search.pause = (agent.leader_search.pause * 2).min(RECONNECT.1);
+        let pause = jitter(agent.leader_search.pauses.advance(), &mut self.rng);
         let attempt = agent.leader_search.attempt;
         self.schedule_daemon_event(pause, host, DaemonEvent::Connect { attempt });
     }
@@ -363,7 +363,8 @@ impl<S: Scenario> World<S> {
     /// answer too late.
     fn probe_peers(&mut self, host: HostId) {
         let starved = self.scenario.is_chaos() && self.rng.chance(20);
-        let (mut unreachable, mut daemon_away) = (BTreeSet::new(), BTreeSet::new());
+        let mut unreachable = BTreeSet::new();
+        let mut daemon_away = BTreeSet::new();
         for other in self.hosts.iter().filter(|other| other.id != host) {
             let daemon_answers = other.agent.is_some() && other.suspended_until <= self.queue.now();
             if starved || !self.network.connects(host, other.id) || !(daemon_answers || other.kernel.answers_probes()) {

@@ -44,7 +44,12 @@ impl<S: Scenario> World<S> {
         let now = self.queue.now();
         let host_state = &mut self.hosts[at.0];
         let RoutedRequest { requester, via, body } = routed;
-        let Some(process) = host_state.manager.as_mut().filter(|_| host_state.up) else {
+        let running = if host_state.up {
+            host_state.manager.as_mut()
+        } else {
+            None
+        };
+        let Some(process) = running else {
             return self.send_response(
                 at,
                 via,

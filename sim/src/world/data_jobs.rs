@@ -7,14 +7,14 @@ use shoal_proto::model::{DataJob, DataJobAssignment, DataJobId, DataJobSuccess, 
 use shoal_worker_core::{Action, DataJobInput, Input};
 
 use super::World;
-use crate::host::Host;
+use crate::host::SimHost;
 use crate::host::moves::{Copies, identities};
 use crate::network::HostId;
 use crate::scenario::Scenario;
 
 impl<S: Scenario> World<S> {
     pub(super) fn begin_data_job(&mut self, host: HostId, assignment: Arc<DataJobAssignment>) {
-        let Host {
+        let SimHost {
             agent: Some(agent),
             kernel,
             ..
@@ -74,7 +74,7 @@ impl<S: Scenario> World<S> {
                     .push((subject.clone(), job.issued_at.unwrap_or_default(), snapshot?))
             }
             DataWork::Sync { to } => {
-                let accepts = |other: &&mut Host| {
+                let accepts = |other: &&mut SimHost| {
                     other.node == to.node && has_job(other, job.id) && self.network.connects(id, other.id)
                 };
                 self.hosts
@@ -124,7 +124,7 @@ impl<S: Scenario> World<S> {
     }
 }
 
-impl Host {
+impl SimHost {
     pub(super) fn cancel_data_job(&mut self, id: DataJobId) {
         if let Some(agent) = &mut self.agent {
             agent.data_jobs.remove(&id);
@@ -133,11 +133,14 @@ impl Host {
 
     /// Returns whether the action is a standby's wait for a snapshot, which lasts until it is cancelled.
     pub(super) fn data_job_waits(&self, action: &Action) -> bool {
-        matches!(action, Action::BeginDataJob(it) if it.job.node != self.node && has_job(self, it.job.id))
+        let Action::BeginDataJob(assignment) = action else {
+            return false;
+        };
+        assignment.job.node != self.node && has_job(self, assignment.job.id)
     }
 }
 
-fn has_job(host: &Host, id: DataJobId) -> bool {
+fn has_job(host: &SimHost, id: DataJobId) -> bool {
     host.agent
         .as_ref()
         .is_some_and(|agent| agent.data_jobs.contains_key(&id))
@@ -154,7 +157,7 @@ fn select_trees(volumes: &mut Copies, assignment: &DataJobAssignment) -> Result<
     Ok(missing)
 }
 
-fn set_aside(host: &mut Host, job: &DataJob) -> Result<(), &'static str> {
+fn set_aside(host: &mut SimHost, job: &DataJob) -> Result<(), &'static str> {
     let data = &host.kernel.data;
     let is_affected = |name: &String| job.trees.iter().any(|tree| tree.name() == name);
     let is_mounted = host

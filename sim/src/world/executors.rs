@@ -19,8 +19,10 @@ impl<S: Scenario> World<S> {
             return;
         };
         if let Action::CancelPull { pull: id } = action {
-            let is_cancelled =
-                |it: &Action| matches!(it, Action::Pull { pull, .. } | Action::FetchImage { pull, .. } if *pull == id);
+            let is_cancelled = |operation: &Action| match operation {
+                Action::Pull { pull, .. } | Action::FetchImage { pull, .. } => *pull == id,
+                _ => false,
+            };
             agent.operations.retain(|_, other| !is_cancelled(other));
             return;
         }
@@ -171,11 +173,12 @@ impl<S: Scenario> World<S> {
     /// Schedules the exit of a job's container, usually with success.
     fn schedule_job_exit(&mut self, host: HostId, task: TaskId) {
         let container = self.hosts[host.0].kernel.containers.get(&task);
-        if let Some(start) = container.filter(|it| it.is_job && it.is_running()).map(|it| it.start) {
-            let (after, code) = (
-                self.rng.millis(self.latencies.job_millis.clone()),
-                i32::from(self.rng.chance(self.latencies.job_failures)),
-            );
+        if let Some(start) = container
+            .filter(|container| container.is_job && container.is_running())
+            .map(|container| container.start)
+        {
+            let after = self.rng.millis(self.latencies.job_millis.clone());
+            let code = i32::from(self.rng.chance(self.latencies.job_failures));
             self.queue.schedule(
                 after,
                 Event::ContainerExits {
@@ -232,9 +235,9 @@ impl<S: Scenario> World<S> {
             .filter(|(_, container)| container.is_running() && container.at_most_one_service.is_some());
         let leased: Vec<(TaskId, u64)> = leased.map(|(task, container)| (*task, container.start)).collect();
         self.fault_rates.stats.lease_expiries += leased.len() as u64;
-        leased
-            .into_iter()
-            .for_each(|(task, start)| self.on_container_exit(host, task, start, 137));
+        for (task, start) in leased {
+            self.on_container_exit(host, task, start, 137);
+        }
     }
 
     fn fail_operation(&mut self, action: &Action) -> Option<Input> {
@@ -271,8 +274,11 @@ impl<S: Scenario> World<S> {
                 });
             }
             Action::Move { id, step } => return super::moves::result(*id, step, Err(failure.message)),
-            Action::BeginDataJob(it) => {
-                return Some(Input::DataJob(it.job.id, DataJobInput::Done(Err(failure.message))));
+            Action::BeginDataJob(assignment) => {
+                return Some(Input::DataJob(
+                    assignment.job.id,
+                    DataJobInput::Done(Err(failure.message)),
+                ));
             }
             Action::CreateEndpoint(plan) => (plan.task, Operation::CreateEndpoint),
             Action::RemoveEndpoint { task } => (*task, Operation::RemoveEndpoint),
@@ -317,7 +323,8 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
             Input::ServicesSet
         }
         Action::CreateEndpoint(plan) => {
-            let (task, created) = (plan.task, kernel.create_endpoint(plan));
+            let task = plan.task;
+            let created = kernel.create_endpoint(plan);
             result_input(task, Operation::CreateEndpoint, created, |endpoint| {
                 Input::EndpointReady { task, endpoint }
             })?

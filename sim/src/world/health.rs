@@ -13,8 +13,8 @@ impl<S: Scenario> World<S> {
     pub(super) fn schedule_health_check(&mut self, host: HostId, task: TaskId) {
         let container = self.hosts[host.0].kernel.containers.get(&task);
         if let Some(start) = container
-            .filter(|it| it.has_health_check && it.is_running())
-            .map(|it| it.start)
+            .filter(|container| container.has_health_check && container.is_running())
+            .map(|container| container.start)
         {
             let after = self.rng.micros(self.latencies.listen.clone());
             self.schedule_daemon_event(after, host, DaemonEvent::HealthCheck { task, start });
@@ -26,8 +26,8 @@ impl<S: Scenario> World<S> {
             .kernel
             .containers
             .get_mut(&task)
-            .filter(|it| it.start == start);
-        let Some(AdoptedState::Running { healthy, .. }) = container.map(|it| &mut it.state) else {
+            .filter(|container| container.start == start);
+        let Some(AdoptedState::Running { healthy, .. }) = container.map(|container| &mut container.state) else {
             return;
         };
         if self.fault_rates.operation_fails(&mut self.rng) {
@@ -54,7 +54,9 @@ impl<S: Scenario> World<S> {
             .filter(|report| report.status.state == TaskState::Running)
         {
             let container = self.hosts[host.0].kernel.containers.get(&report.task);
-            if container.is_some_and(|it| matches!(it.state, AdoptedState::Running { healthy: false, .. })) {
+            if container
+                .is_some_and(|container| matches!(container.state, AdoptedState::Running { healthy: false, .. }))
+            {
                 self.scenario.violate(
                     "a task is reported running only once it is healthy",
                     format!("{} on {host:?}", report.task),

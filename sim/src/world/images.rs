@@ -15,7 +15,7 @@ use shoal_proto::model::{HeldImage, ImageDigest, ImageGrant, NodeId, Service, Ta
 use shoal_worker_core::{Action, Input, PullId};
 
 use super::World;
-use crate::host::{Host, fatal, temporary};
+use crate::host::{SimHost, fatal, temporary};
 use crate::limits::PEER_CONNECT_TIMEOUT;
 use crate::network::HostId;
 use crate::scenario::Scenario;
@@ -34,8 +34,9 @@ impl Registry {
     pub(super) fn unjustified_grant(&self, outputs: &[Output], tables: &Tables) -> Option<String> {
         let is_justified = |ImageGrant { digest, node }: &ImageGrant| {
             let uses = |spec: &TaskSpec| ImageDigest::of_reference(&spec.container.image) == Some(*digest);
-            let needs =
-                |it: &Service| uses(&it.spec.task) || it.previous_spec.as_ref().is_some_and(|spec| uses(&spec.task));
+            let needs = |service: &Service| {
+                uses(&service.spec.task) || service.previous_spec.as_ref().is_some_and(|spec| uses(&spec.task))
+            };
             tables
                 .node_tasks(*node)
                 .any(|task| task.desired < TaskState::Shutdown && uses(&task.spec))
@@ -84,7 +85,8 @@ impl<S: Scenario> World<S> {
         let host_state = &self.hosts[host.0];
         if let Action::Pull { image, .. } = action {
             let digest = ImageDigest::of_reference(image);
-            if host_state.kernel.images.contains(image) || digest.is_some_and(|it| host_state.images.contains_key(&it))
+            if host_state.kernel.images.contains(image)
+                || digest.is_some_and(|digest| host_state.images.contains_key(&digest))
             {
                 return Some(self.rng.micros(500..3_000));
             }
@@ -96,7 +98,8 @@ impl<S: Scenario> World<S> {
             node: host_state.node,
         };
         let source = self.reachable_peer(host, from).and_then(|source| source.agent.as_ref());
-        let (is_reachable, is_granted) = (source.is_some(), source.is_some_and(|it| it.grants.contains(&grant)));
+        let is_reachable = source.is_some();
+        let is_granted = source.is_some_and(|source| source.grants.contains(&grant));
         let admitted = &mut self.hosts[host.0].agent.as_mut()?.admitted_fetches;
         if is_granted {
             admitted.insert(pull);
@@ -111,7 +114,8 @@ impl<S: Scenario> World<S> {
         let (Action::Pull { pull, image, .. } | Action::FetchImage { pull, image, .. }) = action else {
             return None;
         };
-        let (pull, digest) = (*pull, ImageDigest::of_reference(image)?);
+        let pull = *pull;
+        let digest = ImageDigest::of_reference(image)?;
         let copy = if let Some(copy) = self.hosts[host.0].images.get(&digest) {
             Ok(copy.clone())
         } else if let Action::FetchImage { peer, .. } = action {
@@ -124,13 +128,11 @@ impl<S: Scenario> World<S> {
             let is_admitted = self.hosts[host.0]
                 .agent
                 .as_ref()
-                .is_some_and(|it| it.admitted_fetches.contains(&pull));
-            source
-                .images
-                .get(&digest)
-                .filter(|_| is_admitted)
-                .cloned()
-                .ok_or_else(|| temporary("refused".to_owned()))
+                .is_some_and(|agent| agent.admitted_fetches.contains(&pull));
+            match source.images.get(&digest) {
+                Some(image) if is_admitted => Ok(image.clone()),
+                Some(_) | None => Err(temporary("refused".to_owned())),
+            }
         } else if self.registry.is_down {
             Err(temporary("the registry is down".to_owned()))
         } else if self.registry.lacks.contains(&digest) {
@@ -154,7 +156,7 @@ impl<S: Scenario> World<S> {
         })
     }
 
-    fn reachable_peer(&self, from: HostId, node: NodeId) -> Option<&Host> {
+    fn reachable_peer(&self, from: HostId, node: NodeId) -> Option<&SimHost> {
         let peer = self.hosts.iter().find(|host| host.node == node)?;
         (peer.agent.is_some() && !peer.is_port_blocked && self.network.connects(from, peer.id)).then_some(peer)
     }

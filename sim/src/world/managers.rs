@@ -95,9 +95,9 @@ impl<S: Scenario> World<S> {
         let tick = process.plane.config().tick;
         let unreachable = std::mem::take(&mut process.unreachable);
         let moved: Vec<Member> = process.address_book.moved().cloned().collect();
-        moved
-            .into_iter()
-            .for_each(|member| self.feed_manager(host, Input::MemberAddress(member)));
+        for member in moved {
+            self.feed_manager(host, Input::MemberAddress(member));
+        }
         for raft_id in unreachable {
             self.feed_manager(host, Input::PeerUnreachable { raft_id });
         }
@@ -137,7 +137,8 @@ impl<S: Scenario> World<S> {
                 });
             }
         }
-        let (mut inputs, mut outputs) = (Some(inputs), Vec::new());
+        let mut inputs = Some(inputs);
+        let mut outputs = Vec::new();
         while inputs.is_some() || process.plane.has_more() {
             let new = process.plane.handle_all(now, inputs.take().unwrap_or_default());
             if let Some(found) = self.registry.unjustified_grant(&new, process.plane.tables()) {
@@ -253,7 +254,8 @@ impl<S: Scenario> World<S> {
             Output::Persist(_) => {}
             Output::SaveSnapshot(snapshot) => {
                 self.fault_rates.stats.snapshots += 1;
-                let (index, record) = (snapshot.index, expect_encoded(snapshot.record()));
+                let index = snapshot.index;
+                let record = expect_encoded(snapshot.record());
                 let bytes = record.bytes.len();
                 let saved = disk.save_snapshot(record);
                 self.check_disk_result(host, saved);
@@ -373,7 +375,8 @@ impl<S: Scenario> World<S> {
         }
         for after in arrivals {
             if let Some(to) = to {
-                let (message, snapshot) = (message.clone(), snapshot.clone());
+                let message = message.clone();
+                let snapshot = snapshot.clone();
                 self.queue.schedule(
                     after,
                     Event::Message {
@@ -387,7 +390,7 @@ impl<S: Scenario> World<S> {
         }
     }
 
-    pub(crate) fn on_raft_message(&mut self, (from, to): (HostId, HostId), message: Bytes, snapshot: Option<Bytes>) {
+    pub(crate) fn on_raft_message(&mut self, from: HostId, to: HostId, message: Bytes, snapshot: Option<Bytes>) {
         let sender = &self.hosts[from.0];
         let sender = sender.raft_id.map(|raft_id| Member {
             raft_id,
@@ -430,7 +433,9 @@ impl<S: Scenario> World<S> {
             }
             Output::Persist(persist) => {
                 digest.word(persist.number);
-                persist.entries.iter().for_each(|entry| digest.bytes(&entry.bytes));
+                for entry in &persist.entries {
+                    digest.bytes(&entry.bytes);
+                }
                 digest.bytes(persist.hard_state.as_deref().unwrap_or_default());
             }
             Output::SaveSnapshot(snapshot) => digest.word(snapshot.index),

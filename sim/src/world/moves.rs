@@ -8,7 +8,7 @@ use shoal_proto::model::{
 use shoal_worker_core::{Action, Failure, FailureKind, Input, MoveInput, MoveRecord, MoveStage, MoveStep, Operation};
 
 use super::World;
-use crate::host::Host;
+use crate::host::SimHost;
 use crate::host::moves::{Copies, HostData, StoredMove, Transfer, identities, volume_names};
 use crate::network::HostId;
 use crate::scenario::Scenario;
@@ -81,12 +81,10 @@ impl<S: Scenario> World<S> {
     /// Returns the source's end of a target's transfer, if the two are connected.
     fn source_end(&self, target: HostId, id: MoveId) -> Option<&Transfer> {
         let source = self.hosts[target.0].agent.as_ref()?.transfers.get(&id)?.source?;
-        self.hosts[source.0]
-            .agent
-            .as_ref()?
-            .transfers
-            .get(&id)
-            .filter(|_| self.network.connects(target, source))
+        if !self.network.connects(target, source) {
+            return None;
+        }
+        self.hosts[source.0].agent.as_ref()?.transfers.get(&id)
     }
 
     fn open_transfer(&mut self, host: HostId, assignment: &MoveAssignment, source: Option<HostId>) {
@@ -123,9 +121,11 @@ impl<S: Scenario> World<S> {
         {
             return Err("the name is in use");
         }
-        kernel
-            .images
-            .extend(assignment.tasks().map(|it| it.task.spec.container.image.clone()));
+        kernel.images.extend(
+            assignment
+                .tasks()
+                .map(|assigned| assigned.task.spec.container.image.clone()),
+        );
         kernel.data.records.insert(
             assignment.id,
             stored(assignment.id, &assignment.subject, MoveStage::Staging),
@@ -144,7 +144,8 @@ impl<S: Scenario> World<S> {
             .records
             .get_mut(&id)
             .ok_or("there is no staging")?;
-        (stored.record.stage, stored.staged) = (MoveStage::Verified, copies);
+        stored.record.stage = MoveStage::Verified;
+        stored.staged = copies;
         Ok(())
     }
 
@@ -155,7 +156,8 @@ impl<S: Scenario> World<S> {
             .as_mut()
             .and_then(|agent| agent.transfers.get_mut(&id))
             .ok_or("no such transfer")?;
-        let (data, name) = (&mut host.kernel.data, transfer.subject.to_string());
+        let data = &mut host.kernel.data;
+        let name = transfer.subject.to_string();
         match step {
             MoveStep::Fence => {
                 data.records
@@ -178,10 +180,8 @@ impl<S: Scenario> World<S> {
         let Some(stored) = data.records.get_mut(&id) else {
             return;
         };
-        let (name, is_standalone) = (
-            stored.record.subject.to_string(),
-            stored.record.subject.slot().is_none(),
-        );
+        let name = stored.record.subject.to_string();
+        let is_standalone = stored.record.subject.slot().is_none();
         match step {
             MoveStep::Publish if stored.record.stage != MoveStage::Published => {
                 stored.record.stage = MoveStage::Published;
@@ -219,7 +219,7 @@ pub(super) fn result(id: MoveId, step: &MoveStep, result: Result<(), String>) ->
     (*step != MoveStep::Cancel).then_some(Input::Move(MoveInput::Done { id, result }))
 }
 
-impl Host {
+impl SimHost {
     /// Examines the recorded volumes of a task whose container is to be created. Returns the failure if it must wait.
     pub(super) fn check_volumes(&mut self, task: &Task) -> Option<Input> {
         let Self {

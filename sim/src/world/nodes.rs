@@ -174,9 +174,9 @@ impl<S: Scenario> World<S> {
                     host_state.raft_id = Some(raft_id);
                     self.start_manager(host);
                     if let Some(process) = &mut self.hosts[host.0].manager {
-                        members
-                            .iter()
-                            .for_each(|member| process.address_book.learn(member.clone()));
+                        for member in members.iter() {
+                            process.address_book.learn(member.clone());
+                        }
                         process.members = members;
                     }
                 }

@@ -6,7 +6,7 @@ use shoal_proto::model::{Listening, Revision, ServiceSet, TaskId, TaskReport, Ta
 use shoal_worker_core::{Action, AdoptedState, Input};
 
 use super::World;
-use crate::host::Host;
+use crate::host::SimHost;
 use crate::network::HostId;
 use crate::scenario::Scenario;
 use crate::stream::Up;
@@ -30,6 +30,7 @@ impl<S: Scenario> World<S> {
         }
     }
 
+    /// Lets some of the tasks that `next` removes from the host's routes keep a request open for a random time.
     fn leave_requests_open(&mut self, host: HostId, next: &ServiceSet) {
         let Some((per_mille, millis)) = self.scenario.open_requests() else {
             return;
@@ -56,10 +57,11 @@ impl<S: Scenario> World<S> {
         let Some(session) = host_state.agent.as_mut().and_then(|agent| agent.session.as_mut()) else {
             return;
         };
-        let report = (revision.unwrap_or(session.applied.0), open);
-        if report != session.applied {
-            session.applied = report.clone();
-            self.send_to_leader(host, Up::Applied(report.0, report.1));
+        let (reported_revision, reported_open) = &session.applied;
+        let revision = revision.unwrap_or(*reported_revision);
+        if revision != *reported_revision || open != *reported_open {
+            session.applied = (revision, open.clone());
+            self.send_to_leader(host, Up::Applied(revision, open));
         }
     }
 
@@ -77,7 +79,7 @@ impl<S: Scenario> World<S> {
     }
 }
 
-impl Host {
+impl SimHost {
     /// Returns whether the task's program runs but has not opened its ports yet.
     fn is_opening_ports(&self, task: TaskId, now: Timestamp) -> bool {
         let Some(container) = self.kernel.containers.get(&task) else {
@@ -91,12 +93,6 @@ impl Host {
 }
 
 fn backends(services: &ServiceSet) -> Option<BTreeSet<TaskId>> {
-    Some(
-        services
-            .routes
-            .as_ref()?
-            .services()
-            .flat_map(|service| service.backends.keys().copied())
-            .collect(),
-    )
+    let routed = services.routes.as_ref()?.services();
+    Some(routed.flat_map(|service| service.backends.keys().copied()).collect())
 }

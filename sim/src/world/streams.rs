@@ -21,7 +21,12 @@ impl<S: Scenario> World<S> {
         }
         let return_delay = self.network.delay(&mut self.rng, manager, agent);
         let host_state = &self.hosts[manager.0];
-        let Some(process) = host_state.manager.as_ref().filter(|_| host_state.up) else {
+        let running = if host_state.up {
+            host_state.manager.as_ref()
+        } else {
+            None
+        };
+        let Some(process) = running else {
             return self.schedule_daemon_event(return_delay, agent, DaemonEvent::ConnectFailed { attempt });
         };
         if !process.is_leader() {
@@ -63,9 +68,9 @@ impl<S: Scenario> World<S> {
             .certificate
             .map(|role| Input::CertificateRole { node: from.node, role });
         self.feed_manager(manager, opened);
-        certificate
-            .into_iter()
-            .for_each(|input| self.feed_manager(manager, input));
+        if let Some(input) = certificate {
+            self.feed_manager(manager, input);
+        }
         self.queue.schedule(SESSION_TIMEOUT, Event::KeepAlive { session });
     }
 
@@ -149,7 +154,8 @@ impl<S: Scenario> World<S> {
         if !stream.manager_open {
             return;
         }
-        let (manager, node) = (stream.manager, self.hosts[stream.agent.0].node);
+        let manager = stream.manager;
+        let node = self.hosts[stream.agent.0].node;
         stream.manager_last_received = self.queue.now();
         self.trace.record(self.queue.now(), "up", session.0, || {
             format!("{manager:?} from {node}: {}", describe_up(&frame))
@@ -228,7 +234,8 @@ impl<S: Scenario> World<S> {
             self.queue.schedule(SESSION_TIMEOUT, Event::KeepAlive { session });
             return;
         }
-        let (manager, node) = (stream.manager, agent.node);
+        let manager = stream.manager;
+        let node = agent.node;
         self.close_manager_end(session);
         self.send_down(
             session,
@@ -271,7 +278,7 @@ impl<S: Scenario> World<S> {
             .manager
             .as_ref()
             .and_then(|process| process.leader_elsewhere());
-        let leader = leader.filter(|_| reason == CloseReason::NotLeader);
+        let leader = if reason == CloseReason::NotLeader { leader } else { None };
         if self.streams.get(&session).is_some_and(|stream| stream.manager_open) {
             self.close_manager_end(session);
             self.send_down(

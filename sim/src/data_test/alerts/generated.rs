@@ -68,9 +68,11 @@ impl Expected {
     }
 }
 
+/// One generated test: the swarm, its faults so far, and the messages that they must cause.
 struct Run {
-    it: Harness,
+    harness: Harness,
     rng: SimRng,
+    /// The faults that have not been healed, each with the time since which it can have been noticed.
     active: Vec<(Fault, Timestamp)>,
     /// When a manager last failed or returned.
     stable_since: Timestamp,
@@ -82,14 +84,14 @@ struct Run {
 }
 
 fn deploy(seed: u64) -> Harness {
-    let mut it = Harness::new(seed);
-    it.deploy([
+    let mut harness = Harness::new(seed);
+    harness.deploy([
         pinned(PINNED, WORKER),
         service(CRASHING, 2),
         slow(RELEASED),
         service("shop_bystander", 5),
     ]);
-    it
+    harness
 }
 
 impl Run {
@@ -97,9 +99,10 @@ impl Run {
         self.active.iter().filter(|(fault, _)| fault.is_of_manager()).count()
     }
 
+    /// Begins or heals one random fault, lets time pass, and checks that the lasting faults have been reported.
     fn step(&mut self) {
         let random = HostId(self.rng.index(HOSTS));
-        let leader = self.it.swarm.world.leader().unwrap_or(random);
+        let leader = self.harness.swarm.world.leader().unwrap_or(random);
         let host = [random, random, leader, WORKER][self.rng.index(4)];
         match self.rng.index(16) {
             // Little else can happen without a quorum.
@@ -116,7 +119,7 @@ impl Run {
             8 | 9 => self.fail_leader(),
             10 => {
                 self.troubled.insert(RELEASED.to_owned());
-                self.it.release(RELEASED);
+                self.harness.release(RELEASED);
             }
             _ if self.active.is_empty() => self.begin(Fault::PowerLoss(host)),
             _ => {
@@ -129,24 +132,28 @@ impl Run {
         } else {
             self.rng.millis(10_000..70_000)
         };
-        let end = self.it.now() + pause;
-        let count = self.it.receiver.messages.len();
+        let end = self.harness.now() + pause;
+        let count = self.harness.receiver.messages.len();
         // The worst time for a leader to fail is just after it has sent a message.
-        if self.it.run_at_most(pause, |it| it.receiver.messages.len() > count) && self.rng.chance(300) {
+        if self
+            .harness
+            .run_at_most(pause, |harness| harness.receiver.messages.len() > count)
+            && self.rng.chance(300)
+        {
             self.fail_leader();
         }
-        self.it.run_for(end.since(self.it.now()).max(seconds(10)));
+        self.harness.run_for(end.since(self.harness.now()).max(seconds(10)));
         self.expect_lasting_faults();
     }
 
     fn fail_leader(&mut self) {
-        let Some(leader) = self.it.swarm.world.leader() else {
+        let Some(leader) = self.harness.swarm.world.leader() else {
             return;
         };
         self.log("the leader fails", leader);
         self.trouble(leader);
-        self.it.interrupt(leader, self.rng.millis(100..8000));
-        self.stable_since = self.it.now();
+        self.harness.interrupt(leader, self.rng.millis(100..8000));
+        self.stable_since = self.harness.now();
     }
 
     fn trouble(&mut self, host: HostId) {
@@ -158,21 +165,27 @@ impl Run {
 
     fn begin(&mut self, fault: Fault) {
         let overlaps =
-            |other: Fault| other == fault || fault.lost_host().is_some_and(|it| other.lost_host() == Some(it));
+            |other: Fault| other == fault || fault.lost_host().is_some_and(|host| other.lost_host() == Some(host));
         // The last manager stays, because it remembers only in memory that it has announced a lost quorum.
         let is_last_manager = fault.is_of_manager() && self.lost_managers() == MANAGERS - 1;
         if is_last_manager || self.active.iter().any(|(other, _)| overlaps(*other)) {
             return;
         }
         self.log("begins", fault);
-        self.active.push((fault, self.it.now()));
-        fault.lost_host().into_iter().for_each(|host| self.trouble(host));
+        self.active.push((fault, self.harness.now()));
+        if let Some(host) = fault.lost_host() {
+            self.trouble(host);
+        }
         match fault {
-            Fault::PowerLoss(host) => self.it.power_off(host),
-            Fault::DeadDaemon(host) => self.it.swarm.world.kill_daemon(host, false),
+            Fault::PowerLoss(host) => self.harness.power_off(host),
+            Fault::DeadDaemon(host) => self.harness.swarm.world.kill_daemon(host, false),
             Fault::Partition(_) => {}
-            Fault::BrokenProxy(host) => _ = self.troubled.insert(hostname(host)),
-            Fault::CrashLoop => _ = self.troubled.insert(CRASHING.to_owned()),
+            Fault::BrokenProxy(host) => {
+                self.troubled.insert(hostname(host));
+            }
+            Fault::CrashLoop => {
+                self.troubled.insert(CRASHING.to_owned());
+            }
             Fault::ReceiverOutage => self.troubled.extend([OPS, SHOP].map(str::to_owned)),
         }
         self.apply(fault);
@@ -183,54 +196,56 @@ impl Run {
         self.log("ends", fault);
         self.apply(fault);
         match fault {
-            Fault::PowerLoss(host) | Fault::DeadDaemon(host) => self.it.swarm.world.boot(host),
+            Fault::PowerLoss(host) | Fault::DeadDaemon(host) => self.harness.swarm.world.boot(host),
             Fault::Partition(_) | Fault::BrokenProxy(_) => {}
-            Fault::CrashLoop if self.rng.chance(700) => self.it.release(CRASHING),
+            Fault::CrashLoop if self.rng.chance(700) => self.harness.release(CRASHING),
             Fault::CrashLoop => {}
-            Fault::ReceiverOutage => self.prompt_from = self.it.now() + BACKOFF,
+            Fault::ReceiverOutage => self.prompt_from = self.harness.now() + BACKOFF,
         }
     }
 
     /// Makes the environment match the active faults, after this one has begun or ended.
     fn apply(&mut self, changed: Fault) {
-        let it = &mut self.it;
+        let harness = &mut self.harness;
         if changed.is_of_manager() {
-            self.stable_since = it.now();
+            self.stable_since = harness.now();
         }
-        it.swarm.world.network.clear_faults();
-        it.broken_proxies.clear();
-        it.crashing.clear();
-        it.receiver.is_down = false;
+        harness.swarm.world.network.clear_faults();
+        harness.broken_proxies.clear();
+        harness.crashing.clear();
+        harness.receiver.is_down = false;
         for (fault, since) in &mut self.active {
             match *fault {
                 Fault::PowerLoss(_) | Fault::DeadDaemon(_) => {}
                 Fault::Partition(host) => {
                     let alone = HostSet::default().with(host);
-                    it.swarm.world.network.cut(Cut {
+                    harness.swarm.world.network.cut(Cut {
                         from: alone,
                         to: HostSet::first(HOSTS),
                     });
-                    it.swarm.world.network.cut(Cut {
+                    harness.swarm.world.network.cut(Cut {
                         from: HostSet::first(HOSTS),
                         to: alone,
                     });
                 }
                 Fault::BrokenProxy(host) => {
-                    it.broken_proxies.insert(host);
+                    harness.broken_proxies.insert(host);
                     // A lost host reports nothing.
                     if changed.lost_host() == Some(host) {
-                        *since = it.now();
+                        *since = harness.now();
                     }
                 }
-                Fault::CrashLoop => _ = it.crashing.insert(CRASHING.to_owned()),
-                Fault::ReceiverOutage => it.receiver.is_down = true,
+                Fault::CrashLoop => {
+                    harness.crashing.insert(CRASHING.to_owned());
+                }
+                Fault::ReceiverOutage => harness.receiver.is_down = true,
             }
         }
-        it.swarm.world.resume_streams();
+        harness.swarm.world.resume_streams();
     }
 
     fn expect_lasting_faults(&mut self) {
-        let now = self.it.now();
+        let now = self.harness.now();
         if now.since(self.stable_since) < LASTING {
             return;
         }
@@ -263,12 +278,12 @@ impl Run {
             channel,
             subject: subject.to_owned(),
             rule,
-            at: self.it.now(),
+            at: self.harness.now(),
         };
-        let receiver = &self.it.receiver;
+        let receiver = &self.harness.receiver;
         if !receiver.is_down && expected.at >= self.prompt_from {
             let is_open = receiver.open(channel).iter().any(|message| expected.matches(message));
-            assert!(is_open, "{}: not reported: {expected:?}", self.it.swarm.case);
+            assert!(is_open, "{}: not reported: {expected:?}", self.harness.swarm.case);
         }
         self.expected.push(expected);
     }
@@ -277,39 +292,32 @@ impl Run {
     fn log(&self, what: &str, subject: impl std::fmt::Debug) {
         println!(
             "{:?}: {}: {subject:?} {what}",
-            self.it.now().since(Timestamp(0)),
-            self.it.swarm.case
+            self.harness.now().since(Timestamp(0)),
+            self.harness.swarm.case
         );
     }
 
+    /// Heals everything. Then checks that each expected problem was resolved, and that no message was a false alarm.
     fn finish(mut self) {
         while !self.active.is_empty() {
             self.heal(0);
         }
-        self.it.run_for(seconds(20));
+        self.harness.run_for(seconds(20));
         // A fault may have paused an update, which only its owner can continue.
         for name in [RELEASED, CRASHING] {
-            if self
-                .it
-                .swarm
-                .tables()
-                .unwrap()
-                .service_named(name)
-                .unwrap()
-                .update_status
-                .is_some()
-            {
-                self.it.release(name);
-                self.it.finish_release(name);
+            let service = self.harness.swarm.tables().unwrap().service_named(name).unwrap();
+            if service.update_status.is_some() {
+                self.harness.release(name);
+                self.harness.finish_release(name);
             }
         }
-        self.it.settle();
-        let case = &self.it.swarm.case;
-        let messages = &self.it.receiver.messages;
+        self.harness.settle();
+        let case = &self.harness.swarm.case;
+        let messages = &self.harness.receiver.messages;
         for expected in &self.expected {
             let is_resolved = messages
                 .iter()
-                .any(|it| expected.matches(it) && it.is_resolution() && it.at > expected.at);
+                .any(|message| expected.matches(message) && message.is_resolution() && message.at > expected.at);
             assert!(is_resolved, "{case}: not reported, or resolved too early: {expected:?}");
         }
         for message in messages {
@@ -334,7 +342,7 @@ impl Run {
 fn every_lasting_fault_is_reported_and_resolved() {
     for seed in seeds("1..4") {
         let mut run = Run {
-            it: deploy(seed),
+            harness: deploy(seed),
             rng: SimRng::new(!seed),
             active: Vec::new(),
             stable_since: Timestamp(0),
@@ -342,7 +350,9 @@ fn every_lasting_fault_is_reported_and_resolved() {
             expected: Vec::new(),
             troubled: BTreeSet::new(),
         };
-        (0..STEPS).for_each(|_| run.step());
+        for _ in 0..STEPS {
+            run.step();
+        }
         run.finish();
     }
 }
@@ -350,11 +360,11 @@ fn every_lasting_fault_is_reported_and_resolved() {
 #[test]
 fn a_healthy_swarm_sends_nothing_and_stops_writing() {
     for seed in seeds("0..1") {
-        let mut it = deploy(seed);
+        let mut harness = deploy(seed);
         let mut rng = SimRng::new(!seed);
         for _ in 0..STEPS / 2 {
             let host = if rng.chance(300) {
-                it.leader()
+                harness.leader()
             } else {
                 HostId(rng.index(HOSTS))
             };
@@ -362,25 +372,25 @@ fn a_healthy_swarm_sends_nothing_and_stops_writing() {
             let kind = rng.index(6);
             println!(
                 "{:?}: seed {seed}: step {kind} on {host:?} for {time:?}",
-                it.now().since(Timestamp(0))
+                harness.now().since(Timestamp(0))
             );
             match kind {
-                0 | 1 => it.reboot(host, time),
-                2 => it.restart(host, time),
-                3 if host != WORKER => it.drain(host, time),
+                0 | 1 => harness.reboot(host, time),
+                2 => harness.restart(host, time),
+                3 if host != WORKER => harness.drain(host, time),
                 _ => {
-                    it.release(RELEASED);
-                    it.finish_release(RELEASED);
+                    harness.release(RELEASED);
+                    harness.finish_release(RELEASED);
                 }
             }
-            it.run_for(rng.millis(0..20_000));
+            harness.run_for(rng.millis(0..20_000));
         }
-        it.run_for(seconds(100));
-        it.settle();
+        harness.run_for(seconds(100));
+        harness.settle();
         assert!(
-            it.receiver.messages.is_empty(),
+            harness.receiver.messages.is_empty(),
             "seed {seed}: {:#?}",
-            it.receiver.messages
+            harness.receiver.messages
         );
     }
 }

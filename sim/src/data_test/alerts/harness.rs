@@ -82,7 +82,7 @@ pub(super) struct Harness {
 impl Harness {
     pub(super) fn new(seed: u64) -> Self {
         let swarm = Swarm::form(seed, FormatVersion::CURRENT, "alerts");
-        let mut it = Self {
+        let mut harness = Self {
             notifiers: swarm.world.hosts[..MANAGERS].iter().map(Notifier::new).collect(),
             swarm,
             receiver: Receiver::default(),
@@ -95,14 +95,14 @@ impl Harness {
         };
         for (name, stacks) in [(OPS, Vec::new()), (SHOP, vec![SHOP.to_owned()])] {
             let url = Sensitive(format!("https://hooks.example/{name}"));
-            it.alert(AlertRequest::AddChannel(AlertChannelSpec {
+            harness.alert(AlertRequest::AddChannel(AlertChannelSpec {
                 name: name.into(),
                 url,
                 stacks,
                 ..Default::default()
             }));
         }
-        it
+        harness
     }
 
     pub(super) fn alert(&mut self, request: AlertRequest) {
@@ -122,14 +122,14 @@ impl Harness {
         }
         self.swarm.run_for(Duration::from_secs(1));
         self.swarm.run_until("the tasks run", |tables| {
-            tables.tasks().all(|it| it.status.state == TaskState::Running)
+            tables.tasks().all(|task| task.status.state == TaskState::Running)
         });
         self.services = self
             .swarm
             .tables()
             .unwrap()
             .services()
-            .map(|it| (it.spec.name.clone(), it.id))
+            .map(|service| (service.spec.name.clone(), service.id))
             .collect();
         // From now on, this is the time until a health check passes.
         self.swarm.world.latencies.listen = 80_000_000..90_000_000;
@@ -159,7 +159,9 @@ impl Harness {
             notifier.poll(world, &mut self.receiver, &responses);
         }
         self.report_health();
-        self.crashing.clone().iter().for_each(|name| self.crash(name));
+        for name in self.crashing.clone() {
+            self.crash(&name);
+        }
     }
 
     fn report_health(&mut self) {
@@ -223,24 +225,24 @@ impl Harness {
 
     pub(super) fn await_message(&mut self) {
         let count = self.receiver.messages.len();
-        self.run_until("a message arrives", |it| it.receiver.messages.len() > count);
+        self.run_until("a message arrives", |harness| harness.receiver.messages.len() > count);
     }
 
     /// Waits until every reported problem is resolved. Then checks that the leader lists no problem, and that nothing is
     /// sent or written any more.
     pub(super) fn settle(&mut self) {
-        self.run_until("all problems are resolved", |it| {
-            let is_over = it.swarm.tables().is_some_and(|tables| {
+        self.run_until("all problems are resolved", |harness| {
+            let is_over = harness.swarm.tables().is_some_and(|tables| {
                 let mut records = tables
                     .problem_records()
                     .filter(|record| record.problem.severity > Severity::Info);
                 let mut channels = tables.alert_channels();
                 records.all(|record| record.end.is_some()) && channels.all(|channel| channel.failure.is_none())
             });
-            is_over && it.receiver.open(OPS).is_empty() && it.receiver.open(SHOP).is_empty()
+            is_over && harness.receiver.open(OPS).is_empty() && harness.receiver.open(SHOP).is_empty()
         });
         self.run_for(Duration::from_secs(10));
-        let activity = |it: &Self| (it.swarm.tables().unwrap().index(), it.receiver.messages.len());
+        let activity = |harness: &Self| (harness.swarm.tables().unwrap().index(), harness.receiver.messages.len());
         let before = activity(self);
         // The leader evaluates every problem twice in this time.
         self.run_for(Duration::from_secs(65));
@@ -259,7 +261,10 @@ impl Harness {
             .unwrap()
             .problem_records()
             .filter(|record| record.end.is_none());
-        let is_recorded_now = fragile.map(|it| it.meta.version.0).any(|index| index > before.0);
+        let (index_before, _) = before;
+        let is_recorded_now = fragile
+            .map(|record| record.meta.version.0)
+            .any(|index| index > index_before);
         assert!(
             activity(self) == before || is_recorded_now,
             "{}: the swarm is not idle",
@@ -272,8 +277,11 @@ impl Harness {
         let service = Some(self.services[name]);
         for host in (0..self.swarm.world.hosts.len()).map(HostId) {
             let containers = self.swarm.world.hosts[host.0].kernel.containers.iter();
-            let running = containers.filter(|(_, it)| it.service == service && it.is_running());
-            for (task, start) in running.map(|(task, it)| (*task, it.start)).collect::<Vec<_>>() {
+            let running = containers.filter(|(_, container)| container.service == service && container.is_running());
+            for (task, start) in running
+                .map(|(task, container)| (*task, container.start))
+                .collect::<Vec<_>>()
+            {
                 self.swarm.world.on_container_exit(host, task, start, 1);
             }
         }
@@ -302,8 +310,8 @@ impl Harness {
     }
 
     pub(super) fn finish_release(&mut self, name: &str) {
-        self.run_until("the update completes", |it| {
-            let status = it
+        self.run_until("the update completes", |harness| {
+            let status = harness
                 .swarm
                 .tables()
                 .and_then(|tables| tables.service_named(name)?.update_status.as_ref());
@@ -335,11 +343,11 @@ impl Harness {
         self.swarm
             .world
             .feed_agent(host, shoal_worker_core::Input::HostShutdown);
-        self.run_until("the tasks have stopped", |it| {
-            it.swarm.world.hosts[host.0]
+        self.run_until("the tasks have stopped", |harness| {
+            harness.swarm.world.hosts[host.0]
                 .agent
                 .as_ref()
-                .is_some_and(|it| it.core.is_shut_down() && it.saving.is_none())
+                .is_some_and(|agent| agent.core.is_shut_down() && agent.saving.is_none())
         });
         self.hand_over(host);
         self.power_off(host);

@@ -11,7 +11,7 @@ use shoal_proto::model::{AlertRequest, ControlRequest, Timestamp};
 use super::super::swarm::Observer;
 use super::receiver::Receiver;
 use crate::event::RequestBody;
-use crate::host::{Host, Requester};
+use crate::host::{Requester, SimHost};
 use crate::network::HostId;
 use crate::world::World;
 
@@ -19,7 +19,7 @@ use crate::world::World;
 const ANSWER_TIME: Duration = Duration::from_millis(200);
 const CONFIRMATION_RETRY: Duration = Duration::from_millis(100);
 
-/// It lasts as long as its daemon.
+/// The notifier of one manager. It is replaced when that manager's daemon restarts.
 #[derive(Debug)]
 pub(super) struct Notifier {
     host: HostId,
@@ -29,12 +29,21 @@ pub(super) struct Notifier {
     wake: Option<Timestamp>,
     /// The read by which a leader confirms its quorum.
     confirmation: Option<u64>,
+    /// The planner's reports that have no response yet, by attempt.
     reports: BTreeMap<u64, AlertRequest>,
-    answers: Vec<(Timestamp, Message, Result<(), SendError>)>,
+    /// The receiver's answers that are still on their way.
+    answers: Vec<Answer>,
+}
+
+#[derive(Debug)]
+struct Answer {
+    arrives_at: Timestamp,
+    message: Message,
+    result: Result<(), SendError>,
 }
 
 impl Notifier {
-    pub(super) fn new(host: &Host) -> Self {
+    pub(super) fn new(host: &SimHost) -> Self {
         Self {
             host: host.id,
             generation: host.generation,
@@ -47,7 +56,8 @@ impl Notifier {
         }
     }
 
-    /// `responses` may include those of other notifiers.
+    /// Handles what has happened since the last poll, and plans if that is due. Each of `responses` is an attempt and
+    /// whether it succeeded. They may include those of other notifiers.
     pub(super) fn poll(&mut self, world: &mut World<Observer>, receiver: &mut Receiver, responses: &[(u64, bool)]) {
         let now = world.now();
         let Some(standing) = standing_of(world, self.host) else {
@@ -64,8 +74,8 @@ impl Notifier {
         if world.scenario.alert_changes.remove(&self.host) {
             self.wake = Some(now);
         }
-        for (_, message, result) in self.answers.extract_if(.., |answer| answer.0 <= now) {
-            self.planner.sent(message, result, now);
+        for answer in self.answers.extract_if(.., |answer| answer.arrives_at <= now) {
+            self.planner.sent(answer.message, answer.result, now);
             self.wake = Some(now);
         }
         for &(attempt, is_ok) in responses {
@@ -98,7 +108,11 @@ impl Notifier {
         self.wake = due.wake;
         for message in due.messages {
             let result = receiver.receive(&message, now);
-            self.answers.push((now + ANSWER_TIME, message, result));
+            self.answers.push(Answer {
+                arrives_at: now + ANSWER_TIME,
+                message,
+                result,
+            });
         }
         for report in due.reports {
             let attempt = self.submit(
@@ -133,11 +147,7 @@ fn standing_of(world: &World<Observer>, host: HostId) -> Option<Standing> {
             .hosts
             .iter()
             .filter(|other| other.id != host && other.manager.is_some());
-        Standing::Leaderless(
-            others
-                .filter(|it| world.network.connects(host, it.id))
-                .map(|it| it.node)
-                .collect(),
-        )
+        let reachable = others.filter(|other| world.network.connects(host, other.id));
+        Standing::Leaderless(reachable.map(|other| other.node).collect())
     })
 }

@@ -59,9 +59,9 @@ impl Receiver {
         let earlier = || {
             self.messages
                 .iter()
-                .filter(|it| it.channel == channel && it.record == record)
+                .filter(|received| received.channel == channel && received.record == record)
         };
-        if let Some(first) = earlier().find(|it| it.news == news) {
+        if let Some(first) = earlier().find(|received| received.news == news) {
             assert_eq!(first.id, message.id, "a repetition has another ID");
             let has_new_leader = self.leader_changed_at + Duration::from_secs(1) >= first.at;
             assert!(has_new_leader, "repeated without a leader change: {first:?}");
@@ -69,11 +69,11 @@ impl Receiver {
             return Ok(());
         }
         assert!(
-            self.messages.iter().all(|it| it.id != message.id),
+            self.messages.iter().all(|received| received.id != message.id),
             "other news has the same ID: {message:?}"
         );
         assert!(
-            earlier().all(|it| it.news < news),
+            earlier().all(|received| received.news < news),
             "older news follows newer news: {message:?}"
         );
         if item.problem.rule != Rule::NoLeader {
@@ -98,7 +98,7 @@ impl Receiver {
     /// Returns the starts that no resolution has followed.
     pub(super) fn open(&self, channel: &str) -> Vec<&Received> {
         let mut open: Vec<&Received> = Vec::new();
-        for message in self.messages.iter().filter(|it| it.channel == channel) {
+        for message in self.messages.iter().filter(|received| received.channel == channel) {
             open.retain(|start| !start.is_resolved_by(message));
             if !message.is_resolution() {
                 open.push(message);
@@ -109,13 +109,13 @@ impl Receiver {
 
     /// Returns `RULE SUBJECT` for each start, and `resolved SUBJECT` for each end.
     pub(super) fn transcript(&self, channel: &str) -> Vec<String> {
-        let line = |it: &Received| match it.news {
-            Announced::Start(_) => format!("{} {}", it.problem.rule, it.problem.subject.name),
-            Announced::End => format!("resolved {}", it.problem.subject.name),
+        let line = |received: &Received| match received.news {
+            Announced::Start(_) => format!("{} {}", received.problem.rule, received.problem.subject.name),
+            Announced::End => format!("resolved {}", received.problem.subject.name),
         };
         self.messages
             .iter()
-            .filter(|it| it.channel == channel)
+            .filter(|received| received.channel == channel)
             .map(line)
             .collect()
     }

@@ -48,16 +48,15 @@ impl Events {
                 }
             }
         } else if let Output::RunFloatingCommand { started, command } = output {
-            assert!(
-                self.running.insert(host, (*started, command.clone())).is_none(),
-                "{host:?} runs two commands"
-            );
+            let earlier = self.running.insert(host, (*started, command.clone()));
+            assert!(earlier.is_none(), "{host:?} runs two commands");
         } else if let Output::Leadership(Leadership::Follower { .. }) = output {
             self.running.remove(&host);
         }
     }
 }
 
+/// The floating addresses on one host's network interface.
 #[derive(Debug, Clone, Default)]
 struct Interface {
     roles: BTreeMap<IpAddr, FloatingRole>,
@@ -76,8 +75,14 @@ pub(super) struct Lan {
     pub(super) must_serve: bool,
     /// The result of the next runs of the command. With `None`, they do not end.
     pub(super) command_result: Option<Result<(), String>>,
-    /// The start and the environment of each run that has ended.
-    pub(super) runs: Vec<(Timestamp, BTreeMap<&'static str, String>)>,
+    /// The runs of the floating command that have ended.
+    pub(super) runs: Vec<CommandRun>,
+}
+
+#[derive(Debug)]
+pub(super) struct CommandRun {
+    pub(super) started: Timestamp,
+    pub(super) environment: BTreeMap<&'static str, String>,
 }
 
 impl Lan {
@@ -273,7 +278,10 @@ impl Lan {
         );
         let Some(result) = &self.command_result else { return };
         for (host, (started, command)) in std::mem::take(&mut self.swarm.world.scenario.floating.running) {
-            self.runs.push((started, command.environment.into_iter().collect()));
+            self.runs.push(CommandRun {
+                started,
+                environment: command.environment.into_iter().collect(),
+            });
             self.swarm.world.feed_manager(
                 host,
                 ManagerInput::FloatingCommandEnded {

@@ -24,7 +24,7 @@ use super::files::{Files, PROFILE};
 use super::machines::{CHECKOUTS, Checkout, Machine, Machines};
 use crate::data_test::project::Project;
 use crate::data_test::swarm::{HOSTS, Swarm};
-use crate::host::Host;
+use crate::host::SimHost;
 use crate::network::HostId;
 
 pub(super) const STACK: &str = "s";
@@ -54,7 +54,7 @@ impl From<Vec<Refusal>> for Failure {
     fn from(refusals: Vec<Refusal>) -> Self {
         let lines: Vec<String> = refusals
             .iter()
-            .map(|it| format!("{}: {}", it.problem, it.fix))
+            .map(|refusal| format!("{}: {}", refusal.problem, refusal.fix))
             .collect();
         Self::Refused(lines.join("\n"))
     }
@@ -75,7 +75,8 @@ impl From<ControlError> for Failure {
     }
 }
 
-/// Also holds the records of what was sent, because the simulator's volumes and images have no files.
+/// The user's `shoal` program. It also holds the records of what was sent, because the simulator's volumes and images
+/// have no files.
 #[derive(Debug, Default)]
 pub(super) struct Client {
     /// By the image's reference.
@@ -153,8 +154,8 @@ impl Client {
         for image in images.trees.values().chain(images.fills.values()) {
             store_everywhere(&mut project.swarm, image);
         }
-        let services = part.services.iter().map(|it| ReleaseService {
-            spec: it.spec.clone(),
+        let services = part.services.iter().map(|service| ReleaseService {
+            spec: service.spec.clone(),
             ..Default::default()
         });
         let mut request = ReleaseRequest {
@@ -211,7 +212,7 @@ impl Client {
 
     fn send_files(&mut self, input: Input<'_>, transfers: &Transfers, checkout: Checkout) -> Images {
         let mut images = Images::default();
-        let checkout_number = CHECKOUTS.iter().position(|it| *it == checkout).unwrap();
+        let checkout_number = CHECKOUTS.iter().position(|known| *known == checkout).unwrap();
         for tree in &transfers.trees {
             images.trees.insert(tree.root.clone(), image(checkout_number));
         }
@@ -337,7 +338,7 @@ fn gather(swarm: &mut Swarm, client: Machine) -> Result<SwarmFacts, Failure> {
     })
 }
 
-fn find_host_paths(host: &Host, machines: &Machines, paths: &[PathBuf]) -> api::NodeHostPaths {
+fn find_host_paths(host: &SimHost, machines: &Machines, paths: &[PathBuf]) -> api::NodeHostPaths {
     let hostname = host.description.hostname.clone();
     let mut answer = api::NodeHostPaths {
         node_id: host.node.to_string(),

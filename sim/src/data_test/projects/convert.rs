@@ -132,7 +132,7 @@ fn model_mount(mount: api::Mount) -> Mount {
         }
         Some(api::MountType::Image) => MountKind::Image {
             source,
-            subpath: mount.image_options.map(|it| it.subpath),
+            subpath: mount.image_options.map(|options| options.subpath),
         },
         other => panic!("unexpected mount type {other:?}"),
     };

@@ -75,7 +75,10 @@ impl Directories {
             return;
         };
         self.releases += 1;
-        let mut written: BTreeSet<&str> = DIRECTORIES.into_iter().filter(|it| files.has_writer(it)).collect();
+        let mut written: BTreeSet<&str> = DIRECTORIES
+            .into_iter()
+            .filter(|directory| files.has_writer(directory))
+            .collect();
         for service in swarm.tables().into_iter().flat_map(|tables| tables.services()) {
             let name = &service.spec.name;
             let is_replaced = specs.services.iter().any(|(spec, _)| spec.name == *name);
@@ -143,7 +146,7 @@ impl Directories {
         let latest = self
             .definitions
             .iter()
-            .rfind(|it| it.service == task.service && it.views == task.views);
+            .rfind(|definition| definition.service == task.service && definition.views == task.views);
         let latest = latest.unwrap_or_else(|| panic!("no release has sent {task:?}"));
         (latest.release > self.last_abandoned).then_some(latest)
     }
@@ -178,7 +181,7 @@ impl Directories {
         let created_at = swarm
             .tables()
             .and_then(|tables| tables.task(task.id))
-            .map(|it| it.meta.created_at);
+            .map(|stored| stored.meta.created_at);
         let mut is_compared = false;
         for view in &task.views {
             let Some(data) = self.data.get(&view.directory) else {

@@ -134,7 +134,7 @@ impl Service {
     }
 }
 
-/// It always has a service without a profile.
+/// The services of the Compose file. At least one always has no profile.
 #[derive(Clone, Debug)]
 pub(super) struct Files {
     services: BTreeMap<&'static str, Service>,

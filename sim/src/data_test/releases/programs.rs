@@ -88,7 +88,7 @@ impl Releases {
             .scenario
             .starts
             .iter()
-            .filter(|start| start.2 == command)
+            .filter(|(.., started)| started == command)
             .count()
     }
 
@@ -108,41 +108,42 @@ impl Releases {
 #[test]
 fn a_program_may_exit_until_a_database_without_a_health_check_listens() {
     let specs = |version| project([program("app", version, "db"), program("db", version, "")]);
-    let mut it = Releases::empty(1, FormatVersion::CURRENT);
+    let mut releases = Releases::empty(1, FormatVersion::CURRENT);
     for version in 1..3 {
         let app = format!("s_app {version}");
-        it.deploy(specs(version));
-        it.wait_start(&app);
-        it.swarm
-            .inject(it.swarm.world.leader().unwrap(), Fault::Kill, seconds(2));
-        let state = it.finish_with(|command, time| (command == app && time < seconds(70)).then_some(1));
+        releases.deploy(specs(version));
+        releases.wait_start(&app);
+        releases
+            .swarm
+            .inject(releases.swarm.world.leader().unwrap(), Fault::Kill, seconds(2));
+        let state = releases.finish_with(|command, time| (command == app && time < seconds(70)).then_some(1));
         assert_eq!(state, RevisionState::Succeeded);
-        assert!(it.count_starts(&app) > 10);
-        assert_eq!(it.count_starts(&format!("s_db {version}")), 1);
+        assert!(releases.count_starts(&app) > 10);
+        assert_eq!(releases.count_starts(&format!("s_db {version}")), 1);
     }
-    assert_eq!(it.update_state("s_app"), UpdateState::Completed);
+    assert_eq!(releases.update_state("s_app"), UpdateState::Completed);
 }
 
 #[test]
 fn a_program_and_a_job_may_exit_for_as_long_as_a_health_check_is_pending() {
-    let mut it = Releases::empty(2, FormatVersion::CURRENT);
-    it.swarm.world.latencies.listen = 150_000_000..150_000_001;
-    it.swarm.world.latencies.job_millis = 2000..2001;
+    let mut releases = Releases::empty(2, FormatVersion::CURRENT);
+    releases.swarm.world.latencies.listen = 150_000_000..150_000_001;
+    releases.swarm.world.latencies.job_millis = 2000..2001;
     let job = ServiceSpec {
         mode: JOB,
         ..program("seed", 1, "db")
     };
-    it.deploy(project([program("app", 1, "db"), job, checked(program("db", 1, ""))]));
-    let state = it.finish_with(|command, time| (command != "s_db 1" && time < seconds(150)).then_some(1));
+    releases.deploy(project([program("app", 1, "db"), job, checked(program("db", 1, ""))]));
+    let state = releases.finish_with(|command, time| (command != "s_db 1" && time < seconds(150)).then_some(1));
     assert_eq!(state, RevisionState::Succeeded);
 }
 
 #[test]
 fn a_program_may_exit_until_a_migration_has_completed() {
-    let mut it = Releases::empty(15, FormatVersion::CURRENT);
-    it.policy.monitor = seconds(10);
-    it.deploy(project([program("app", 1, ""), once(program("migrate", 1, ""))]));
-    let state = it.finish_with(|command, time| match command {
+    let mut releases = Releases::empty(15, FormatVersion::CURRENT);
+    releases.policy.monitor = seconds(10);
+    releases.deploy(project([program("app", 1, ""), once(program("migrate", 1, ""))]));
+    let state = releases.finish_with(|command, time| match command {
         "s_app 1" => (time < seconds(25)).then_some(1),
         _ => (time >= seconds(25)).then_some(0),
     });
@@ -158,18 +159,21 @@ fn old_tasks_serve_until_a_program_that_keeps_exiting_fails_the_release() {
             app.update.order = order;
             project([app, program("worker", version, "")])
         };
-        let mut it = Releases::new(3, specs(1));
-        it.take_starts();
-        it.policy.monitor = seconds(20);
-        it.deploy(specs(2));
-        let begin = it.swarm.world.now();
+        let mut releases = Releases::new(3, specs(1));
+        releases.take_starts();
+        releases.policy.monitor = seconds(20);
+        releases.deploy(specs(2));
+        let begin = releases.swarm.world.now();
         assert_eq!(
-            it.finish_with(|command, _| command.ends_with('2').then_some(1)),
+            releases.finish_with(|command, _| command.ends_with('2').then_some(1)),
             RevisionState::Reverted
         );
-        assert!((seconds(20)..seconds(40)).contains(&it.swarm.world.now().since(begin)));
-        assert_eq!(it.count_starts("s_app 1"), usize::from(order == UpdateOrder::StopFirst));
-        let failure = it.failure();
+        assert!((seconds(20)..seconds(40)).contains(&releases.swarm.world.now().since(begin)));
+        assert_eq!(
+            releases.count_starts("s_app 1"),
+            usize::from(order == UpdateOrder::StopFirst)
+        );
+        let failure = releases.failure();
         assert!(
             failure.task.is_some() && failure.reason == "task: non-zero exit (1)",
             "{failure:?}"
@@ -188,17 +192,17 @@ fn a_service_that_waits_for_the_namespace_of_a_failing_one_does_not_delay_the_fa
     for spec in &mut services {
         spec.labels.insert("shoal.home".to_owned(), "true".to_owned());
     }
-    let mut it = Releases::empty(16, FormatVersion::CURRENT);
-    it.deploy(project(services));
-    assert_eq!(it.finish_failing("s_vpn 1"), RevisionState::Reverted);
+    let mut releases = Releases::empty(16, FormatVersion::CURRENT);
+    releases.deploy(project(services));
+    assert_eq!(releases.finish_failing("s_vpn 1"), RevisionState::Reverted);
 }
 
 #[test]
 fn a_program_that_exits_late_in_each_watch_fails_the_release() {
-    let mut it = Releases::empty(4, FormatVersion::CURRENT);
-    it.policy.monitor = seconds(30);
-    it.deploy(project([program("app", 1, "")]));
-    let state = it.finish_with(|_, time| (time.as_secs() % 22 == 21).then_some(1));
+    let mut releases = Releases::empty(4, FormatVersion::CURRENT);
+    releases.policy.monitor = seconds(30);
+    releases.deploy(project([program("app", 1, "")]));
+    let state = releases.finish_with(|_, time| (time.as_secs() % 22 == 21).then_some(1));
     assert_eq!(state, RevisionState::Reverted);
 }
 
@@ -210,10 +214,10 @@ fn a_timeout_a_failure_action_a_restart_limit_and_an_older_manager_end_the_wait(
         } else {
             FormatVersion::CURRENT
         };
-        let mut it = Releases::empty(5, version);
-        it.deploy(project([program("app", 1, "")]));
-        it.finish();
-        it.policy.monitor = seconds(300);
+        let mut releases = Releases::empty(5, version);
+        releases.deploy(project([program("app", 1, "")]));
+        releases.finish();
+        releases.policy.monitor = seconds(300);
         let mut specs = project([program("app", 2, "")]);
         let app = &mut specs.services[0].0;
         let mut expected = 1..=1;
@@ -225,40 +229,40 @@ fn a_timeout_a_failure_action_a_restart_limit_and_an_older_manager_end_the_wait(
                 expected = 3..=3;
             }
             "timeout" => {
-                it.policy.timeout = Some(seconds(12));
+                releases.policy.timeout = Some(seconds(12));
                 expected = 2..=4;
             }
             _ => {}
         }
-        it.deploy(specs);
-        assert_eq!(it.finish_failing("s_app 2"), RevisionState::Reverted, "{case}");
+        releases.deploy(specs);
+        assert_eq!(releases.finish_failing("s_app 2"), RevisionState::Reverted, "{case}");
         assert!(
-            expected.contains(&it.count_starts("s_app 2")),
+            expected.contains(&releases.count_starts("s_app 2")),
             "{case}: {:?}",
-            it.take_starts()
+            releases.take_starts()
         );
-        assert!(it.failure().task.is_some(), "{case}");
+        assert!(releases.failure().task.is_some(), "{case}");
     }
 }
 
 #[test]
 fn without_atomic_an_exit_still_pauses_the_update() {
-    let mut it = Releases::new(6, project([program("app", 1, "")]));
-    it.policy.is_atomic = false;
-    it.deploy(project([program("app", 2, "")]));
-    assert_eq!(it.finish_failing("s_app 2"), RevisionState::Failed);
-    assert_eq!(it.update_state("s_app"), UpdateState::Paused);
+    let mut releases = Releases::new(6, project([program("app", 1, "")]));
+    releases.policy.is_atomic = false;
+    releases.deploy(project([program("app", 2, "")]));
+    assert_eq!(releases.finish_failing("s_app 2"), RevisionState::Failed);
+    assert_eq!(releases.update_state("s_app"), UpdateState::Paused);
 }
 
 #[test]
 fn an_unchanged_service_may_exit_while_its_database_is_replaced() {
     let specs = |version| project([program("app", 1, "db"), program("db", version, "")]);
-    let mut it = Releases::new(7, specs(1));
-    it.deploy(specs(2));
-    let begin = it.swarm.world.now();
-    let state = it.finish_with(|command, time| (command == "s_app 1" && time < seconds(60)).then_some(1));
+    let mut releases = Releases::new(7, specs(1));
+    releases.deploy(specs(2));
+    let begin = releases.swarm.world.now();
+    let state = releases.finish_with(|command, time| (command == "s_app 1" && time < seconds(60)).then_some(1));
     assert_eq!(state, RevisionState::Succeeded);
-    assert!((seconds(60)..seconds(75)).contains(&it.swarm.world.now().since(begin)));
+    assert!((seconds(60)..seconds(75)).contains(&releases.swarm.world.now().since(begin)));
 }
 
 #[test]
@@ -274,21 +278,21 @@ fn a_failed_first_release_can_stay_and_the_next_one_retries_only_what_failed() {
             checked(program("db", 1, "")),
         ])
     };
-    let mut it = Releases::empty(8, FormatVersion::CURRENT);
-    it.policy.keeps_failed = true;
-    it.swarm.world.latencies.job_failures = 1000;
+    let mut releases = Releases::empty(8, FormatVersion::CURRENT);
+    releases.policy.keeps_failed = true;
+    releases.swarm.world.latencies.job_failures = 1000;
     for starts in [&["s_db 1", "s_seed 1"][..], &["s_seed 1"]] {
-        it.deploy(specs(1));
-        assert_eq!(it.finish(), RevisionState::Failed);
-        assert_eq!(it.versions(), "app=1 db=1 seed=1");
-        assert_eq!(it.take_starts(), starts);
+        releases.deploy(specs(1));
+        assert_eq!(releases.finish(), RevisionState::Failed);
+        assert_eq!(releases.versions(), "app=1 db=1 seed=1");
+        assert_eq!(releases.take_starts(), starts);
     }
-    it.swarm.world.latencies.job_failures = 0;
-    it.deploy(specs(1));
-    assert_eq!(it.finish(), RevisionState::Succeeded);
-    assert_eq!(it.take_starts(), ["s_seed 1", "s_app 1"]);
-    it.deploy(specs(2));
-    assert_eq!(it.finish_failing("s_app 2"), RevisionState::Reverted);
+    releases.swarm.world.latencies.job_failures = 0;
+    releases.deploy(specs(1));
+    assert_eq!(releases.finish(), RevisionState::Succeeded);
+    assert_eq!(releases.take_starts(), ["s_seed 1", "s_app 1"]);
+    releases.deploy(specs(2));
+    assert_eq!(releases.finish_failing("s_app 2"), RevisionState::Reverted);
 
     let mut older = Releases::empty(8, FormatVersion::V12);
     older.policy.keeps_failed = true;
@@ -304,11 +308,11 @@ fn a_failed_first_release_can_stay_and_the_next_one_retries_only_what_failed() {
 #[test]
 fn a_command_that_ends_can_change_and_never_runs_for_a_revert_or_a_rollback() {
     let specs = |version| project([once(program("migrate", version, ""))]);
-    let mut it = Releases::empty(9, FormatVersion::CURRENT);
+    let mut releases = Releases::empty(9, FormatVersion::CURRENT);
     let mut expected = Vec::new();
     for version in 1..10 {
-        it.deploy(specs(version));
-        let state = it.finish_with(|_, _| Some(i32::from(version > 2)));
+        releases.deploy(specs(version));
+        let state = releases.finish_with(|_, _| Some(i32::from(version > 2)));
         assert_eq!(
             state,
             if version > 2 {
@@ -319,50 +323,51 @@ fn a_command_that_ends_can_change_and_never_runs_for_a_revert_or_a_rollback() {
         );
         expected.push(format!("s_migrate {version}"));
     }
-    assert_eq!(it.versions(), "migrate=2");
-    it.deploy(specs(2));
-    it.send(ReleaseTarget::Revision(Some(1))).unwrap();
-    assert_eq!(it.finish(), RevisionState::Succeeded);
-    assert_eq!(it.versions(), "migrate=1");
-    it.swarm
-        .inject(it.swarm.world.leader().unwrap(), Fault::Kill, seconds(2));
-    it.swarm.run_for(seconds(15));
-    assert_eq!(it.take_starts(), expected);
-    it.deploy(specs(2));
-    assert_eq!(it.finish_with(|_, _| Some(0)), RevisionState::Succeeded);
-    assert_eq!(it.take_starts(), ["s_migrate 2"]);
+    assert_eq!(releases.versions(), "migrate=2");
+    releases.deploy(specs(2));
+    releases.send(ReleaseTarget::Revision(Some(1))).unwrap();
+    assert_eq!(releases.finish(), RevisionState::Succeeded);
+    assert_eq!(releases.versions(), "migrate=1");
+    releases
+        .swarm
+        .inject(releases.swarm.world.leader().unwrap(), Fault::Kill, seconds(2));
+    releases.swarm.run_for(seconds(15));
+    assert_eq!(releases.take_starts(), expected);
+    releases.deploy(specs(2));
+    assert_eq!(releases.finish_with(|_, _| Some(0)), RevisionState::Succeeded);
+    assert_eq!(releases.take_starts(), ["s_migrate 2"]);
 }
 
 #[test]
 fn a_revert_restarts_a_server_that_has_no_restart_policy() {
-    let mut it = Releases::new(10, project([once(program("app", 1, ""))]));
-    it.deploy(project([once(program("app", 2, ""))]));
-    assert_eq!(it.finish_failing("s_app 2"), RevisionState::Reverted);
-    assert_eq!(it.take_starts(), ["s_app 1", "s_app 2", "s_app 1"]);
+    let mut releases = Releases::new(10, project([once(program("app", 1, ""))]));
+    releases.deploy(project([once(program("app", 2, ""))]));
+    assert_eq!(releases.finish_failing("s_app 2"), RevisionState::Reverted);
+    assert_eq!(releases.take_starts(), ["s_app 1", "s_app 2", "s_app 1"]);
 }
 
 #[test]
 fn a_revert_leaves_a_healthy_newer_image_on_its_data_until_a_rollback() {
     let app = |version| once(program("app", version, "db:healthy"));
     let db = |version, needs| with_data(checked(program("db", version, needs)));
-    let mut it = Releases::new(11, project([app(1), db(1, "")]));
-    it.deploy(project([
+    let mut releases = Releases::new(11, project([app(1), db(1, "")]));
+    releases.deploy(project([
         app(2),
         db(2, "keys"),
         program("keys", 2, ""),
         program("extra", 2, ""),
     ]));
-    assert_eq!(it.finish_failing("s_app 2"), RevisionState::Failed);
-    assert_eq!(it.versions(), "app=1 db=2 keys=2");
-    assert_eq!(it.count_starts("s_db 1"), 1);
-    let reason = it.failure().reason;
+    assert_eq!(releases.finish_failing("s_app 2"), RevisionState::Failed);
+    assert_eq!(releases.versions(), "app=1 db=2 keys=2");
+    assert_eq!(releases.count_starts("s_db 1"), 1);
+    let reason = releases.failure().reason;
     assert!(
         reason.contains("s_db was not reverted") && reason.contains("`shoal stack rollback s`"),
         "{reason}"
     );
-    it.send(ReleaseTarget::Revision(None)).unwrap();
-    assert_eq!(it.finish(), RevisionState::Succeeded);
-    assert_eq!(it.versions(), "app=1 db=1");
+    releases.send(ReleaseTarget::Revision(None)).unwrap();
+    assert_eq!(releases.finish(), RevisionState::Succeeded);
+    assert_eq!(releases.versions(), "app=1 db=1");
 }
 
 #[test]
@@ -372,7 +377,7 @@ fn a_revert_keeps_a_volume_that_took_over_an_anonymous_one_and_puts_no_older_ima
         ("registry.example/db:2", "app=1 db=2"),
     ] {
         let app = |version| once(program("app", version, "db:healthy"));
-        let mut it = Releases::new(11, project([app(1), checked(program("db", 1, ""))]));
+        let mut releases = Releases::new(11, project([app(1), checked(program("db", 1, ""))]));
         let mut db = with_data(checked(program("db", 2, "")));
         image.clone_into(&mut db.task.container.image);
         db.task.placement.constraints.clear();
@@ -381,11 +386,12 @@ fn a_revert_keeps_a_volume_that_took_over_an_anonymous_one_and_puts_no_older_ima
         };
         options.labels.insert("shoal.anonymous".to_owned(), "true".to_owned());
         let mounts = db.task.container.mounts.clone();
-        it.deploy(project([app(2), db]));
-        it.finish_failing("s_app 2");
-        assert_eq!(it.versions(), expected);
+        releases.deploy(project([app(2), db]));
+        releases.finish_failing("s_app 2");
+        assert_eq!(releases.versions(), expected);
         assert_eq!(
-            it.swarm
+            releases
+                .swarm
                 .tables()
                 .unwrap()
                 .service_named("s_db")
@@ -416,17 +422,17 @@ fn only_a_newer_image_that_was_healthy_on_writable_data_stops_a_revert() {
             }
             project([app, db])
         };
-        let mut it = Releases::empty(12, FormatVersion::CURRENT);
-        it.deploy(specs(1));
-        it.finish();
-        it.policy.monitor = seconds(20);
-        it.deploy(specs(2));
+        let mut releases = Releases::empty(12, FormatVersion::CURRENT);
+        releases.deploy(specs(1));
+        releases.finish();
+        releases.policy.monitor = seconds(20);
+        releases.deploy(specs(2));
         if case == "never healthy" {
-            it.finish_with(|command, _| (command == "s_db 2").then_some(1));
+            releases.finish_with(|command, _| (command == "s_db 2").then_some(1));
         } else {
-            it.finish_failing("s_app 2");
+            releases.finish_failing("s_app 2");
         }
-        assert_eq!(it.versions(), expected, "{case}");
+        assert_eq!(releases.versions(), expected, "{case}");
     }
 }
 
@@ -444,32 +450,32 @@ fn an_awaited_job_runs_again_when_its_dependant_changes() {
             program("other", other, ""),
         ])
     };
-    let mut it = Releases::new(13, specs(1, 1));
-    it.take_starts();
-    it.deploy(specs(1, 2));
-    it.finish();
-    assert_eq!(it.take_starts(), ["s_other 2"]);
+    let mut releases = Releases::new(13, specs(1, 1));
+    releases.take_starts();
+    releases.deploy(specs(1, 2));
+    releases.finish();
+    assert_eq!(releases.take_starts(), ["s_other 2"]);
     // The command is repeated at each stage of the release.
     for command in ["s_init 1", "s_seed 1", "s_app 2"] {
-        it.deploy(specs(2, 2));
-        it.wait_start(command);
+        releases.deploy(specs(2, 2));
+        releases.wait_start(command);
     }
-    it.deploy(specs(2, 2));
-    it.finish();
-    it.deploy(specs(2, 2));
-    assert_eq!(it.states(), [RevisionState::Succeeded; 3]);
-    assert_eq!(it.take_starts(), ["s_init 1", "s_seed 1", "s_app 2"]);
-    it.deploy(StackSpecs {
+    releases.deploy(specs(2, 2));
+    releases.finish();
+    releases.deploy(specs(2, 2));
+    assert_eq!(releases.states(), [RevisionState::Succeeded; 3]);
+    assert_eq!(releases.take_starts(), ["s_init 1", "s_seed 1", "s_app 2"]);
+    releases.deploy(StackSpecs {
         reruns: false,
         ..specs(3, 2)
     });
-    it.finish();
-    it.deploy(StackSpecs {
+    releases.finish();
+    releases.deploy(StackSpecs {
         recreate: vec!["s_other".to_owned()],
         ..specs(3, 2)
     });
-    it.finish();
-    assert_eq!(it.take_starts(), ["s_app 3", "s_other 2"]);
+    releases.finish();
+    assert_eq!(releases.take_starts(), ["s_app 3", "s_other 2"]);
 }
 
 #[test]
@@ -483,9 +489,9 @@ fn a_revert_does_not_bring_back_a_renamed_service_on_newer_data() {
             ..project([app, db])
         }
     };
-    let mut it = Releases::new(14, specs("db", 1));
-    it.swarm.allows_overlap = true;
-    it.deploy(specs("store", 2));
-    assert_eq!(it.finish_failing("s_app 2"), RevisionState::Failed);
-    assert_eq!(it.versions(), "app=1 store=2");
+    let mut releases = Releases::new(14, specs("db", 1));
+    releases.swarm.allows_overlap = true;
+    releases.deploy(specs("store", 2));
+    assert_eq!(releases.finish_failing("s_app 2"), RevisionState::Failed);
+    assert_eq!(releases.versions(), "app=1 store=2");
 }

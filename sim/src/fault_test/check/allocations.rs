@@ -63,23 +63,26 @@ fn check_generic_resources(before: &Task, after: &Task) -> Result<(), Violation>
     let is_assigned = before.status.state < TaskState::Assigned && after.status.state == TaskState::Assigned;
     let reserved = after.spec.resources.generic.iter().filter(|(_, count)| **count > 0);
     let lacks = |(kind, count): &(&String, &u64)| after.generic.get(*kind).map(GenericAmount::count) != Some(**count);
-    match reserved.clone().find(lacks).filter(|_| is_assigned) {
-        None => Ok(()),
-        Some(lacking) => {
+    match reserved.clone().find(lacks) {
+        Some(lacking) if is_assigned => {
             let found = format!("task {} of {}: {lacking:?}", after.id, after.service_name);
             Err(Violation {
                 invariant: "a placed task has what it reserved",
                 found,
             })
         }
+        Some(_) | None => Ok(()),
     }
 }
 
 /// Returns the named generic resources that a task holds.
 fn generic_claims(task: &Arc<Task>) -> Vec<((NodeId, String, String), TaskId)> {
-    let Some(node) = task.node.filter(|_| !task.status.state.is_terminal()) else {
+    let Some(node) = task.node else {
         return Vec::new();
     };
+    if task.status.state.is_terminal() {
+        return Vec::new();
+    }
     let named = task.generic.iter().filter_map(|(kind, amount)| match amount {
         GenericAmount::Names(names) => Some((kind, names)),
         GenericAmount::Count(_) => None,
@@ -261,7 +264,7 @@ impl CommittedState {
             let start_first = self.services.get(&slot.0).is_some_and(|service| {
                 [&service.spec.update, &service.spec.rollback]
                     .iter()
-                    .any(|it| it.order == UpdateOrder::StartFirst)
+                    .any(|config| config.order == UpdateOrder::StartFirst)
                     || service.spec.labels.contains_key(REBALANCE)
             });
             let leaves = |id: &TaskId| self.tasks.get(id).is_some_and(|task| self.may_overlap(task));
@@ -417,9 +420,12 @@ impl CommittedState {
             // A global service's task has its node before it is assigned.
             let is_assigned = task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
             let wanted = task.desired <= TaskState::Complete && is_assigned;
-            let Some(node) = task.node.filter(|_| wanted) else {
+            let Some(node) = task.node else {
                 return Vec::new();
             };
+            if !wanted {
+                return Vec::new();
+            }
             let fixed = task.host_ports.iter().filter(|port| port.published_port != 0);
             fixed
                 .map(|port| ((node, port.protocol, port.published_port), task.id))

@@ -19,7 +19,7 @@ use super::history::History;
 use super::steady_state;
 use super::task_invariants::exited_on_its_own;
 use crate::fault_test::client::exits_soon;
-use crate::host::Host;
+use crate::host::SimHost;
 use crate::limits::MANAGERS;
 use crate::stream::Stream;
 
@@ -27,7 +27,7 @@ use crate::stream::Stream;
 #[derive(Debug)]
 pub(crate) struct Swarm<'a> {
     pub(crate) history: &'a History,
-    pub(crate) hosts: &'a [Host],
+    pub(crate) hosts: &'a [SimHost],
     pub(crate) streams: &'a BTreeMap<SessionId, Stream>,
 }
 
@@ -145,8 +145,8 @@ impl Swarm<'_> {
             .tasks
             .values()
             .filter(|task| task.node == Some(node) && task.service != service.id);
-        let same = |one: &PortConfig, other: &PortConfig| {
-            one.published_port == other.published_port && one.protocol == other.protocol
+        let same = |first: &PortConfig, other: &PortConfig| {
+            first.published_port == other.published_port && first.protocol == other.protocol
         };
         requested().next().is_some()
             && others.any(|task| {
@@ -270,7 +270,8 @@ impl Swarm<'_> {
             return Some(format!("service {name}: {state:?}"));
         }
         let is_old = |task: &&&Task| {
-            let (is, requested) = (&task.spec, &service.spec.task);
+            let is = &task.spec;
+            let requested = &service.spec.task;
             is.container.image != requested.container.image
                 || is.force_update != requested.force_update
                 || is.networks != requested.networks

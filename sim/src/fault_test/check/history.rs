@@ -88,9 +88,9 @@ impl History {
             replica = Replica::default();
         }
         replica.index = set.index;
-        set.changes
-            .iter()
-            .for_each(|change| replica.put(change.key(), self.digest_of(change)));
+        for change in &set.changes {
+            replica.put(change.key(), self.digest_of(change));
+        }
         let outcome = if set.index < before || (set.index == before && !set.resynced) {
             let found = format!("{host:?} applied entry {} after {before}", set.index);
             Err(Violation {
@@ -156,7 +156,7 @@ impl History {
             .digests
             .range(..=replica.index)
             .next_back()
-            .map_or((0, 0), |(at, it)| (*at, *it));
+            .map_or((0, 0), |(at, value)| (*at, *value));
         let at = std::mem::replace(&mut replica.index, index);
         if replica.digest == digest {
             return Ok(());

@@ -109,12 +109,14 @@ fn check_object(operations: &[Operation], last: &str) -> Result<(), String> {
         }
     }
     // The earliest possible linearization point so far, and the newest version read so far.
-    let (mut point, mut newest) = (Timestamp::default(), Version::default());
+    let mut point = Timestamp::default();
+    let mut newest = Version::default();
     for position in 0..=chain.len() {
         if let Some(write) = position.checked_sub(1).map(|write| chain[write].1) {
             point = fit(write, point)?;
         }
-        let (after, before) = (point, newest);
+        let after = point;
+        let before = newest;
         for (read, version) in reads.remove(&position).unwrap_or_default() {
             point = point.max(fit(read, after)?);
             newest = newest.max(version);
@@ -133,7 +135,8 @@ fn chain<'a>(operations: &'a [Operation], last: &'a str) -> Result<Vec<(&'a str,
         Op::Read { .. } => None,
     });
     let mut writes: BTreeMap<&str, (&Operation, &str)> = writes.collect();
-    let (mut chain, mut tag) = (Vec::new(), last);
+    let mut chain = Vec::new();
+    let mut tag = last;
     while !tag.is_empty() {
         let found = writes.remove(tag);
         let (write, replaces) = found.ok_or_else(|| format!("{tag} is stored, but its write was rejected"))?;

@@ -41,7 +41,8 @@ impl RequestLog {
                 format!("service {} was removed without a request", before.spec.name)
             }
             (before, Some(after)) => {
-                let (was, is) = (before.map_or(0, written), written(after));
+                let was = before.map_or(0, written);
+                let is = written(after);
                 let requested = self.services.get(&after.spec.name).copied().unwrap_or(0);
                 if is <= requested && (is >= was || is_rolled_back(after)) {
                     return Ok(());

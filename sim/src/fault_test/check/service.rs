@@ -115,7 +115,8 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
 
 /// Checks that a completed run has all its completions, and that runs overlap only if the service allows it.
 fn check_runs(committed: &CommittedState, before: &Service, after: &Service) -> Fault {
-    let (was, is) = (before.cron_state.as_ref()?, after.cron_state.as_ref()?);
+    let was = before.cron_state.as_ref()?;
+    let is = after.cron_state.as_ref()?;
     let is_over = |run: &&JobRun| run.end.is_some_and(|end| end.outcome == RunOutcome::Complete);
     let just_ended = |run: &&JobRun| {
         was.runs

@@ -96,7 +96,8 @@ fn check_history_length<'a>(committed: &CommittedState, tasks: impl Iterator<Ite
     }
     let is_over = |task: &&&Task| task.desired > TaskState::Complete && task.status.state.is_terminal();
     slots.into_values().find_map(|tasks| {
-        let (first, count) = (tasks.first()?, tasks.len());
+        let first = tasks.first()?;
+        let count = tasks.len();
         let limit = limit_of(first)?;
         let text = || {
             format!(

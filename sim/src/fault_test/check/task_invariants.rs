@@ -54,7 +54,8 @@ impl TaskInvariants {
     }
 
     pub(super) fn task(&mut self, difference: &Difference<Task>) {
-        let (before, after) = (difference.before.as_deref(), difference.after.as_deref());
+        let before = difference.before.as_deref();
+        let after = difference.after.as_deref();
         let Some(task) = after.or(before) else { return };
         let slot = self.slots.entry((task.service, Slot::of(task))).or_default();
         if after.is_some() {
@@ -136,7 +137,8 @@ type Fault = Option<(&'static str, String)>;
 impl<'a> TransitionCheck<'a> {
     /// Returns the tasks of a slot, oldest first. For a job, only those of the same run.
     fn slot(&self, slot: Slot) -> impl DoubleEndedIterator<Item = &'a Arc<Task>> {
-        let (committed, run) = (self.committed, self.task.job_iteration);
+        let committed = self.committed;
+        let run = self.task.job_iteration;
         let entries = self
             .invariants
             .slots
@@ -162,7 +164,8 @@ impl<'a> TransitionCheck<'a> {
 
     /// Returns the earlier tasks in this task's slot, newest first.
     fn earlier(&self) -> impl Iterator<Item = &'a Arc<Task>> {
-        let (id, own) = (self.task.id, (self.task.meta.created_at, self.task.id));
+        let id = self.task.id;
+        let own = (self.task.meta.created_at, self.task.id);
         let older = move |task: &&Arc<Task>| task.id != id && (task.meta.created_at, task.id) < own;
         self.slot(Slot::of(self.task)).rev().filter(older)
     }
@@ -198,7 +201,7 @@ impl<'a> TransitionCheck<'a> {
         let spec = &self.service.spec;
         [&spec.update, &spec.rollback]
             .iter()
-            .any(|it| it.order == UpdateOrder::StartFirst)
+            .any(|config| config.order == UpdateOrder::StartFirst)
             || self.service.spec.labels.contains_key(REBALANCE)
             || self.earlier().any(|task| self.committed.may_overlap(task))
     }
@@ -225,11 +228,8 @@ impl<'a> TransitionCheck<'a> {
                 .max(STOP_GRACE);
             now < self.task.meta.created_at + grace + STOP_WAIT_MARGIN
         };
-        if let Some(other) = self
-            .earlier()
-            .filter(stops)
-            .find(is_awaited)
-            .filter(|_| !self.may_overlap())
+        if let Some(other) = self.earlier().filter(stops).find(is_awaited)
+            && !self.may_overlap()
         {
             return Some((
                 "a task starts only after its predecessors have stopped",
@@ -241,11 +241,10 @@ impl<'a> TransitionCheck<'a> {
         let is_updated = last.spec != self.task.spec
             || self.may_refill_exhausted_slots()
             || (last.spec_version != self.task.spec_version && update_of(self.service).is_some());
-        let delay = last
-            .spec
-            .restart
-            .delay
-            .filter(|_| exited_on_its_own(last) && !is_updated)?;
+        if !exited_on_its_own(last) || is_updated {
+            return None;
+        }
+        let delay = last.spec.restart.delay?;
         // If the previous task exited long ago, the delay has already passed.
         let is_early = now < self.task.meta.created_at + delay && now < last.status.timestamp + delay;
         // The replacement of a task that has just lost its node skips the delay, whatever was tried in between.
@@ -319,7 +318,7 @@ impl<'a> TransitionCheck<'a> {
             !is_done
                 && tasks
                     .iter()
-                    .any(|it| it.desired <= TaskState::Complete && !it.status.state.is_terminal())
+                    .any(|candidate| candidate.desired <= TaskState::Complete && !candidate.status.state.is_terminal())
         };
         let open = self.slots().filter(is_open).count() as u64;
         (open > max_concurrent).then(|| {
@@ -359,7 +358,10 @@ impl<'a> TransitionCheck<'a> {
             .earlier()
             .next()
             .is_some_and(|last| exited_on_its_own(last) || !self.has_stable_node(last));
-        let is_change = !is_restart && self.earlier().any(|it| self.is_replaced_by_update(it, self.task));
+        let is_change = !is_restart
+            && self
+                .earlier()
+                .any(|earlier| self.is_replaced_by_update(earlier, self.task));
         if !is_change || self.is_trimmed(self.task) || config.parallelism == 0 || spec.mode.is_job() {
             return None;
         }
@@ -431,12 +433,15 @@ impl<'a> TransitionCheck<'a> {
     }
 
     fn is_in_progress(&self, tasks: &[&Arc<Task>], started: Timestamp, delay: std::time::Duration) -> bool {
-        let created = tasks
-            .iter()
-            .filter(|it| it.meta.created_at >= started && it.spec_version == self.service.spec_version);
-        let Some(newest) = tasks.last().filter(|_| created.clone().next().is_some()) else {
+        let created = tasks.iter().filter(|candidate| {
+            candidate.meta.created_at >= started && candidate.spec_version == self.service.spec_version
+        });
+        let Some(newest) = tasks.last() else {
             return false;
         };
+        if created.clone().next().is_none() {
+            return false;
+        }
         if self.is_trimmed(newest) {
             return false;
         }
@@ -512,9 +517,9 @@ impl<'a> TransitionCheck<'a> {
         }
         let mut copies: BTreeMap<NodeId, u64> = BTreeMap::new();
         let active = self.slots().flatten().filter(|task| is_active(task));
-        active
-            .filter_map(|task| task.node)
-            .for_each(|node| *copies.entry(node).or_default() += 1);
+        for node in active.filter_map(|task| task.node) {
+            *copies.entry(node).or_default() += 1;
+        }
         let count = |id: &NodeId| copies.get(id).copied().unwrap_or(0);
         let now = self.task.meta.updated_at;
         let emptier = self.committed.nodes.values().find(|other| {
@@ -549,7 +554,8 @@ fn is_unschedulable(task: &Task) -> bool {
 }
 
 fn describe(task: &Arc<Task>) -> String {
-    let (status, created) = (&task.status, task.meta.created_at);
+    let status = &task.status;
+    let created = task.meta.created_at;
     format!(
         "{}.{} {:?}/{:?} created {created:?} {:?}",
         task.slot, task.id, status.state, task.desired, status.timestamp

@@ -76,7 +76,10 @@ impl CasClient {
 
     /// Picks the next request: a read of one of the objects, or a write based on the last read.
     pub(crate) fn next_request(&mut self, objects: &[SharedObject], now: Timestamp) -> Option<ControlRequest> {
-        let object = *self.rng.one_of(objects).filter(|_| !self.stopped)?;
+        let object = *self.rng.one_of(objects)?;
+        if self.stopped {
+            return None;
+        }
         let prepared = if self.rng.chance(600) {
             self.prepare_write(object)
         } else {

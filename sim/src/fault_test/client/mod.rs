@@ -520,11 +520,7 @@ impl Client {
             self.names
         };
         let name = format!("c{}-s{number}", self.number);
-        let mut spec = Box::new(workload::service(
-            &mut self.rng,
-            name.clone(),
-            (self.number, self.theme),
-        ));
+        let mut spec = Box::new(workload::service(&mut self.rng, name.clone(), self.number, self.theme));
         if self.rng.chance(300) {
             spec.task
                 .container

@@ -136,7 +136,7 @@ pub(super) fn reference(kind: SecretOrConfigKind, id: SecretOrConfigId, name: St
 }
 
 /// Returns a random service spec for a client.
-pub(super) fn service(rng: &mut SimRng, name: String, (client, theme): (usize, Theme)) -> ServiceSpec {
+pub(super) fn service(rng: &mut SimRng, name: String, client: usize, theme: Theme) -> ServiceSpec {
     let mode = match rng.number(0..100) {
         _ if theme.leased && rng.chance(500) => ServiceMode::Replicated { replicas: 1 },
         0..16 => job(rng),
@@ -236,7 +236,8 @@ pub(super) fn toggle_ports(ports: &mut Vec<PortConfig>) {
     if !std::mem::take(ports).is_empty() {
         return;
     }
-    let (protocol, mode) = (PortProtocol::Tcp, PublishMode::Ingress);
+    let protocol = PortProtocol::Tcp;
+    let mode = PublishMode::Ingress;
     ports.push(PortConfig {
         name: String::new(),
         protocol,

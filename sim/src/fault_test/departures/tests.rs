@@ -126,17 +126,18 @@ impl Fixture {
     /// Kills the daemon, and checks that its node becomes disconnected within `limit` without having been down.
     fn enter_grace_period(&mut self, limit: Duration) {
         self.world.kill_daemon(self.host, false);
-        self.run_until(limit, |it| it.state() != NodeState::Ready);
+        self.run_until(limit, |fixture| fixture.state() != NodeState::Ready);
         assert_eq!(self.state(), NodeState::Disconnected);
     }
 
     fn expect_failover(&mut self, limit: Duration) {
         assert!(
-            self.run_until(limit, |it| it.state() == NodeState::Down),
+            self.run_until(limit, |fixture| fixture.state() == NodeState::Down),
             "{:?} after {limit:?}",
             self.state()
         );
-        assert!(self.run_until(Duration::from_secs(1), |it| it.replaced() == it.tasks.len()));
+        assert!(self.run_until(Duration::from_secs(1), |fixture| fixture.replaced()
+            == fixture.tasks.len()));
     }
 }
 
@@ -146,7 +147,9 @@ fn tasks_stay_for_the_grace_period_and_are_replaced_after_it() {
     let routes = fixture.routes();
     fixture.enter_grace_period(FAILOVER);
     // The leader's clock may run a tenth fast or slow.
-    fixture.run_until(fixture.grace * 8 / 10, |it| it.state() != NodeState::Disconnected);
+    fixture.run_until(fixture.grace * 8 / 10, |fixture| {
+        fixture.state() != NodeState::Disconnected
+    });
     assert_eq!((fixture.state(), fixture.replaced()), (NodeState::Disconnected, 0));
     assert!(fixture.routes() >= routes, "the tasks left load balancing");
     fixture.expect_failover(fixture.grace * 4 / 10);
@@ -172,7 +175,7 @@ fn next_leader_grants_the_grace_period_to_its_predecessor() {
     let mut fixture = Fixture::new(true);
     fixture.enter_grace_period(Duration::from_secs(20));
     fixture.world.boot(fixture.host);
-    assert!(fixture.run_until(Duration::from_secs(10), |it| it.state() == NodeState::Ready));
+    assert!(fixture.run_until(Duration::from_secs(10), |fixture| fixture.state() == NodeState::Ready));
     assert_eq!(fixture.replaced(), 0);
 }
 
@@ -181,5 +184,7 @@ fn host_shutdown_starts_the_replacements_at_once() {
     let mut fixture = Fixture::new(false);
     fixture.world.shut_down(fixture.host);
     fixture.expect_failover(Duration::from_millis(500));
-    assert!(fixture.run_until(Duration::from_secs(60), |it| !it.world.hosts[it.host.0].up));
+    assert!(fixture.run_until(Duration::from_secs(60), |fixture| {
+        !fixture.world.hosts[fixture.host.0].up
+    }));
 }

@@ -12,7 +12,7 @@ use shoal_proto::model::{
 use shoal_worker_core::{Action, WorkerCore};
 
 use crate::event::{Outcome, Reply, RequestBody};
-use crate::host::{Host, Requester};
+use crate::host::{Requester, SimHost};
 use crate::network::HostId;
 use crate::rng::SimRng;
 use crate::scenario::{Latencies, Scenario};
@@ -78,15 +78,12 @@ impl World<Deployments> {
                 peer_address: is_new.then(|| format!("h{number}:2377")),
                 ..NodeDescription::default()
             };
-            Host::new(
-                HostId(number),
-                NodeId::from_random(rng.wide_bits()),
-                description,
-                (0, 0),
-            )
+            SimHost::new(HostId(number), NodeId::from_random(rng.wide_bits()), description)
         };
         let hosts = (0..HOSTS).map(host).collect();
-        let (scenario, latencies, trace) = (Deployments::default(), Latencies::FAST, Trace::new(false));
+        let scenario = Deployments::default();
+        let latencies = Latencies::FAST;
+        let trace = Trace::new(false);
         let parts = WorldParts {
             scenario,
             hosts,
@@ -106,7 +103,7 @@ impl World<Deployments> {
             };
             world
                 .leader_tables()
-                .is_some_and(|it| it.members().len() == MANAGERS && ready(it) == HOSTS)
+                .is_some_and(|tables| tables.members().len() == MANAGERS && ready(tables) == HOSTS)
         });
         world.run_for(3);
         world
@@ -134,7 +131,8 @@ impl World<Deployments> {
     }
 
     fn call(&mut self, request: ControlRequest) -> ControlReply {
-        let (client, leader) = (Requester::Client { client: 0, attempt: 0 }, self.leader().unwrap());
+        let client = Requester::Client { client: 0, attempt: 0 };
+        let leader = self.leader().unwrap();
         self.submit_request(client, leader, RequestBody::Control(request));
         self.run_until("the leader responds", |world| world.scenario.response.is_some());
         match self.scenario.response.take() {
@@ -196,7 +194,7 @@ impl World<Deployments> {
         survival
             .domains
             .iter()
-            .flat_map(|it| it.images.iter().map(|image| format!("{}: {image}", it.name)))
+            .flat_map(|domain| domain.images.iter().map(|image| format!("{}: {image}", domain.name)))
             .collect()
     }
 }
@@ -275,7 +273,8 @@ fn a_built_image_reaches_every_node_across_a_leader_change() {
 #[test]
 fn a_built_image_is_kept_on_two_nodes() {
     for seed in SEEDS {
-        let (mut world, builder) = (World::formed(seed, 0), HostId(5));
+        let mut world = World::formed(seed, 0);
+        let builder = HostId(5);
         world.build_on(builder);
         world.hosts[builder.0].is_port_blocked = true;
         world.deploy(
@@ -318,11 +317,9 @@ fn a_built_image_is_kept_on_two_nodes() {
 fn blocked_ports_delay_only_the_first_deployment() {
     for seed in SEEDS {
         let mut world = World::formed(seed, 0);
-        world
-            .hosts
-            .iter_mut()
-            .skip(MANAGERS)
-            .for_each(|host| host.is_port_blocked = true);
+        for host in world.hosts.iter_mut().skip(MANAGERS) {
+            host.is_port_blocked = true;
+        }
         world.deploy(IMAGE, ServiceMode::Global, Some("node.role==worker"));
         world.wait_for_tasks(HOSTS - MANAGERS);
         let fetches = world.scenario.fetches;

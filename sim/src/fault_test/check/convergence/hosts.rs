@@ -13,7 +13,7 @@ use shoal_proto::model::{
 
 use super::{Swarm, runs};
 use crate::fault_test::client::is_driver_backed;
-use crate::host::Host;
+use crate::host::SimHost;
 use crate::stream::Stream;
 
 impl Swarm<'_> {
@@ -28,7 +28,8 @@ impl Swarm<'_> {
             return Some(format!("{} streams; duplicates: {again:?}", self.streams.len()));
         }
         let published = self.expected_services();
-        let (peers, names) = (self.expected_peers(), self.expected_names());
+        let peers = self.expected_peers();
+        let names = self.expected_names();
         let mut tasks: BTreeMap<NodeId, BTreeSet<TaskId>> = BTreeMap::new();
         for task in self.committed().tasks.values().filter(|task| runs(task)) {
             if let Some(node) = task.node {
@@ -82,7 +83,7 @@ impl Swarm<'_> {
             networks.extend(
                 attachments
                     .values()
-                    .filter(|it| it.address().is_some())
+                    .filter(|attachment| attachment.address().is_some())
                     .map(|attachment| attachment.spec.network),
             );
             let names = names.iter().filter(|((network, _), _)| networks.contains(network));
@@ -106,7 +107,7 @@ impl Swarm<'_> {
     }
 
     /// Checks that a host's proxy has exactly the running tasks of the routed services, each on the route's own port.
-    fn check_routes(&self, host: &Host) -> Option<String> {
+    fn check_routes(&self, host: &SimHost) -> Option<String> {
         let routed = self
             .committed()
             .services
@@ -118,7 +119,9 @@ impl Swarm<'_> {
                 .map(|task| task.id)
                 .collect()
         };
-        let expected: BTreeMap<&String, Vec<TaskId>> = routed.map(|it| (&it.spec.name, running(it.id))).collect();
+        let expected: BTreeMap<&String, Vec<TaskId>> = routed
+            .map(|service| (&service.spec.name, running(service.id)))
+            .collect();
         let on_own_port = |record: &ServiceRecord| {
             record
                 .backends
@@ -152,7 +155,7 @@ impl Swarm<'_> {
     }
 
     /// Checks that a worker has exactly the secrets and configs of its non-terminal tasks.
-    fn check_secrets(&self, host: &Host) -> Option<String> {
+    fn check_secrets(&self, host: &SimHost) -> Option<String> {
         let held: BTreeSet<SecretOrConfigId> = host
             .agent
             .iter()
@@ -165,11 +168,11 @@ impl Swarm<'_> {
             .filter(|task| task.node == Some(host.node));
         let tasks = tasks.filter(|task| occupies(task));
         let wanted = tasks.flat_map(|task| {
-            let sent_as = |it: &SecretOrConfigRef| {
-                if is_driver_backed(it.kind, &it.name) {
-                    it.id.for_task(task.id)
+            let sent_as = |reference: &SecretOrConfigRef| {
+                if is_driver_backed(reference.kind, &reference.name) {
+                    reference.id.for_task(task.id)
                 } else {
-                    it.id
+                    reference.id
                 }
             };
             task.spec.container.secrets_and_configs.iter().map(sent_as)
@@ -178,7 +181,7 @@ impl Swarm<'_> {
         (held != wanted).then(|| format!("{:?} has secrets and configs {held:?}, expected {wanted:?}", host.id))
     }
 
-    fn check_networks(&self, host: &Host, peers: &PeerTable, networks: &BTreeSet<NetworkId>) -> Option<String> {
+    fn check_networks(&self, host: &SimHost, peers: &PeerTable, networks: &BTreeSet<NetworkId>) -> Option<String> {
         let existing: BTreeSet<NetworkId> = host.kernel.networks.keys().copied().collect();
         if existing != *networks {
             return Some(format!(
@@ -191,7 +194,7 @@ impl Swarm<'_> {
                 peers
                     .on_network(*id)
                     .into_iter()
-                    .flat_map(|it| it.iter())
+                    .flat_map(|on_network| on_network.iter())
                     .filter(|(node, _)| **node != host.node)
             };
             let wrong = !others().eq(existing.peers.iter());
@@ -280,7 +283,12 @@ impl Swarm<'_> {
             .flat_map(|node| node.attachments.values());
         let found = attachments.filter(|attachment| networks.contains(&attachment.spec.network));
         found
-            .filter_map(|it| Some(((it.spec.network, it.address()?.address), it.spec.names.clone())))
+            .filter_map(|attachment| {
+                Some((
+                    (attachment.spec.network, attachment.address()?.address),
+                    attachment.spec.names.clone(),
+                ))
+            })
             .collect()
     }
 
@@ -368,7 +376,7 @@ impl Swarm<'_> {
                         .committed()
                         .networks
                         .get(&network)
-                        .is_some_and(|it| is_encrypted(it)),
+                        .is_some_and(|stored| is_encrypted(stored)),
                     standalone_names: self.expected_attachments_of(node, network),
                 };
                 peers
@@ -378,7 +386,9 @@ impl Swarm<'_> {
                     .push(address);
             }
         }
-        peers.values_mut().for_each(|peer| peer.addresses.sort());
+        for peer in peers.values_mut() {
+            peer.addresses.sort();
+        }
         peers
             .into_iter()
             .map(|(key, peer)| (key, Arc::new(peer)))
