@@ -261,17 +261,22 @@ impl ServiceSet {
     /// Returns whether new connections to `service` can reach `task`.
     #[must_use]
     pub fn routes_to(&self, service: ServiceId, task: TaskId) -> bool {
-        self.published
-            .get(&service)
-            .is_some_and(|service| service.backends.contains_key(&task))
-            || self
-                .routes
+        let is_published = || {
+            self.published
+                .get(&service)
+                .is_some_and(|service| service.backends.contains_key(&task))
+        };
+        let is_routed = || {
+            self.routes
                 .as_ref()
                 .is_some_and(|routes| routes.routes_to(service, task))
-            || self
-                .discovery
+        };
+        let is_discoverable = || {
+            self.discovery
                 .iter()
-                .any(|((_, id), it)| *id == service && it.tasks.contains_key(&task))
+                .any(|((_, id), entry)| *id == service && entry.tasks.contains_key(&task))
+        };
+        is_published() || is_routed() || is_discoverable()
     }
 }
 
@@ -445,7 +450,8 @@ impl AssignmentDiff {
             index,
             verify,
         } = next;
-        (self.result, self.index) = (result, index);
+        self.result = result;
+        self.index = index;
         self.tasks.extend(tasks);
         self.networks.extend(networks);
         self.peers.extend(peers);

@@ -1,9 +1,12 @@
 //! CIDR addresses and subnet arithmetic for IPv4 and IPv6.
+//!
+//! [`Cidr`] is a stored format, with its own text form and order. `ipnet` does its arithmetic.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// An address and the length of its network prefix: `10.0.0.5/24`.
@@ -26,13 +29,22 @@ pub struct CidrError(
 /// Returns the last four bytes of an address. In both families, they are unique among the endpoints of one network.
 #[must_use]
 pub fn address_tail(address: IpAddr) -> u32 {
+    (address_bits(address) & TAIL) as u32
+}
+
+/// The mask of an address's last four bytes.
+const TAIL: u128 = 0xffff_ffff;
+
+fn address_bits(address: IpAddr) -> u128 {
     match address {
-        IpAddr::V4(address) => u32::from(address),
-        IpAddr::V6(address) => (u128::from(address) & TAIL) as u32,
+        IpAddr::V4(address) => address.to_bits().into(),
+        IpAddr::V6(address) => address.to_bits(),
     }
 }
 
-const TAIL: u128 = 0xffff_ffff;
+fn longest_prefix(address: IpAddr) -> u8 {
+    if address.is_ipv4() { 32 } else { 128 }
+}
 
 impl Cidr {
     /// Returns the /32 or /128 that contains only `address`.
@@ -40,21 +52,20 @@ impl Cidr {
     pub fn host(address: IpAddr) -> Self {
         Self {
             address,
-            prefix: if address.is_ipv4() { 32 } else { 128 },
+            prefix: longest_prefix(address),
         }
     }
 
     /// Returns the subnet's lowest and highest address as integers.
     #[must_use]
     pub fn bounds(&self) -> (u128, u128) {
-        let (number, bits) = match self.address {
-            IpAddr::V4(address) => (u128::from(u32::from(address)), 32),
-            IpAddr::V6(address) => (u128::from(address), 128),
-        };
-        let hosts = u128::MAX
-            .checked_shr(128 - (bits - u32::from(self.prefix).min(bits)))
-            .unwrap_or(0);
-        (number & !hosts, number | hosts)
+        let subnet = self.subnet();
+        (address_bits(subnet.network()), address_bits(subnet.broadcast()))
+    }
+
+    /// The fields are public, so the prefix may be too long. It then counts as the longest one.
+    fn subnet(&self) -> IpNet {
+        IpNet::new_assert(self.address, self.prefix.min(longest_prefix(self.address)))
     }
 
     /// Converts an integer to an address, or returns `None` if the address is outside this subnet.
@@ -70,13 +81,7 @@ impl Cidr {
     /// Returns whether the subnet contains `address`. Always false for an address of the other family.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.address.is_ipv4() == address.is_ipv4()
-            && self.bounds()
-                == Cidr {
-                    address,
-                    prefix: self.prefix,
-                }
-                .bounds()
+        self.subnet().contains(&address)
     }
 
     /// Returns whether the two subnets share an address.
@@ -88,9 +93,8 @@ impl Cidr {
     /// Returns the same prefix with the host bits cleared.
     #[must_use]
     pub fn network(&self) -> Cidr {
-        let address = self.address_from_bits(self.bounds().0).unwrap_or(self.address);
         Cidr {
-            address,
+            address: self.subnet().network(),
             prefix: self.prefix,
         }
     }
@@ -99,7 +103,8 @@ impl Cidr {
     /// subnet has no such address or is IPv4.
     #[must_use]
     pub fn with_tail_of(&self, address: IpAddr) -> Option<Cidr> {
-        let number = self.bounds().0 & !TAIL | u128::from(address_tail(address));
+        let (lowest, _) = self.bounds();
+        let number = (lowest & !TAIL) | u128::from(address_tail(address));
         let address = self.address_from_bits(number).filter(IpAddr::is_ipv6)?;
         Some(Cidr {
             address,
@@ -112,10 +117,10 @@ impl Cidr {
     /// dual-stack.
     #[must_use]
     pub fn paired_ipv6(address: IpAddr, subnets: impl IntoIterator<Item = Cidr>) -> Option<Cidr> {
-        subnets
-            .into_iter()
-            .filter(|_| address.is_ipv4())
-            .find_map(|subnet| subnet.with_tail_of(address))
+        if !address.is_ipv4() {
+            return None;
+        }
+        subnets.into_iter().find_map(|subnet| subnet.with_tail_of(address))
     }
 }
 
@@ -132,8 +137,7 @@ impl FromStr for Cidr {
         let (address, prefix) = text.split_once('/').ok_or_else(invalid)?;
         let address: IpAddr = address.parse().map_err(|_| invalid())?;
         let prefix: u8 = prefix.parse().map_err(|_| invalid())?;
-        let longest = if address.is_ipv4() { 32 } else { 128 };
-        if prefix > longest {
+        if prefix > longest_prefix(address) {
             Err(invalid())
         } else {
             Ok(Self { address, prefix })

@@ -96,7 +96,9 @@ impl InterfaceSysctl {
                 .bytes()
                 .all(|byte| byte.is_ascii_lowercase() || b"_0123456789".contains(&byte));
         let is_valid = is_known && placeholder.eq_ignore_ascii_case("IFNAME") && is_key && !value.is_empty();
-        let (directory, key, value) = (format!("{family}/{kind}"), key.to_owned(), value.to_owned());
+        let directory = format!("{family}/{kind}");
+        let key = key.to_owned();
+        let value = value.to_owned();
         is_valid.then_some(Self { directory, key, value })
     }
 

@@ -30,7 +30,8 @@ pub trait Id: Copy + Ord + fmt::Display + FromStr<Err = IdError> {
 
 fn to_base36(value: u128) -> [u8; DIGITS] {
     let mut digits = [b'0'; DIGITS];
-    let (upper, low) = (value / PART, value % PART);
+    let upper = value / PART;
+    let low = value % PART;
     let parts = [low, upper % PART, upper / PART];
     for (part, digits) in parts.into_iter().zip(digits.rchunks_mut(PART_DIGITS)) {
         let mut part = part as u64;
@@ -47,7 +48,8 @@ fn parse_base36(text: &str) -> Result<u128, IdError> {
     if text.len() != DIGITS {
         return Err(invalid());
     }
-    let (mut value, mut rest) = (0u128, text.as_bytes());
+    let mut value = 0u128;
+    let mut rest = text.as_bytes();
     while !rest.is_empty() {
         // The first part is the short one.
         let (part, others) = rest.split_at((rest.len() - 1) % PART_DIGITS + 1);

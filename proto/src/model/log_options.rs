@@ -98,7 +98,8 @@ impl LogConfig {
         };
         let is_plugin = driver.is_plugin();
         if !LOG_DRIVERS.contains(&name) && !is_plugin {
-            let (name, known) = (name.escape_debug(), LOG_DRIVERS.join(", "));
+            let name = name.escape_debug();
+            let known = LOG_DRIVERS.join(", ");
             return Err(vec![format!(
                 "unsupported log driver '{name}': use a log plugin or one of {known}"
             )]);
@@ -115,12 +116,12 @@ impl LogConfig {
             .remaining
             .retain(|key, _| !is_plugin || PLUGIN_OPTIONS.contains(&key.as_str()));
         let sink = options.sink(name);
-        let [bytes, files] = if sink.is_some() || is_plugin {
+        let [bytes_key, files_key] = if sink.is_some() || is_plugin {
             ["cache-max-size", "cache-max-file"]
         } else {
             ["max-size", "max-file"]
         };
-        let defaults = if name == "json-file" {
+        let (default_bytes, default_files) = if name == "json-file" {
             (None, 1)
         } else {
             (Some(20 << 20), 5)
@@ -133,11 +134,11 @@ impl LogConfig {
         );
         let config = Self {
             file_bytes: options
-                .take(bytes, "use a size such as 10m", size)
-                .unwrap_or(defaults.0),
+                .take(bytes_key, "use a size such as 10m", size)
+                .unwrap_or(default_bytes),
             files: options
-                .take(files, "use a number from 1 to 1000", count)
-                .unwrap_or(defaults.1),
+                .take(files_key, "use a number from 1 to 1000", count)
+                .unwrap_or(default_files),
             labels: options.take("labels", "", list).unwrap_or_default(),
             variables: options.take("env", "", list).unwrap_or_default(),
             tag: options.take("tag", &fields, |text| {
@@ -174,6 +175,16 @@ impl LogConfig {
     }
 }
 
+/// Adds the default port to an address that has none. Returns `None` if its port is not valid.
+fn with_port(address: &str, default_port: u16) -> Option<String> {
+    // The colons in `[::1]` are part of the IPv6 address.
+    let is_bare_ipv6 = address.ends_with(']');
+    match address.rsplit_once(':') {
+        Some((_, port)) if !is_bare_ipv6 => port.parse::<u16>().is_ok().then(|| address.to_owned()),
+        Some(_) | None => Some(format!("{address}:{default_port}")),
+    }
+}
+
 /// Parser state: the options not yet consumed, the supported keys and the problems found.
 struct Options {
     remaining: Labels,
@@ -186,11 +197,10 @@ impl Options {
         self.known.push(key);
         let text = self.remaining.remove(key)?;
         let value = parse(&text);
-        self.problems.extend(
-            value
-                .is_none()
-                .then(|| format!("log opt {key} '{text}' is invalid: {remedy}")),
-        );
+        if value.is_none() {
+            self.problems
+                .push(format!("log opt {key} '{text}' is invalid: {remedy}"));
+        }
         value
     }
 
@@ -212,7 +222,8 @@ impl Options {
                         _ => None,
                     },
                 );
-                let (facility, header) = (facility.unwrap_or(DAEMON), header.unwrap_or(SyslogHeader::Local));
+                let facility = facility.unwrap_or(DAEMON);
+                let header = header.unwrap_or(SyslogHeader::Local);
                 Some((
                     LogFormat::Syslog { facility, header },
                     address.unwrap_or(LogAddress::Unixgram("/dev/log".to_owned())),
@@ -241,10 +252,7 @@ impl Options {
             &format!("use SCHEME://ADDRESS, where SCHEME is one of {}", schemes.join(", ")),
             |text| {
                 let (scheme, address) = text.split_once("://").unwrap_or((schemes[0], text));
-                let host = || match address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
-                    Some((_, port)) => port.parse::<u16>().ok().map(|_| address.to_owned()),
-                    None => Some(format!("{address}:{port}")),
-                };
+                let host = || with_port(address, port);
                 match scheme {
                     _ if address.is_empty() || !schemes.contains(&scheme) => None,
                     "tcp" => host().map(LogAddress::Tcp),

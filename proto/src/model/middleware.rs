@@ -28,15 +28,17 @@ pub struct Middleware {
 }
 
 impl Middleware {
-    /// Returns whether a proxy that ignores all of it still lets nothing through that it should not.
+    /// Returns whether it is safe for a proxy to ignore all of these options. Only compression, the timeout and the
+    /// error page restrict nothing.
     #[must_use]
     pub fn is_optional(&self) -> bool {
-        Self {
+        let restrictions = Self {
             compress: false,
             timeout: None,
             error_page: None,
             ..self.clone()
-        } == Self::default()
+        };
+        restrictions == Self::default()
     }
 }
 

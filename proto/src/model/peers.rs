@@ -58,7 +58,9 @@ impl PeerTable {
 impl From<Entries> for PeerTable {
     fn from(entries: Entries) -> Self {
         let mut table = Self::default();
-        entries.into_iter().for_each(|(key, peer)| table.insert(key, peer));
+        for (key, peer) in entries {
+            table.insert(key, peer);
+        }
         table
     }
 }
@@ -95,7 +97,9 @@ mod tests {
         let mut table = PeerTable::from(entries.clone());
         assert_eq!(encode(&table).unwrap(), encode(&entries).unwrap());
         assert_eq!(decode::<PeerTable>(&encode(&table).unwrap()).unwrap(), table);
-        entries.into_keys().for_each(|key| table.remove(key));
+        for key in entries.into_keys() {
+            table.remove(key);
+        }
         assert_eq!(table, PeerTable::default());
     }
 }

@@ -8,7 +8,7 @@ use shoal_syntax::label::{self, LabelError, RouteOption};
 use super::route::{is_host_name, is_plain_path, is_unreserved, subnets};
 use super::{ForwardAuth, Labels, Middleware, RateLimit, Redirect, Route, RouteSpec, TaskTls};
 
-/// They frame a message or belong to one connection, so only the proxy may set them.
+/// These headers frame a message or belong to one connection, so only the proxy may set them.
 const RESERVED_HEADERS: [&str; 12] = [
     "connection",
     "content-length",
@@ -38,8 +38,10 @@ pub(super) struct Options {
 
 /// Returns whether the value cancels an inherited one. Earlier releases took `off` for the name of a secret or a host.
 pub(super) fn is_off(option: &RouteOption<'_>, value: &str) -> bool {
+    if value != "off" {
+        return false;
+    }
     match option.row.key {
-        _ if value != "off" => false,
         label::ROUTE_REQUEST_HEADER | label::ROUTE_RESPONSE_HEADER => false,
         label::ROUTE_BASIC_AUTH | label::ROUTE_CERTIFICATE | label::ROUTE_REDIRECT => option.selector.is_some(),
         _ => true,
@@ -52,11 +54,14 @@ impl Options {
         for key in defaults.keys() {
             options.apply(defaults, key)?;
         }
-        // A stack's config must not take the place of the swarm's.
-        options.middleware.error_page.iter_mut().for_each(String::clear);
+        // An empty name selects the swarm's page. A stack's config of the same name must not take its place.
+        if let Some(config_name) = &mut options.middleware.error_page {
+            config_name.clear();
+        }
         Ok(options)
     }
 
+    /// Applies the label `key`, unless it is not a route option.
     pub(super) fn apply(&mut self, labels: &Labels, key: &str) -> Result<(), LabelError> {
         let Some(option) = RouteOption::parse(key) else {
             return Ok(());
@@ -126,13 +131,11 @@ impl Options {
     }
 }
 
+/// Checks that a route may set the header, and returns its name in lower case.
 fn header_name(key: &str, name: &str) -> Result<String, LabelError> {
     let lower = name.to_ascii_lowercase();
-    let problem = if name.is_empty()
-        || !name
-            .bytes()
-            .all(|byte| is_unreserved(byte) || b"!#$%&'*+^`|".contains(&byte))
-    {
+    let is_token_byte = |byte| is_unreserved(byte) || b"!#$%&'*+^`|".contains(&byte);
+    let problem = if name.is_empty() || !name.bytes().all(is_token_byte) {
         "is not a header's name: use letters, digits and hyphens"
     } else if RESERVED_HEADERS.contains(&lower.replace('_', "-").as_str()) {
         "frames a message or belongs to one connection, so only the proxy sets it: remove it"
@@ -178,7 +181,7 @@ fn identity_headers(labels: &Labels, key: &str) -> Result<Vec<String>, LabelErro
     label::list(labels, key)?.into_iter().map(parse).collect()
 }
 
-/// Docker's service names can have underscores.
+/// Returns whether the text is `HOST` or `HOST:PORT`. The host may have underscores, as Docker's service names do.
 fn is_authority(text: &str) -> bool {
     let (host, port) = text.split_once(':').unwrap_or((text, "80"));
     is_host_name(&host.replace('_', "x")) && parse_port(port).is_some()
@@ -188,6 +191,7 @@ fn parse_port(text: &str) -> Option<u16> {
     count(text)?.try_into().ok()
 }
 
+/// Parses a positive number without a sign.
 fn count(text: &str) -> Option<u32> {
     text.parse().ok().filter(|count| *count > 0 && !text.starts_with('+'))
 }
@@ -202,6 +206,7 @@ fn split_at_path(text: &str) -> (&str, &str) {
     text.split_at(text.find('/').unwrap_or(text.len()))
 }
 
+/// Parses `SERVICE:PORT[/PATH]`.
 fn forward_auth(text: &str) -> Option<ForwardAuth> {
     let (address, target) = split_at_path(text);
     let (service, port) = address.split_once(':')?;
@@ -216,6 +221,7 @@ fn forward_auth(text: &str) -> Option<ForwardAuth> {
     })
 }
 
+/// Parses `REQUESTS/PERIOD`.
 fn rate_limit(text: &str) -> Option<RateLimit> {
     let (requests, period) = text.split_once('/')?;
     let requests = count(requests)?;
@@ -227,6 +233,7 @@ fn rate_limit(text: &str) -> Option<RateLimit> {
     })
 }
 
+/// Parses `[STATUS ]TARGET`. The target is a URL or a path, and ends in `/*` to keep the rest of the request's path.
 fn redirect(text: &str) -> Option<Redirect> {
     let (status, target) = text.split_once(' ').unwrap_or(("302", text));
     let status = status
@@ -246,7 +253,8 @@ fn redirect(text: &str) -> Option<Redirect> {
         // A browser takes what follows two slashes for a host.
         None => target.starts_with('/') && !target.starts_with("//") && is_url_tail(location),
     };
-    if !is_valid || (keeps_path && location.contains(['?', '#'])) {
+    let would_append_after_path = keeps_path && location.contains(['?', '#']);
+    if !is_valid || would_append_after_path {
         return None;
     }
     Some(Redirect {

@@ -111,7 +111,11 @@ impl Service {
             .iter()
             .flat_map(|cron_state| &cron_state.runs)
             .filter(|run| run.end.is_none());
-        let only = self.job_iteration.filter(|_| self.cron_state.is_none());
+        let only = if self.cron_state.is_none() {
+            self.job_iteration
+        } else {
+            None
+        };
         only.into_iter().chain(runs.map(|run| run.iteration))
     }
 

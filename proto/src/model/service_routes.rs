@@ -1,4 +1,7 @@
 //! A service's routes, each with the options that its labels select and the swarm's defaults.
+//!
+//! An option's key may end in a selector, `@HOST/PATH`, which limits it to some of the routes. The routes to which the
+//! same labels apply form a group, and share one [`RouteSpec`].
 
 #[cfg(test)]
 mod tests;
@@ -27,7 +30,7 @@ pub struct ServiceRoutes {
     pub has_new_syntax: bool,
 }
 
-/// `None` selects every host or path.
+/// The part of an option's key after `@`. `None` selects every host or path.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Selector {
     host: Option<String>,
@@ -50,7 +53,7 @@ impl Selector {
 
 impl<'a> Selectors<'a> {
     fn parse(labels: &'a Labels) -> Result<Self, LabelError> {
-        let mut all = Self::default();
+        let mut parsed = Self::default();
         for key in labels.keys() {
             let Some(option) = RouteOption::parse(key) else {
                 continue;
@@ -62,14 +65,14 @@ impl<'a> Selectors<'a> {
                     "a certificate is for a whole host: remove the path",
                 ));
             }
-            if let Some(other) = all.0.entry(selector).or_default().insert(option_name(key), key) {
+            if let Some(other) = parsed.0.entry(selector).or_default().insert(option_name(key), key) {
                 return Err(LabelError::new(
                     key,
                     &format!("it is the same option as {other:?}: remove one of them"),
                 ));
             }
         }
-        Ok(all)
+        Ok(parsed)
     }
 
     /// Returns the keys of the options that apply to the route. The most specific come last.
@@ -134,14 +137,14 @@ impl ServiceRoutes {
         if !labels.contains_key(ROUTE) {
             return Ok(None);
         }
-        let mut all = Self {
+        let mut parsed = Self {
             routes: parse_routes(labels)?,
             ..Self::default()
         };
         check_size(labels)?;
         let selectors = Selectors::parse(labels)?;
         let mut groups: BTreeMap<Vec<&str>, Vec<Route>> = BTreeMap::new();
-        for route in &all.routes {
+        for route in &parsed.routes {
             groups.entry(selectors.keys_for(route)).or_default().push(route.clone());
             if groups.len() > GROUPS_MAX {
                 let problem = format!("the routes have more than {GROUPS_MAX} sets of options: use fewer selectors");
@@ -151,8 +154,10 @@ impl ServiceRoutes {
         let applied: BTreeSet<&str> = groups.keys().flatten().copied().collect();
         for (keys, routes) in groups {
             let mut options = Options::from_defaults(defaults)?;
-            keys.into_iter().try_for_each(|key| options.apply(labels, key))?;
-            all.groups.push(Arc::new(options.into_spec(routes)?));
+            for key in keys {
+                options.apply(labels, key)?;
+            }
+            parsed.groups.push(Arc::new(options.into_spec(routes)?));
         }
         for (key, value) in labels {
             let Some(option) = RouteOption::parse(key) else {
@@ -166,25 +171,31 @@ impl ServiceRoutes {
             if option.row.key == label::ROUTE_TASK_CA && !has_task_tls() {
                 return Err(LabelError::new(key, "it needs another label: add shoal.route.task-tls"));
             }
-            all.has_new_syntax |= option.selector.is_some() || is_off(&option, value);
+            parsed.has_new_syntax |= option.selector.is_some() || is_off(&option, value);
         }
-        // After the values, so that a stored unknown option, which admission excuses, does not hide a new invalid one.
+        // Unknown options are checked after the values. Admission excuses one that is already stored, and its error
+        // must not hide that of a new invalid value.
         label::check_known(labels, ROUTE_OPTION_PREFIX)?;
-        if all.wildcards_without_certificate().any(|host| host == Route::CATCH_ALL) {
+        if parsed
+            .wildcards_without_certificate()
+            .any(|host| host == Route::CATCH_ALL)
+        {
             let fix = "with HTTPS, it needs your own certificate: name its secret in shoal.route.certificate, or write http://*";
             return Err(LabelError::invalid(ROUTE, Route::CATCH_ALL, fix));
         }
-        let has_catch_all = all.routes.iter().any(|route| route.host == Route::CATCH_ALL);
-        let needs_dns = all.wildcards_without_certificate().next().is_some();
-        all.has_new_syntax |= has_catch_all || needs_dns;
-        Ok(Some(all))
+        let has_catch_all = parsed.routes.iter().any(|route| route.host == Route::CATCH_ALL);
+        let needs_dns = parsed.wildcards_without_certificate().next().is_some();
+        parsed.has_new_syntax |= has_catch_all || needs_dns;
+        Ok(Some(parsed))
     }
 
     /// Checks the swarm's labels that have the prefix of options, and returns the middleware that they add.
     pub fn check_defaults(defaults: &Labels) -> Result<Middleware, LabelError> {
         let is_default = |row: &&label::Label| row.objects.contains(&Object::Swarm);
         for key in defaults.keys() {
-            if !RouteOption::parse(key).is_some_and(|option| option.selector.is_none() && is_default(&option.row)) {
+            let is_allowed =
+                RouteOption::parse(key).is_some_and(|option| option.selector.is_none() && is_default(&option.row));
+            if !is_allowed {
                 let names: Vec<&str> = label::ROUTE_LABELS
                     .iter()
                     .filter(is_default)
@@ -199,10 +210,8 @@ impl ServiceRoutes {
         }
         check_size(defaults)?;
         Selectors::parse(defaults)?;
-        Ok(*Options::from_defaults(defaults)?
-            .into_spec(Vec::new())?
-            .middleware
-            .unwrap_or_default())
+        let spec = Options::from_defaults(defaults)?.into_spec(Vec::new())?;
+        Ok(*spec.middleware.unwrap_or_default())
     }
 
     /// Returns the value of each option that is set for one route, by its name without the prefix.
@@ -266,7 +275,10 @@ impl ServiceRoutes {
     /// Returns whether a proxy before format version 16 would ignore nothing that matters.
     #[must_use]
     pub fn suits_older_nodes(&self) -> bool {
-        matches!(&self.groups[..], [only] if only.middleware.as_ref().is_none_or(|it| it.is_optional()))
+        let [only] = &self.groups[..] else { return false };
+        only.middleware
+            .as_ref()
+            .is_none_or(|middleware| middleware.is_optional())
     }
 
     /// Returns a record with only the options. An older proxy reads only its `spec`, which admits nobody if that proxy

@@ -70,9 +70,15 @@ impl EndpointDigest {
         peers: impl Iterator<Item = ((NetworkId, NodeId), &'a PeerEndpoints)>,
     ) -> u64 {
         let mut digest = Self::default();
-        services.for_each(|entry| entry.hash(&mut digest));
-        discovery.for_each(|entry| entry.hash(&mut digest));
-        peers.for_each(|entry| entry.hash(&mut digest));
+        for entry in services {
+            entry.hash(&mut digest);
+        }
+        for entry in discovery {
+            entry.hash(&mut digest);
+        }
+        for entry in peers {
+            entry.hash(&mut digest);
+        }
         digest.finish()
     }
 }

@@ -288,7 +288,9 @@ mod tests {
     fn a_full_report_proves_no_absence() {
         let mut report = VolumeReport::default();
         assert!(report.lacks("db") && !report.lacks(&"a".repeat(64)));
-        (0..=REPORTED_VOLUMES_MAX).for_each(|number| report.insert(&number.to_string(), VolumeStorage::DataRoot));
+        for number in 0..=REPORTED_VOLUMES_MAX {
+            report.insert(&number.to_string(), VolumeStorage::DataRoot);
+        }
         assert_eq!(report.volumes.len(), REPORTED_VOLUMES_MAX);
         assert!(!report.lacks("db"));
     }

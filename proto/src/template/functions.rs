@@ -237,7 +237,9 @@ impl Function {
     }
 
     fn printf(&self, format: &str, values: &[Value<'_>], budget: &mut Budget) -> Result<String, TemplateError> {
-        let (mut out, mut values, mut chars) = (String::new(), values.iter(), format.chars().peekable());
+        let mut out = String::new();
+        let mut values = values.iter();
+        let mut chars = format.chars().peekable();
         while let Some(char) = chars.next() {
             if char != '%' {
                 out.push(char);
@@ -286,7 +288,8 @@ pub(super) fn render(value: &Value<'_>, budget: &mut Budget) -> Result<Rc<str>, 
 
 /// Like Go's `Sprint`, adds a space between two operands if neither is a string.
 fn print(values: &[Value<'_>], budget: &mut Budget) -> Result<String, TemplateError> {
-    let (mut out, mut was_text) = (String::new(), true);
+    let mut out = String::new();
+    let mut was_text = true;
     for value in values {
         let is_text = matches!(value, Value::Text(_));
         if !was_text && !is_text {

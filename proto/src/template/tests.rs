@@ -323,7 +323,7 @@ fn expression() -> impl Strategy<Value = String> {
 /// Generates properly nested blocks.
 fn blocks() -> impl Strategy<Value = String> {
     let leaf = prop_oneof![
-        expression().prop_map(|it| format!("{{{{{it}}}}}")),
+        expression().prop_map(|value| format!("{{{{{value}}}}}")),
         Just(" a ".to_owned()),
         Just("{{- /* b */ -}}".to_owned()),
         Just("{{template \"t\" .}}".to_owned()),
@@ -332,8 +332,8 @@ fn blocks() -> impl Strategy<Value = String> {
     leaf.prop_recursive(4, 40, 4, |inner| {
         let bodies = proptest::collection::vec(inner, 1..4).prop_map(|bodies| bodies.concat());
         let keyword = proptest::sample::select(&["if", "with", "range", "range $x, $y :="][..]);
-        (keyword, expression(), bodies.clone(), bodies).prop_map(|(keyword, it, body, other)| {
-            format!("{{{{{keyword} {it}}}}}{body}{{{{else}}}}{other}{{{{end}}}}")
+        (keyword, expression(), bodies.clone(), bodies).prop_map(|(keyword, value, body, other)| {
+            format!("{{{{{keyword} {value}}}}}{body}{{{{else}}}}{other}{{{{end}}}}")
         })
     })
 }

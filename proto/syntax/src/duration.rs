@@ -58,7 +58,8 @@ fn nanos(text: &str, allow_days: bool) -> Result<i128, DurationError> {
     }
     let is_numeric = |char: char| char.is_ascii_digit() || char == '.';
     // Whole units are summed exactly. Only the fractions are rounded.
-    let (mut total, mut fractions) = (0_i128, 0_f64);
+    let mut total = 0_i128;
+    let mut fractions = 0_f64;
     loop {
         let (number, after) = rest.split_at(rest.find(|char| !is_numeric(char)).unwrap_or(rest.len()));
         let (unit, after) = after.split_at(after.find(is_numeric).unwrap_or(after.len()));

@@ -65,10 +65,16 @@ pub fn decode_reply<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
 /// Removes the members that are `null` from all objects, because Go takes them for absent. Arrays keep theirs.
 pub fn remove_nulls(value: &mut Value) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        Value::Array(items) => {
+            for item in items {
+                remove_nulls(item);
+            }
+        }
         Value::Object(members) => {
             members.retain(|_, member| !member.is_null());
-            members.values_mut().for_each(remove_nulls);
+            for member in members.values_mut() {
+                remove_nulls(member);
+            }
         }
         _ => {}
     }
@@ -98,7 +104,9 @@ fn match_keys(members: &mut Map<String, Value>, fields: &[&str]) {
 fn merge(members: &mut Map<String, Value>, key: String, value: Value) {
     match (members.entry(key).or_insert(Value::Null), value) {
         (Value::Object(earlier), Value::Object(later)) => {
-            later.into_iter().for_each(|(key, value)| merge(earlier, key, value));
+            for (key, value) in later {
+                merge(earlier, key, value);
+            }
         }
         (earlier, later) => *earlier = later,
     }

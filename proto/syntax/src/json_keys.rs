@@ -9,7 +9,11 @@ use serde_json::Value;
 /// `maps` are fields too, but the keys inside them are data and keep their case. As in Go, a later duplicate wins.
 pub fn normalize(value: &mut Value, fields: &[&str], maps: &[&str]) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(|item| normalize(item, fields, maps)),
+        Value::Array(items) => {
+            for item in items {
+                normalize(item, fields, maps);
+            }
+        }
         Value::Object(members) => {
             for (key, mut member) in std::mem::take(members) {
                 let field = fields.iter().chain(maps).find(|field| field.eq_ignore_ascii_case(&key));

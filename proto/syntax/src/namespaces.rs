@@ -28,12 +28,10 @@ impl<'a> Namespaces<'a> {
     /// Fails if an entry is malformed, or repeats a kind.
     pub fn from_labels(labels: &'a BTreeMap<String, String>) -> Result<Self, LabelError> {
         let mut found = Self::default();
-        for entry in labels
-            .get(NAMESPACES)
-            .into_iter()
-            .flat_map(|list| list.split(','))
-            .map(str::trim)
-        {
+        let Some(list) = labels.get(NAMESPACES) else {
+            return Ok(found);
+        };
+        for entry in list.split(',').map(str::trim) {
             let invalid = |fix| LabelError::invalid(NAMESPACES, entry, fix);
             let (kind, owner) = entry.split_once('=').unwrap_or((entry, ""));
             let owner = match owner.strip_prefix("service:") {
@@ -48,9 +46,10 @@ impl<'a> Namespaces<'a> {
                 "ipc" => &mut found.ipc,
                 _ => return Err(invalid("use the kind network, pid or ipc")),
             };
-            if field.replace(owner).is_some() {
+            if field.is_some() {
                 return Err(invalid("name each kind once"));
             }
+            *field = Some(owner);
         }
         Ok(found)
     }

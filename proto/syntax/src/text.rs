@@ -20,7 +20,8 @@ pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
             (valid.to_owned(), valid.len() == bytes.len())
         }
     };
-    if let Some(end) = text.find('\0').or((!is_complete).then_some(text.len())) {
+    let invalid_at = if is_complete { None } else { Some(text.len()) };
+    if let Some(end) = text.find('\0').or(invalid_at) {
         return Err(EncodingError {
             line: text[..end].matches('\n').count() + 1,
         });

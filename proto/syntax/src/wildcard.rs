@@ -36,7 +36,8 @@ impl Pattern {
     /// do not match `/`, and `**` for any number of directories.
     pub fn for_paths(text: &str) -> Result<Self, PatternError> {
         let malformed = || PatternError(text.to_owned());
-        let (mut tokens, mut chars) = (Vec::new(), text.chars());
+        let mut tokens = Vec::new();
+        let mut chars = text.chars();
         while let Some(next) = chars.next() {
             match next {
                 '*' if eat(&mut chars, '*') => {
@@ -59,7 +60,8 @@ impl Pattern {
     /// Parses a pattern for any text. Only `*`, `?` and `\` are special, and the wildcards also match `/`.
     #[must_use]
     pub fn for_text(text: &str) -> Self {
-        let (mut tokens, mut chars) = (Vec::new(), text.chars());
+        let mut tokens = Vec::new();
+        let mut chars = text.chars();
         while let Some(next) = chars.next() {
             tokens.push(match next {
                 '*' => Token::Many(Set::Any),
@@ -101,7 +103,8 @@ impl Pattern {
     /// Calls `matched` for each matching prefix. Returns whether any state is still active at the end of the text.
     fn run(&self, text: &str, mut matched: impl FnMut(usize)) -> bool {
         let end = self.tokens.len();
-        let (mut active, mut next) = (vec![false; end + 1], vec![false; end + 1]);
+        let mut active = vec![false; end + 1];
+        let mut next = vec![false; end + 1];
         active[0] = true;
         let mut chars = text.chars();
         loop {

@@ -83,6 +83,14 @@ struct Walk<'a, H: Environment> {
     is_outermost: bool,
 }
 
+/// The kind of a conditional block.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Branch {
+    If,
+    /// The value becomes the dot of the body.
+    With,
+}
+
 /// How the enclosing `range` proceeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Flow {
@@ -125,8 +133,8 @@ impl<'a, H: Environment> Walk<'a, H> {
                 let value = self.evaluate(expression, dot)?;
                 self.assign(target, &[&value])?;
             }
-            Node::If(block) => return self.branch(block, false, dot),
-            Node::With(block) => return self.branch(block, true, dot),
+            Node::If(block) => return self.branch(block, Branch::If, dot),
+            Node::With(block) => return self.branch(block, Branch::With, dot),
             Node::Range(block) => self.range(block, dot)?,
             Node::Call {
                 template,
@@ -138,12 +146,13 @@ impl<'a, H: Environment> Walk<'a, H> {
         Ok(Flow::Next)
     }
 
-    fn branch(&mut self, mut block: &'a Block, mut is_with: bool, dot: &H::Value) -> Result<Flow, H::Error> {
+    fn branch(&mut self, mut block: &'a Block, mut kind: Branch, dot: &H::Value) -> Result<Flow, H::Error> {
         let is_format = self.template.dialect == Dialect::Format;
         let scope = self.variables.len();
         let flow = loop {
             let value = self.evaluate(&block.value, dot)?;
             let is_true = H::is_true(&value);
+            let is_with = kind == Branch::With;
             if is_true || !is_with || !is_format {
                 self.assign(&block.target, &[&value])?;
             }
@@ -151,9 +160,9 @@ impl<'a, H: Environment> Walk<'a, H> {
                 break self.nodes(&block.body, if is_with { &value } else { dot })?;
             }
             // The format dialect allows any number of `else if` branches, so they must not recurse.
-            (block, is_with) = match block.otherwise.as_slice() {
-                [Node::If(next)] if is_format => (next, false),
-                [Node::With(next)] if is_format => (next, true),
+            (block, kind) = match block.otherwise.as_slice() {
+                [Node::If(next)] if is_format => (next, Branch::If),
+                [Node::With(next)] if is_format => (next, Branch::With),
                 otherwise => break self.nodes(otherwise, dot)?,
             };
         };
@@ -193,7 +202,8 @@ impl<'a, H: Environment> Walk<'a, H> {
         let variables = std::mem::replace(&mut self.variables, vec![("", dot.clone())]);
         let is_outermost = std::mem::replace(&mut self.is_outermost, false);
         self.nodes(nodes, &dot)?;
-        (self.variables, self.is_outermost) = (variables, is_outermost);
+        self.variables = variables;
+        self.is_outermost = is_outermost;
         Ok(())
     }
 

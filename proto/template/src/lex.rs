@@ -40,22 +40,24 @@ pub(crate) enum Token {
 /// Splits a template, applies its trim markers and drops its comments.
 pub(crate) fn parts(mut text: &str, dialect: Dialect) -> Result<Vec<Part>, Error> {
     let mut parts = Vec::new();
+    // Whether the previous action ended with a trim marker.
     let mut trims = false;
     while let Some(at) = text.find("{{") {
-        let (before, rest) = (&text[..at], &text[at + 2..]);
+        let before = &text[..at];
+        let rest = &text[at + 2..];
         let end = end_of_action(rest)?;
         let (action, trims_before, trims_after) = without_trim_markers(&rest[..end], dialect);
         let before = if trims { before.trim_start() } else { before };
-        parts.push(Part::Text(
-            if trims_before { before.trim_end() } else { before }.to_owned(),
-        ));
+        let before = if trims_before { before.trim_end() } else { before };
+        parts.push(Part::Text(before.to_owned()));
         if !is_comment(action) {
             parts.push(Part::Action(Action {
                 text: excerpt(action),
                 tokens: tokens(action, dialect)?,
             }));
         }
-        (trims, text) = (trims_after, &rest[end + 2..]);
+        trims = trims_after;
+        text = &rest[end + 2..];
     }
     parts.push(Part::Text(if trims { text.trim_start() } else { text }.to_owned()));
     parts.retain(|part| !matches!(part, Part::Text(text) if text.is_empty()));
@@ -96,7 +98,7 @@ fn without_trim_markers(action: &str, dialect: Dialect) -> (&str, bool, bool) {
         .strip_prefix('-')
         .filter(|rest| rest.starts_with(char::is_whitespace));
     let rest = starts.unwrap_or(action);
-    let may_precede_marker = |char: char| char.is_whitespace() || char == '/' && dialect == Dialect::Format;
+    let may_precede_marker = |char: char| char.is_whitespace() || (char == '/' && dialect == Dialect::Format);
     let ends = rest.strip_suffix('-').filter(|rest| rest.ends_with(may_precede_marker));
     (ends.unwrap_or(rest).trim(), starts.is_some(), ends.is_some())
 }
@@ -116,11 +118,13 @@ fn tokens(action: &str, dialect: Dialect) -> Result<Vec<Token>, Error> {
         action: excerpt(action),
     };
     let mut tokens = Vec::new();
-    let (mut rest, mut joined) = (action, false);
+    let mut rest = action;
+    let mut joined = false;
     while let Some(first) = rest.chars().next() {
         let after = &rest[first.len_utf8()..];
         if first.is_whitespace() {
-            (rest, joined) = (after, false);
+            rest = after;
+            joined = false;
             continue;
         }
         let (token, remaining) = match first {
@@ -158,7 +162,8 @@ fn tokens(action: &str, dialect: Dialect) -> Result<Vec<Token>, Error> {
             _ => return Err(syntax()),
         };
         tokens.push(token);
-        (rest, joined) = (remaining, true);
+        rest = remaining;
+        joined = true;
     }
     Ok(tokens)
 }
@@ -175,19 +180,13 @@ fn word(text: &str) -> (&str, &str) {
 /// Reads a number from `text`, which starts with a sign or a digit, and returns it with the remaining text.
 fn number(text: &str, dialect: Dialect) -> Option<(Token, &str)> {
     let has_floats = dialect == Dialect::Format;
-    let remaining = text[1..].trim_start_matches(|char| is_word_char(char) || has_floats && char == '.');
+    let remaining = text[1..].trim_start_matches(|char| is_word_char(char) || (has_floats && char == '.'));
     let digits = text[..text.len() - remaining.len()].replace('_', "");
-    let float = || {
-        digits
-            .parse()
-            .ok()
-            .filter(|float: &f64| has_floats && float.is_finite())
-            .map(Literal::Float)
-    };
-    Some((
-        Token::Literal(digits.parse().ok().map(Literal::Integer).or_else(float)?),
-        remaining,
-    ))
+    if let Ok(integer) = digits.parse() {
+        return Some((Token::Literal(Literal::Integer(integer)), remaining));
+    }
+    let float: f64 = digits.parse().ok()?;
+    (has_floats && float.is_finite()).then_some((Token::Literal(Literal::Float(float)), remaining))
 }
 
 /// Reads a string that starts after its opening quote, and returns it with the remaining text.

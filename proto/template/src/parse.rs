@@ -83,7 +83,8 @@ impl<'a> Parser<'a> {
                 }
                 Some(keyword) => nodes.push(self.statement(keyword, action)?),
                 None => {
-                    let (target, value) = (action.target(1)?, action.expression()?);
+                    let target = action.target(1)?;
+                    let value = action.expression()?;
                     nodes.push(if target.names.is_empty() {
                         Node::Output(value)
                     } else {

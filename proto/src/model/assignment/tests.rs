@@ -61,7 +61,8 @@ fn omitted_ports_are_inherited_when_a_diff_is_applied_or_merged() {
 proptest! {
     #[test]
     fn applying_a_diff_yields_the_new_set(old: Vec<(u8, u8)>, new: Vec<(u8, u8)>) {
-        let (mut old, new) = (set(&old), set(&new));
+        let mut old = set(&old);
+        let new = set(&new);
         let diff = old.difference(&new, Revision(3));
         let bytes = crate::codec::encode(&diff).unwrap();
         old.apply(crate::codec::decode(&bytes).unwrap());

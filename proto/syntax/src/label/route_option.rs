@@ -29,19 +29,15 @@ impl<'a> RouteOption<'a> {
             Some((name, selector)) => (name, Some(selector)),
             None => (key, None),
         };
-        ROUTE_LABELS
-            .iter()
-            .find_map(|row| match row.key.strip_suffix(HEADER_SUFFIX) {
-                Some(prefix) => Some(Self {
-                    row,
-                    header: name.strip_prefix(prefix)?,
-                    selector,
-                }),
-                None => (row.key == name).then_some(Self {
-                    row,
-                    header: "",
-                    selector,
-                }),
-            })
+        for row in ROUTE_LABELS.iter() {
+            let header = match row.key.strip_suffix(HEADER_SUFFIX) {
+                Some(prefix) => name.strip_prefix(prefix),
+                None => (row.key == name).then_some(""),
+            };
+            if let Some(header) = header {
+                return Some(Self { row, header, selector });
+            }
+        }
+        None
     }
 }
