@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use shoal_backoff::Backoff;
+
 /// Maximum body size of a message between client and keeper. It fits the largest environment and arguments that the
 /// kernel accepts (2 MiB), even if escaping doubles them.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
@@ -23,6 +25,10 @@ pub const EVENT_QUEUE_MAX: usize = 4096;
 pub const CLIENTS_MAX: usize = 16;
 /// Maximum bytes queued for a client before it is disconnected: twice the largest message.
 pub const CLIENT_QUEUE_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
+/// Bytes that the keeper reads from one client before it serves others. Most requests fit.
+pub const CLIENT_READ_BYTES: usize = 16 << 10;
+/// Characters of an invalid request or name that its error message repeats, which is enough to recognize it.
+pub const ECHOED_CHARS_MAX: usize = 64;
 /// Maximum containers per keeper. Each uses about six of the 1,048,576 descriptors that a process may have.
 pub const CONTAINERS_MAX: usize = 100_000;
 /// Maximum `log` text per entry, as in Docker. A longer line is split into several entries.
@@ -56,6 +62,12 @@ pub const CGROUP_REMOVAL_MAX: Duration = Duration::from_secs(10);
 /// Maximum pre-forked processes that wait in their own cgroups to become containers. Concurrent starts beyond this
 /// create their cgroups themselves.
 pub const PREFORKED_MAX: usize = 3;
+/// Delays between attempts to remove the cgroups of an earlier keeper's pre-forked children. They grow, because a cgroup
+/// may stay occupied by another keeper's children or a stuck process.
+pub const STALE_CGROUP_BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(20),
+    longest: Duration::from_secs(10),
+};
 /// How long the keeper waits for a child to accept its task. The child does nothing but read it.
 pub const TASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest remaining lease that is recognized in the memory of a version 1 keeper. Its daemon granted 10 seconds.

@@ -16,7 +16,7 @@ use crate::client::events::Subscribers;
 use crate::client::fd_store::FdStore;
 use crate::limits::CALL_TIMEOUT;
 use crate::state::Event;
-use crate::wire::{Decoder, Frame, FrameError, Kind, Request, Response, receive, send_all};
+use crate::wire::{Decoder, Frame, FrameError, KeeperRequest, Kind, Response, receive, send_all};
 
 /// An open connection. The locks guard the socket and the callers' channels, and are not held while waiting.
 #[derive(Debug)]
@@ -71,19 +71,19 @@ impl Connection {
         if let Some(version) = self.format_version.get() {
             return Ok(*version);
         }
-        match self.call(&Request::Hello)?.response {
+        match self.call(&KeeperRequest::Hello)?.response {
             Response::Welcome(welcome) => Ok(*self.format_version.get_or_init(|| welcome.format_version)),
             other => Err(unexpected(&other)),
         }
     }
 
     /// Sends a request and waits for the response.
-    pub(super) fn call(&self, request: &Request) -> Result<Reply, KeeperError> {
+    pub(super) fn call(&self, request: &KeeperRequest) -> Result<Reply, KeeperError> {
         self.call_with(request, Vec::new())
     }
 
     /// Sends a request with file descriptors and waits for the response.
-    pub(super) fn call_with(&self, request: &Request, descriptors: Vec<OwnedFd>) -> Result<Reply, KeeperError> {
+    pub(super) fn call_with(&self, request: &KeeperRequest, descriptors: Vec<OwnedFd>) -> Result<Reply, KeeperError> {
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         let body = serde_json::to_vec(request).map_err(|error| KeeperError::Protocol(error.to_string()))?;
         let frame = Frame {

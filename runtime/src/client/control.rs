@@ -10,7 +10,7 @@ use crate::spec::{
     BindFlags, Blkio, ContainerId, ContainerSpec, MountKind, Namespace, NetworkNamespace, Realtime, Resources,
     UserNamespace,
 };
-use crate::wire::Request;
+use crate::wire::KeeperRequest;
 
 impl Keeper {
     /// Freezes all processes of a running container. Idempotent. The container stays paused when the keeper is
@@ -19,12 +19,12 @@ impl Keeper {
     /// # Errors
     /// Fails if the container is not running, or a process does not stop in time. The container then keeps running.
     pub fn pause(&self, id: &ContainerId) -> Result<(), KeeperError> {
-        self.call_if_known("pause", &Request::Pause { id: id.clone() })
+        self.call_if_known("pause", &KeeperRequest::Pause { id: id.clone() })
     }
 
     /// Thaws a running container. Idempotent.
     pub fn unpause(&self, id: &ContainerId) -> Result<(), KeeperError> {
-        self.call_if_known("unpause", &Request::Unpause { id: id.clone() })
+        self.call_if_known("unpause", &KeeperRequest::Unpause { id: id.clone() })
     }
 
     /// Like [`Self::pause`], but the keeper thaws the container after `limit`, or when it is replaced. The container is
@@ -32,7 +32,7 @@ impl Keeper {
     pub fn freeze(&self, id: &ContainerId, limit: Duration) -> Result<(), KeeperError> {
         self.call_if_known(
             "freeze",
-            &Request::Freeze {
+            &KeeperRequest::Freeze {
                 id: id.clone(),
                 limit_ms: limit.as_millis() as u64,
             },
@@ -44,7 +44,7 @@ impl Keeper {
     /// # Errors
     /// Fails if the freeze has already ended, so that the container may have run meanwhile.
     pub fn thaw(&self, id: &ContainerId) -> Result<(), KeeperError> {
-        self.call_if_known("thaw", &Request::Thaw { id: id.clone() })
+        self.call_if_known("thaw", &KeeperRequest::Thaw { id: id.clone() })
     }
 
     /// Applies the limits that `resources` sets, and leaves the others and the device rules unchanged.
@@ -54,7 +54,7 @@ impl Keeper {
     pub fn update(&self, id: &ContainerId, resources: &Resources) -> Result<(), KeeperError> {
         self.call_if_known(
             "update",
-            &Request::Update {
+            &KeeperRequest::Update {
                 id: id.clone(),
                 resources: Box::new(resources.clone()),
             },
@@ -67,7 +67,7 @@ impl Keeper {
     /// # Errors
     /// Fails if the mappings are invalid or differ from those of the namespace at that path.
     pub fn create_network_namespace(&self, user: &UserNamespace) -> Result<OwnedFd, KeeperError> {
-        match self.call(&Request::CreateNetworkNamespace { user: user.clone() }) {
+        match self.call(&KeeperRequest::CreateNetworkNamespace { user: user.clone() }) {
             Ok(mut reply) => reply.descriptors.pop().ok_or_else(|| unexpected(&reply.response)),
             Err(KeeperError::Rejected(failure)) if failure.is_unknown_request() => {
                 Err(too_old("option", "userns-remap"))
@@ -100,7 +100,7 @@ impl Keeper {
         Ok(self.format_version()? >= 4)
     }
 
-    fn call_if_known(&self, name: &str, request: &Request) -> Result<(), KeeperError> {
+    fn call_if_known(&self, name: &str, request: &KeeperRequest) -> Result<(), KeeperError> {
         match self.call_expecting_done(request) {
             Err(KeeperError::Rejected(failure)) if failure.is_unknown_request() => Err(too_old("operation", name)),
             outcome => outcome,

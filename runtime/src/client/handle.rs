@@ -17,7 +17,7 @@ use crate::limits::{GRACE_MAX, SPAWN_TIMEOUT};
 use crate::signal::Signal;
 use crate::spec::{AppArmorProfile, ContainerId, ContainerSpec, ExecSpec};
 use crate::state::{ContainerState, Event, ExecId, Stats, UnreadableRecord};
-use crate::wire::{Request, Response, StoredFdKind, Streams, Welcome};
+use crate::wire::{KeeperRequest, Response, StoredFdKind, Streams, Welcome};
 
 /// Handle to the keeper. Clones share one connection. Every method may block and can be called from any thread.
 #[derive(Debug, Clone)]
@@ -60,7 +60,7 @@ impl Keeper {
 
     /// Returns the container records that the keeper cannot read. A version 1 keeper reports none.
     pub fn unreadable_records(&self) -> Result<Vec<UnreadableRecord>, KeeperError> {
-        match self.call(&Request::UnreadableRecords).map(|reply| reply.response) {
+        match self.call(&KeeperRequest::UnreadableRecords).map(|reply| reply.response) {
             Ok(Response::UnreadableRecords { records }) => Ok(records),
             Ok(other) => Err(unexpected(&other)),
             Err(KeeperError::Rejected(failure)) if failure.is_unknown_request() => Ok(Vec::new()),
@@ -72,7 +72,7 @@ impl Keeper {
     pub(crate) fn hand_over(&self, program: OwnedFd, arguments: Vec<String>) -> Result<(), KeeperError> {
         self.shared
             .connection()?
-            .call_with(&Request::HandOver { arguments }, vec![program])
+            .call_with(&KeeperRequest::HandOver { arguments }, vec![program])
             .map(drop)
     }
 
@@ -83,7 +83,7 @@ impl Keeper {
 
     /// Returns the keeper's PID and version.
     pub fn info(&self) -> Result<KeeperInfo, KeeperError> {
-        match self.call(&Request::Hello)?.response {
+        match self.call(&KeeperRequest::Hello)?.response {
             Response::Welcome(Welcome { pid, version, .. }) => Ok(KeeperInfo { pid, version }),
             other => Err(unexpected(&other)),
         }
@@ -111,12 +111,12 @@ impl Keeper {
     /// # Errors
     /// Fails if the container does not exist, was already started or its command cannot be executed.
     pub fn start(&self, id: &ContainerId) -> Result<(), KeeperError> {
-        self.call_expecting_done(&Request::Start { id: id.clone() })
+        self.call_expecting_done(&KeeperRequest::Start { id: id.clone() })
     }
 
     /// Sends a signal to the container's init process. Fails if the container does not exist or has exited.
     pub fn signal(&self, id: &ContainerId, signal: Signal) -> Result<(), KeeperError> {
-        self.call_expecting_done(&Request::Signal { id: id.clone(), signal })
+        self.call_expecting_done(&KeeperRequest::Signal { id: id.clone(), signal })
     }
 
     /// Sends `signal` (by default the container's stop signal) and kills the container after the grace period. With no
@@ -127,7 +127,7 @@ impl Keeper {
     /// Fails if the container does not exist.
     pub fn stop(&self, id: &ContainerId, signal: Option<Signal>, grace: Option<Duration>) -> Result<(), KeeperError> {
         let grace_ms = grace.map(|grace| u64::try_from(grace.min(GRACE_MAX).as_millis()).unwrap_or(u64::MAX));
-        self.call_expecting_done(&Request::Stop {
+        self.call_expecting_done(&KeeperRequest::Stop {
             id: id.clone(),
             signal,
             grace_ms,
@@ -137,7 +137,7 @@ impl Keeper {
     /// Sets the lease deadline, as time since boot. Containers that require a lease are killed at that time unless it
     /// is extended first.
     pub fn hold_lease(&self, until: Duration) -> Result<(), KeeperError> {
-        self.call_expecting_done(&Request::HoldLease {
+        self.call_expecting_done(&KeeperRequest::HoldLease {
             until_ms: u64::try_from(until.as_millis()).unwrap_or(u64::MAX),
         })
     }
@@ -148,12 +148,12 @@ impl Keeper {
     /// # Errors
     /// Fails if the container does not exist.
     pub fn delete(&self, id: &ContainerId) -> Result<(), KeeperError> {
-        self.call_expecting_done(&Request::Delete { id: id.clone() })
+        self.call_expecting_done(&KeeperRequest::Delete { id: id.clone() })
     }
 
     /// Lists all containers, including those that exited while no client was connected.
     pub fn list(&self) -> Result<Vec<ContainerState>, KeeperError> {
-        match self.call(&Request::List)?.response {
+        match self.call(&KeeperRequest::List)?.response {
             Response::List { containers } => Ok(containers),
             other => Err(unexpected(&other)),
         }
@@ -164,7 +164,7 @@ impl Keeper {
     /// # Errors
     /// Fails if the container does not exist or is not running, or the command cannot be executed.
     pub fn exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<ExecHandle, KeeperError> {
-        let Reply { response, descriptors } = self.call(&Request::Exec {
+        let Reply { response, descriptors } = self.call(&KeeperRequest::Exec {
             id: id.clone(),
             spec: Box::new(spec.clone()),
         })?;
@@ -198,7 +198,7 @@ impl Keeper {
 
     /// Resizes an exec process's terminal. Fails if the process has exited or has no terminal.
     pub fn exec_resize(&self, exec: &ExecId, rows: u16, columns: u16) -> Result<(), KeeperError> {
-        self.call_expecting_done(&Request::ExecResize {
+        self.call_expecting_done(&KeeperRequest::ExecResize {
             exec: exec.clone(),
             rows,
             columns,
@@ -207,7 +207,7 @@ impl Keeper {
 
     /// Sends a signal to an exec process and the rest of its process group. Fails if it has exited.
     pub fn exec_signal(&self, exec: &ExecId, signal: Signal) -> Result<(), KeeperError> {
-        self.call_expecting_done(&Request::ExecSignal {
+        self.call_expecting_done(&KeeperRequest::ExecSignal {
             exec: exec.clone(),
             signal,
         })
@@ -219,7 +219,7 @@ impl Keeper {
     /// Fails if the container does not exist or has exited.
     pub fn attach(&self, id: &ContainerId, stdin: bool) -> Result<Attachment, KeeperError> {
         let connection = self.shared.connection()?;
-        let Reply { response, descriptors } = connection.call(&Request::Attach { id: id.clone(), stdin })?;
+        let Reply { response, descriptors } = connection.call(&KeeperRequest::Attach { id: id.clone(), stdin })?;
         let Response::Attached {
             streams:
                 Streams {
@@ -257,12 +257,12 @@ impl Keeper {
     /// Fails if the container does not exist.
     pub fn close_stdin(&self, id: &ContainerId) -> Result<(), KeeperError> {
         self.shared.inbox.fd_store.close_stdin(id);
-        self.call_expecting_done(&Request::CloseStdin { id: id.clone() })
+        self.call_expecting_done(&KeeperRequest::CloseStdin { id: id.clone() })
     }
 
     /// Resizes the container's terminal. Fails if the container does not exist, has exited or has no terminal.
     pub fn resize(&self, id: &ContainerId, rows: u16, columns: u16) -> Result<(), KeeperError> {
-        self.call_expecting_done(&Request::Resize {
+        self.call_expecting_done(&KeeperRequest::Resize {
             id: id.clone(),
             rows,
             columns,
@@ -271,7 +271,7 @@ impl Keeper {
 
     /// Returns the container's resource usage. Fails if it does not exist or has exited.
     pub fn stats(&self, id: &ContainerId) -> Result<Stats, KeeperError> {
-        match self.call(&Request::Stats { id: id.clone() })?.response {
+        match self.call(&KeeperRequest::Stats { id: id.clone() })?.response {
             Response::Stats(stats) => Ok(*stats),
             other => Err(unexpected(&other)),
         }
@@ -288,7 +288,7 @@ impl Keeper {
             operation: format!("duplicate the descriptor {name}"),
             errno: error.raw_os_error().unwrap_or(libc::EIO),
         })?;
-        let request = Request::Hold {
+        let request = KeeperRequest::Hold {
             id: id.clone(),
             name: name.to_owned(),
         };
@@ -300,7 +300,7 @@ impl Keeper {
 
     /// Returns duplicates of a container's held descriptors, sorted by name.
     pub fn held(&self, id: &ContainerId) -> Result<Vec<(String, OwnedFd)>, KeeperError> {
-        match self.call(&Request::Held { id: id.clone() }) {
+        match self.call(&KeeperRequest::Held { id: id.clone() }) {
             Ok(Reply {
                 response: Response::Held { names },
                 descriptors,
@@ -325,7 +325,7 @@ impl Keeper {
         let close = |closed| self.shared.state.lock().unwrap_or_else(PoisonError::into_inner).closed = closed;
         // Mark the handle closed first, so that the keeper's exit does not trigger a restart.
         close(true);
-        let outcome = connection.call(&Request::Shutdown);
+        let outcome = connection.call(&KeeperRequest::Shutdown);
         if outcome.is_err() {
             close(false);
         }
@@ -338,7 +338,7 @@ impl Keeper {
             apparmor: self.prepare_apparmor(&spec.apparmor)?,
             ..spec.clone()
         });
-        match self.call(&Request::Create { spec, start })?.response {
+        match self.call(&KeeperRequest::Create { spec, start })?.response {
             Response::Created { pid } => Ok(Created { pid }),
             other => Err(unexpected(&other)),
         }
@@ -363,14 +363,14 @@ impl Keeper {
         self.shared.connection()?.handshake()
     }
 
-    pub(super) fn call_expecting_done(&self, request: &Request) -> Result<(), KeeperError> {
+    pub(super) fn call_expecting_done(&self, request: &KeeperRequest) -> Result<(), KeeperError> {
         match self.call(request)?.response {
             Response::Done => Ok(()),
             other => Err(unexpected(&other)),
         }
     }
 
-    pub(super) fn call(&self, request: &Request) -> Result<Reply, KeeperError> {
+    pub(super) fn call(&self, request: &KeeperRequest) -> Result<Reply, KeeperError> {
         self.shared.connection()?.call(request)
     }
 
@@ -483,7 +483,7 @@ impl Target {
             // The keeper rejects this if it already has the terminal or the container has exited. The copy is not
             // needed in either case.
             if let Err(KeeperError::Rejected(_)) =
-                connection.call_with(&Request::Restore { id: id.clone() }, vec![master])
+                connection.call_with(&KeeperRequest::Restore { id: id.clone() }, vec![master])
             {
                 inbox.fd_store.release(&id, StoredFdKind::Terminal);
             }

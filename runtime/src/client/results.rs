@@ -6,7 +6,7 @@ use std::sync::Weak;
 use crate::client::KeeperError;
 use crate::client::connection::Connection;
 use crate::state::ExecId;
-use crate::wire::Request;
+use crate::wire::KeeperRequest;
 
 /// Result of creating a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl OutputSource {
             .0
             .upgrade()
             .ok_or(KeeperError::Disconnected)?
-            .call(&Request::UnreadableRecords)
+            .call(&KeeperRequest::UnreadableRecords)
         {
             Ok(_) | Err(KeeperError::Rejected(_)) => Ok(()),
             Err(error) => Err(error),

@@ -1,220 +1,118 @@
 //! Attached clients. Each gets its own pipes, which receive all of the container's output. While a client's queue is
 //! full, the keeper does not read that output, so the container waits. The keeper itself never waits for a client.
 //!
-//! What is queued when the container exits is delivered afterwards, even if the container is deleted.
+//! A container's streams own its pipes while it runs. When it exits, they pass to [`Attachments`], which delivers what
+//! is still queued, even if the container is deleted.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::os::fd::OwnedFd;
 
 use rustix::pipe::{PipeFlags, pipe_with};
-use rustix::termios::{Winsize, tcsetwinsize};
 
-use crate::failure::Failure;
-use crate::keeper::clients::ReplyTo;
-use crate::keeper::container::Container;
-use crate::keeper::lifecycle::would_block;
-use crate::keeper::poll::{Poller, Serial, Source, Stream, Token};
-use crate::keeper::run::Keeper;
-use crate::keeper::start::system_failure;
-use crate::limits::{ATTACH_QUEUE_BYTES_MAX, ATTACHED_MAX};
-use crate::spec::ContainerId;
-use crate::wire::{Response, Streams};
+use crate::keeper::poll::{Interest, Poller, Serial, Source, Stream, WatchedFd, would_block};
+use crate::limits::ATTACH_QUEUE_BYTES_MAX;
+
+/// Creates the pipes of attached clients, and owns those that have outlived their container.
+#[derive(Debug, Default)]
+pub(super) struct Attachments {
+    last_key: u64,
+    /// The pipes of exited containers whose clients have yet to read the rest, by key.
+    draining: HashMap<u64, AttachedPipe>,
+}
+
+impl Attachments {
+    /// Creates a pipe for one output of a container. Returns the keeper's end and the client's end.
+    pub(super) fn open(
+        &mut self,
+        poller: &mut Poller,
+        serial: Serial,
+        stream: Stream,
+    ) -> io::Result<(AttachedPipe, OwnedFd)> {
+        let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
+        rustix::io::ioctl_fionbio(&writer, true)?;
+        self.last_key += 1;
+        let key = self.last_key;
+        let token = poller.watch_hangup(&writer, Source::Attached(serial, key))?;
+        let pipe = AttachedPipe {
+            key,
+            stream,
+            writer: WatchedFd {
+                descriptor: writer,
+                token,
+            },
+            queue: VecDeque::new(),
+        };
+        Ok((pipe, reader))
+    }
+
+    /// Closes a pipe of an exited container, or keeps it until its client has read the rest of the queue.
+    pub(super) fn drain(&mut self, poller: &mut Poller, mut pipe: AttachedPipe) {
+        let is_connected = pipe.flush(poller).is_ok();
+        if is_connected && !pipe.queue.is_empty() {
+            self.draining.insert(pipe.key, pipe);
+        } else {
+            pipe.close(poller);
+        }
+    }
+
+    /// Removes and returns the pipe with this key, if it is being drained.
+    pub(super) fn take_draining(&mut self, key: u64) -> Option<AttachedPipe> {
+        self.draining.remove(&key)
+    }
+}
 
 /// The keeper's end of one client's stdout or stderr.
 #[derive(Debug)]
 pub(super) struct AttachedPipe {
     key: u64,
     stream: Stream,
-    writer: OwnedFd,
-    token: Token,
+    writer: WatchedFd,
     queue: VecDeque<u8>,
 }
 
-impl Keeper {
-    /// Attaches a client to a container's streams.
-    pub(super) fn attach(&mut self, reply: ReplyTo, id: &ContainerId, stdin: bool) {
-        let outcome = self.find(id).and_then(|serial| {
-            self.with_container(serial, |keeper, container| keeper.attach_to(serial, container, stdin))
-                .unwrap_or_else(|| Err(Failure::NotFound { id: id.clone() }))
-        });
-        match outcome {
-            Ok((streams, descriptors)) => self.send_response(reply, &Response::Attached { streams }, descriptors),
-            Err(failure) => self.send_failure(reply, failure),
-        }
-    }
-
-    fn attach_to(
-        &mut self,
-        serial: Serial,
-        container: &mut Container,
-        stdin: bool,
-    ) -> Result<(Streams, Vec<OwnedFd>), Failure> {
-        if container.process.is_none() {
-            return Err(container.wrong_status("attached to"));
-        }
-        if container.streams.attached.len() >= 2 * ATTACHED_MAX {
-            return Err(Failure::Full {
-                what: "attached clients".to_owned(),
-                held: ATTACHED_MAX,
-            });
-        }
-        let duplicate = |descriptor: &OwnedFd| descriptor.try_clone().map_err(system_failure("duplicate stdin"));
-        let input = match (stdin, container.terminal()) {
-            (false, _) => None,
-            (true, Some(master)) => Some(duplicate(master)?),
-            (true, None) => container.streams.stdin.as_ref().map(duplicate).transpose()?,
-        };
-        let terminal = container.record.terminal;
-        let streams = Streams {
-            terminal,
-            stdin: input.is_some(),
-            stdout: true,
-            stderr: !terminal,
-        };
-        let mut descriptors: Vec<OwnedFd> = input.into_iter().collect();
-        descriptors.push(
-            self.attach_pipe(serial, container, Stream::Stdout)
-                .map_err(system_failure("create a pipe"))?,
-        );
-        if !terminal {
-            descriptors.push(
-                self.attach_pipe(serial, container, Stream::Stderr)
-                    .map_err(system_failure("create a pipe"))?,
-            );
-        }
-        Ok((streams, descriptors))
-    }
-
-    fn attach_pipe(&mut self, serial: Serial, container: &mut Container, stream: Stream) -> io::Result<OwnedFd> {
-        let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
-        rustix::io::ioctl_fionbio(&writer, true)?;
-        self.next_client += 1;
-        let key = self.next_client;
-        let token = self.poller.watch_hangup(&writer, Source::Attached(serial, key))?;
-        container.streams.attached.push(AttachedPipe {
-            key,
-            stream,
-            writer,
-            token,
-            queue: VecDeque::new(),
-        });
-        Ok(reader)
-    }
-
-    /// Forwards container output to the attached clients.
-    pub(super) fn forward_to_attached(&mut self, container: &mut Container, stream: Stream, bytes: &[u8]) {
-        for at in (0..container.streams.attached.len()).rev() {
-            let pipe = &mut container.streams.attached[at];
-            if pipe.stream != stream {
-                continue;
-            }
-            pipe.queue.extend(bytes);
-            self.flush_pipe(container, at);
-        }
-    }
-
-    /// Handles an attached client's pipe becoming writable or closing.
-    pub(super) fn attached_ready(&mut self, serial: Serial, key: u64, hung_up: bool) {
-        if let Some(pipe) = self.draining.remove(&key) {
-            return self.drain_pipe(pipe);
-        }
-        self.with_container(serial, |keeper, container| {
-            let Some(at) = container.streams.attached.iter().position(|pipe| pipe.key == key) else {
-                return;
-            };
-            let was_full = container.streams.attached[at].is_full();
-            if hung_up {
-                keeper.detach(container, at)
-            } else {
-                keeper.flush_pipe(container, at)
-            }
-            if was_full {
-                keeper.poll_outputs(container);
-            }
-        });
-    }
-
-    /// Closes the attached pipes of an exited container once their queues are drained.
-    pub(super) fn close_attached(&mut self, container: &mut Container) {
-        for pipe in std::mem::take(&mut container.streams.attached) {
-            self.drain_pipe(pipe);
-        }
-    }
-
-    fn drain_pipe(&mut self, mut pipe: AttachedPipe) {
-        if pipe.send(&self.poller).is_ok() && !pipe.queue.is_empty() {
-            self.draining.insert(pipe.key, pipe);
-        } else {
-            self.poller.unwatch(&pipe.writer, pipe.token);
-        }
-    }
-
-    fn flush_pipe(&mut self, container: &mut Container, at: usize) {
-        if container.streams.attached[at].send(&self.poller).is_err() {
-            self.detach(container, at);
-        }
-    }
-
-    fn detach(&mut self, container: &mut Container, at: usize) {
-        let pipe = container.streams.attached.swap_remove(at);
-        self.poller.unwatch(&pipe.writer, pipe.token);
-    }
-
-    /// Closes the keeper's end of a container's stdin.
-    pub(super) fn close_stdin(&mut self, id: &ContainerId) -> Result<(), Failure> {
-        let serial = self.find(id)?;
-        if let Some(container) = self.containers.get_mut(&serial) {
-            container.streams.stdin = None;
-        }
-        Ok(())
-    }
-
-    /// Sets the size of a container's terminal.
-    pub(super) fn resize(&mut self, id: &ContainerId, rows: u16, columns: u16) -> Result<(), Failure> {
-        let serial = self.find(id)?;
-        let Some(container) = self.containers.get(&serial) else {
-            return Ok(());
-        };
-        let master = container
-            .terminal()
-            .ok_or_else(|| container.wrong_status("resized without a terminal"))?;
-        set_size(master, rows, columns).map_err(system_failure("resize the terminal"))
-    }
-}
-
-/// Sets the size of a terminal by its master.
-pub(super) fn set_size(master: &OwnedFd, rows: u16, columns: u16) -> io::Result<()> {
-    Ok(tcsetwinsize(
-        master,
-        Winsize {
-            ws_row: rows,
-            ws_col: columns,
-            ws_xpixel: 0,
-            ws_ypixel: 0,
-        },
-    )?)
-}
-
 impl AttachedPipe {
+    pub(super) fn key(&self) -> u64 {
+        self.key
+    }
+
+    pub(super) fn stream(&self) -> Stream {
+        self.stream
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.queue.len() >= ATTACH_QUEUE_BYTES_MAX
     }
 
-    /// Writes as much of the queue as the pipe takes, and watches for room for the rest. Fails if the client is gone.
-    fn send(&mut self, poller: &Poller) -> io::Result<()> {
-        match self.flush() {
-            Err(error) if !would_block(&error) => Err(error),
-            _ => poller.set_interest(&self.writer, self.token, false, !self.queue.is_empty()),
-        }
+    pub(super) fn enqueue(&mut self, bytes: &[u8]) {
+        self.queue.extend(bytes);
     }
 
-    fn flush(&mut self) -> io::Result<()> {
+    /// Writes as much of the queue as the pipe takes, and watches for room for the rest. Fails if the client is gone.
+    pub(super) fn flush(&mut self, poller: &Poller) -> io::Result<()> {
+        if let Err(error) = self.write_queue()
+            && !would_block(&error)
+        {
+            return Err(error);
+        }
+        let interest = if self.queue.is_empty() {
+            Interest::HangupOnly
+        } else {
+            Interest::Write
+        };
+        poller.set_interest(&self.writer.descriptor, self.writer.token, interest)
+    }
+
+    fn write_queue(&mut self) -> io::Result<()> {
         while !self.queue.is_empty() {
             let (front, _) = self.queue.as_slices();
-            let written = rustix::io::retry_on_intr(|| rustix::io::write(&self.writer, front))?;
+            let written = rustix::io::retry_on_intr(|| rustix::io::write(&self.writer.descriptor, front))?;
             self.queue.drain(..written);
         }
         Ok(())
+    }
+
+    pub(super) fn close(self, poller: &mut Poller) {
+        self.writer.close(poller);
     }
 }

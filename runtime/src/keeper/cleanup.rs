@@ -18,7 +18,7 @@ use crate::cgroup::{self, CgroupLocation};
 use crate::client::KeeperOptions;
 use crate::defaults;
 use crate::keeper::KeepError;
-use crate::keeper::host::Host;
+use crate::keeper::host::HostInfo;
 use crate::keeper::record::{Record, Records, open_process, start_ticks};
 use crate::limits::{CGROUP_REMOVAL_MAX, GRACE_MAX, KILL_TIMEOUT};
 use crate::signal::Signal;
@@ -33,7 +33,7 @@ use crate::wire::listener_pid;
 /// Fails if the directory cannot be read, or a cgroup or the profile cannot be removed.
 pub fn cleanup(directory: &Path, cgroup_parent: Option<&str>) -> Result<usize, KeepError> {
     let socket = KeeperOptions::in_directory("", directory).socket;
-    let host = Host::detect(&socket, cgroup_parent.unwrap_or(defaults::CGROUP_PARENT))?;
+    let host = HostInfo::detect(&socket, cgroup_parent.unwrap_or(defaults::CGROUP_PARENT))?;
     let own = host
         .own_cgroup()
         .map_err(io::Error::other)
@@ -48,9 +48,13 @@ pub fn cleanup(directory: &Path, cgroup_parent: Option<&str>) -> Result<usize, K
     running.sort_by_key(|process| (process.is_plugin, process.grace));
     for group in running.chunk_by(|left, right| left.is_plugin == right.is_plugin) {
         let signalled = Instant::now();
-        group.iter().for_each(|process| process.signal(process.stop_signal));
-        // A cgroup that stays frozen is reported when it cannot be removed.
-        cgroups.iter().for_each(|location| drop(cgroup::thaw(location)));
+        for process in group {
+            process.signal(process.stop_signal);
+        }
+        for location in &cgroups {
+            // A cgroup that stays frozen is reported when it cannot be removed.
+            let _thawed = cgroup::thaw(location);
+        }
         for process in group {
             wait_until(signalled + process.grace, || process.has_exited());
             process.signal(Signal::KILL);
@@ -58,7 +62,8 @@ pub fn cleanup(directory: &Path, cgroup_parent: Option<&str>) -> Result<usize, K
     }
     if let Some(keeper) = find_keeper(&socket) {
         // The keeper writes a container's last output before it records the exit.
-        let is_pending = |record: &Record| record.exit.is_none() && running.iter().any(|it| it.pid == record.pid);
+        let was_stopped = |pid| running.iter().any(|process| process.pid == pid);
+        let is_pending = |record: &Record| record.exit.is_none() && was_stopped(record.pid);
         let all_recorded = || records.read_all().is_ok_and(|(all, _)| !all.iter().any(is_pending));
         wait_until(Instant::now() + KILL_TIMEOUT, all_recorded);
         keeper.signal(Signal::KILL);
@@ -68,7 +73,9 @@ pub fn cleanup(directory: &Path, cgroup_parent: Option<&str>) -> Result<usize, K
     cgroups.push(own.location);
     let removed = remove_cgroups(cgroups);
     // These come second, because a child that was still in the keeper's cgroup may have been creating one.
-    removed.and(remove_cgroups(host.prefork_cgroups()))?;
+    let prefork_removed = remove_cgroups(host.prefork_cgroups());
+    removed?;
+    prefork_removed?;
     cgroup::remove_empty(&host.locate(&host.facts.cgroup_parent));
     apparmor::unload_default_profile().map_err(KeepError::host("unload the AppArmor profile"))?;
     Ok(running.len())
@@ -118,8 +125,10 @@ impl Process {
     }
 
     fn signal(&self, signal: Signal) {
-        // A process that survives is reported when its cgroup cannot be removed.
-        let _sent = self.open().map(|pidfd| sys::send_signal(pidfd, signal));
+        if let Some(pidfd) = self.open() {
+            // A process that survives is reported when its cgroup cannot be removed.
+            let _sent = sys::send_signal(pidfd, signal);
+        }
     }
 
     fn has_exited(&self) -> bool {
@@ -130,24 +139,22 @@ impl Process {
 }
 
 /// Returns the init processes that are alive, and the cgroups of all containers.
-fn find_containers(host: &Host, records: &Records) -> io::Result<(Vec<Process>, Vec<CgroupLocation>)> {
+fn find_containers(host: &HostInfo, records: &Records) -> io::Result<(Vec<Process>, Vec<CgroupLocation>)> {
     let (readable, unreadable) = match records.read_all() {
         Err(error) if error.kind() == ErrorKind::NotFound => Default::default(),
         outcome => outcome?,
     };
-    let (mut processes, mut cgroups) = (Vec::new(), Vec::new());
+    let mut processes = Vec::new();
+    let mut cgroups = Vec::new();
     for record in readable.iter().filter(|record| record.boot_id == host.boot_id) {
         processes.push(Process::of(record));
         cgroups.push(host.locate(&record.cgroup));
     }
     for id in unreadable.iter().filter_map(|record| record.id()) {
-        let location = host.locate(&format!("{}/{id}", host.facts.cgroup_parent));
-        processes.extend(
-            cgroup::member_pids(&location)
-                .into_iter()
-                .min()
-                .map(Process::with_defaults),
-        );
+        let location = host.default_cgroup_of(&id);
+        if let Some(init_pid) = cgroup::member_pids(&location).into_iter().min() {
+            processes.push(Process::with_defaults(init_pid));
+        }
         cgroups.push(location);
     }
     processes.retain(|process| !process.has_exited());
@@ -157,7 +164,8 @@ fn find_containers(host: &Host, records: &Records) -> io::Result<(Vec<Process>, 
 fn find_keeper(socket: &Path) -> Option<Process> {
     let process = Process::with_defaults(listener_pid(socket)?);
     let command_line = fs::read(format!("/proc/{}/cmdline", process.pid)).ok()?;
-    (command_line.split(|byte| *byte == 0).nth(1)? == b"keep").then_some(process)
+    let subcommand = command_line.split(|byte| *byte == 0).nth(1)?;
+    (subcommand == b"keep").then_some(process)
 }
 
 /// Kills the processes that remain in the cgroups, and removes the cgroups.
@@ -165,21 +173,20 @@ fn remove_cgroups(mut cgroups: Vec<CgroupLocation>) -> Result<(), KeepError> {
     let mut last_error = None;
     wait_until(Instant::now() + CGROUP_REMOVAL_MAX, || {
         last_error = None;
-        cgroups.retain(|location| {
+        for location in std::mem::take(&mut cgroups) {
             // If this fails, so does the removal.
-            let _killed = cgroup::kill(location);
-            cgroup::remove(location)
-                .map_err(|error| last_error = Some(error))
-                .is_err()
-        });
+            let _killed = cgroup::kill(&location);
+            if let Err(error) = cgroup::remove(&location) {
+                last_error = Some(error);
+                cgroups.push(location);
+            }
+        }
         cgroups.is_empty()
     });
-    last_error.map_or(Ok(()), |error| {
-        Err(KeepError::Host {
-            what: error.what,
-            source: error.source,
-        })
-    })
+    match last_error {
+        None => Ok(()),
+        Some(error) => Err(KeepError::host(error.what)(error.source)),
+    }
 }
 
 /// Polls until `done` returns `true` or the deadline passes. It is called at least once.

@@ -1,20 +1,18 @@
-//! Client connections: reads requests and queues responses. A client that does not read is disconnected, so the keeper
-//! never blocks on it.
+//! The keeper's socket and its client connections: reads requests, and queues responses and events. A client that does
+//! not read is disconnected, so the keeper never blocks on it.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::net::UnixStream;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
+use std::os::unix::net::{UnixListener, UnixStream};
 
 use rustix::net::sockopt::socket_peercred;
 
 use crate::failure::Failure;
-use crate::keeper::container::Container;
-use crate::keeper::poll::{Source, Token};
-use crate::keeper::run::Keeper;
-use crate::limits::{CLIENT_QUEUE_BYTES_MAX, CLIENTS_MAX};
+use crate::keeper::poll::{Interest, Poller, Source, Token, would_block};
+use crate::limits::{CLIENT_QUEUE_BYTES_MAX, CLIENT_READ_BYTES, CLIENTS_MAX, ECHOED_CHARS_MAX};
 use crate::state::Event;
-use crate::wire::{Decoder, Frame, FrameError, Kind, Request, Response, StoredFd, StoredFdKind, receive, send};
+use crate::wire::{Decoder, Frame, FrameError, KeeperRequest, Kind, Response, StoredFd, receive, send};
 
 /// Identifies the client and request that a response belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,282 +24,308 @@ pub(super) struct ReplyTo {
 impl ReplyTo {
     /// Discards the response, because client keys start at 1.
     pub(super) const DISCARD: Self = Self { client: 0, sequence: 0 };
+
+    /// Returns the key of the client that sent the request.
+    pub(super) fn client(self) -> u64 {
+        self.client
+    }
 }
 
-/// One connection.
+/// A decoded request, with the descriptors that were attached to it.
 #[derive(Debug)]
-pub(super) struct Client {
+pub(super) struct IncomingRequest {
+    pub(super) reply: ReplyTo,
+    pub(super) request: KeeperRequest,
+    pub(super) descriptors: Vec<OwnedFd>,
+}
+
+/// The listening socket and the connections that it has accepted.
+#[derive(Debug)]
+pub(super) struct Clients {
+    /// `None` until the containers have been recovered.
+    listener: Option<UnixListener>,
+    connections: HashMap<u64, Connection>,
+    last_key: u64,
+    read_buffer: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Connection {
     socket: UnixStream,
     token: Token,
     decoder: Decoder,
-    out: VecDeque<Message>,
-    out_bytes: usize,
+    outgoing: VecDeque<OutgoingFrame>,
+    /// The bytes in `outgoing` that have not been sent yet.
+    unsent_bytes: usize,
+    /// The socket is full, and the poller will report when it has room again.
     waiting_to_write: bool,
 }
 
 #[derive(Debug)]
-struct Message {
+struct OutgoingFrame {
     bytes: Vec<u8>,
     sent: usize,
     descriptors: Vec<OwnedFd>,
 }
 
-impl Keeper {
-    /// Accepts new connections.
-    pub(super) fn accept(&mut self) {
-        loop {
-            match self.listener.as_ref().map(|listener| listener.accept()) {
-                Some(Ok((socket, _))) => {
-                    if let Err(error) = self.admit(socket) {
-                        eprintln!("failed to accept a client: {error}");
-                    }
-                }
-                Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => return,
-                Some(Err(error)) => {
-                    eprintln!("accept failed: {error}");
-                    return;
-                }
-                None => return,
-            }
+impl Clients {
+    pub(super) fn new() -> Self {
+        Self {
+            listener: None,
+            connections: HashMap::new(),
+            last_key: 0,
+            read_buffer: vec![0; CLIENT_READ_BYTES],
         }
     }
 
-    fn admit(&mut self, socket: UnixStream) -> io::Result<()> {
-        if !socket_peercred(&socket)?.uid.is_root() || self.clients.len() >= CLIENTS_MAX {
-            return Err(io::ErrorKind::PermissionDenied.into());
-        }
-        socket.set_nonblocking(true)?;
-        self.next_client += 1;
-        let key = self.next_client;
-        let token = self.poller.watch(&socket, Source::Client(key))?;
-        let client = Client {
-            socket,
-            token,
-            decoder: Decoder::default(),
-            out: VecDeque::new(),
-            out_bytes: 0,
-            waiting_to_write: false,
-        };
-        self.clients.insert(key, client);
+    /// Starts accepting connections.
+    pub(super) fn listen(&mut self, poller: &mut Poller, listener: UnixListener) -> io::Result<()> {
+        poller.watch(&listener, Source::Listener)?;
+        self.listener = Some(listener);
         Ok(())
     }
 
-    /// Handles a client socket becoming readable or writable.
-    pub(super) fn client_ready(&mut self, key: u64, writable: bool) {
-        if writable {
-            self.flush(key);
-        }
-        let Some(client) = self.clients.get_mut(&key) else {
-            return;
-        };
-        match receive(&client.socket, &mut self.buffer) {
-            Ok(received) if received.bytes > 0 => {
-                if client
-                    .decoder
-                    .push(&self.buffer[..received.bytes], received.descriptors)
-                    .is_err()
-                {
-                    return self.disconnect(key);
-                }
-            }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-            _ => return self.disconnect(key),
-        }
-        while let Some(client) = self.clients.get_mut(&key) {
-            match client.decoder.next() {
-                Ok(Some(frame)) if frame.kind == Kind::Request => {
-                    let reply = ReplyTo {
-                        client: key,
-                        sequence: frame.sequence,
-                    };
-                    match serde_json::from_slice::<Request>(&frame.body) {
-                        Ok(request) => self.handle_request(reply, request, frame.descriptors),
-                        Err(error) => self.send_failure(
-                            reply,
-                            Failure::Invalid {
-                                field: "request".to_owned(),
-                                value: String::from_utf8_lossy(&frame.body).chars().take(64).collect(),
-                                remedy: error.to_string(),
-                            },
-                        ),
+    pub(super) fn listener_descriptor(&self) -> Option<RawFd> {
+        self.listener.as_ref().map(AsRawFd::as_raw_fd)
+    }
+
+    /// Returns the keys of the connected clients. This is a copy, because sending to a client can disconnect it.
+    pub(super) fn keys(&self) -> Vec<u64> {
+        self.connections.keys().copied().collect()
+    }
+
+    /// Accepts all pending connections.
+    pub(super) fn accept(&mut self, poller: &mut Poller) {
+        while let Some(listener) = &self.listener {
+            match listener.accept() {
+                Ok((socket, _)) => {
+                    if let Err(error) = self.admit(poller, socket) {
+                        eprintln!("failed to accept a client: {error}");
                     }
                 }
-                Ok(None) => return,
-                Err(FrameError::Version(_)) => {
-                    // Any frame's header carries this keeper's protocol version, so reply once before disconnecting.
-                    self.send_done(ReplyTo {
-                        client: key,
-                        sequence: 0,
-                    });
-                    return self.disconnect(key);
+                Err(error) if would_block(&error) => return,
+                Err(error) => {
+                    eprintln!("accept failed: {error}");
+                    return;
                 }
-                _ => return self.disconnect(key),
             }
         }
     }
 
-    /// Sends a response.
-    pub(super) fn send_response(&mut self, reply: ReplyTo, response: &Response, descriptors: Vec<OwnedFd>) {
-        match serde_json::to_vec(response) {
-            Ok(body) => self.queue(
-                reply.client,
-                Frame {
-                    kind: Kind::Response,
-                    sequence: reply.sequence,
-                    body,
-                    descriptors,
-                },
-            ),
-            Err(error) => eprintln!("failed to encode a response: {error}"),
+    fn admit(&mut self, poller: &mut Poller, socket: UnixStream) -> io::Result<()> {
+        let is_root = socket_peercred(&socket)?.uid.is_root();
+        if !is_root || self.connections.len() >= CLIENTS_MAX {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        socket.set_nonblocking(true)?;
+        self.last_key += 1;
+        let key = self.last_key;
+        let token = poller.watch(&socket, Source::Client(key))?;
+        let connection = Connection {
+            socket,
+            token,
+            decoder: Decoder::default(),
+            outgoing: VecDeque::new(),
+            unsent_bytes: 0,
+            waiting_to_write: false,
+        };
+        self.connections.insert(key, connection);
+        Ok(())
+    }
+
+    /// Reads once from a client's socket. Disconnects the client at the end of its stream, or after an error.
+    pub(super) fn receive(&mut self, poller: &mut Poller, key: u64) {
+        let Some(connection) = self.connections.get_mut(&key) else {
+            return;
+        };
+        let is_usable = match receive(&connection.socket, &mut self.read_buffer) {
+            Ok(received) if received.bytes == 0 => false,
+            Ok(received) => {
+                let bytes = &self.read_buffer[..received.bytes];
+                connection.decoder.push(bytes, received.descriptors).is_ok()
+            }
+            Err(error) => would_block(&error),
+        };
+        if !is_usable {
+            self.disconnect(poller, key);
         }
     }
 
-    /// Sends a failure response.
-    pub(super) fn send_failure(&mut self, reply: ReplyTo, failure: Failure) {
-        self.send_response(reply, &Response::Failed(failure), Vec::new());
+    /// Returns the next complete request that was received from a client. A request that cannot be parsed is answered
+    /// here, and a client that violates the framing is disconnected.
+    pub(super) fn next_request(&mut self, poller: &mut Poller, key: u64) -> Option<IncomingRequest> {
+        loop {
+            let frame = self.next_request_frame(poller, key)?;
+            let reply = ReplyTo {
+                client: key,
+                sequence: frame.sequence,
+            };
+            match serde_json::from_slice(&frame.body) {
+                Ok(request) => {
+                    return Some(IncomingRequest {
+                        reply,
+                        request,
+                        descriptors: frame.descriptors,
+                    });
+                }
+                Err(error) => {
+                    let body = String::from_utf8_lossy(&frame.body);
+                    let failure = Failure::Invalid {
+                        field: "request".to_owned(),
+                        value: body.chars().take(ECHOED_CHARS_MAX).collect(),
+                        remedy: error.to_string(),
+                    };
+                    self.send_response(poller, reply, &Response::Failed(failure), Vec::new());
+                }
+            }
+        }
     }
 
-    /// Sends a success response.
-    pub(super) fn send_done(&mut self, reply: ReplyTo) {
-        self.send_response(reply, &Response::Done, Vec::new());
+    fn next_request_frame(&mut self, poller: &mut Poller, key: u64) -> Option<Frame> {
+        match self.connections.get_mut(&key)?.decoder.next() {
+            Ok(None) => return None,
+            Ok(Some(frame)) if frame.kind == Kind::Request => return Some(frame),
+            Err(FrameError::Version(_)) => {
+                // Any frame's header carries this keeper's protocol version, so reply once before disconnecting.
+                let reply = ReplyTo {
+                    client: key,
+                    sequence: 0,
+                };
+                self.send_response(poller, reply, &Response::Done, Vec::new());
+            }
+            Ok(Some(_)) | Err(_) => {}
+        }
+        self.disconnect(poller, key);
+        None
+    }
+
+    pub(super) fn send_response(
+        &mut self,
+        poller: &mut Poller,
+        reply: ReplyTo,
+        response: &Response,
+        descriptors: Vec<OwnedFd>,
+    ) {
+        let body = match serde_json::to_vec(response) {
+            Ok(body) => body,
+            Err(error) => return eprintln!("failed to encode a response: {error}"),
+        };
+        let frame = Frame {
+            kind: Kind::Response,
+            sequence: reply.sequence,
+            body,
+            descriptors,
+        };
+        self.queue(poller, reply.client, frame);
     }
 
     /// Sends an event to all clients.
-    pub(super) fn broadcast(&mut self, event: &Event) {
-        match serde_json::to_vec(event) {
-            Ok(body) => {
-                for key in self.clients.keys().copied().collect::<Vec<_>>() {
-                    let (body, descriptors) = (body.clone(), Vec::new());
-                    self.queue(
-                        key,
-                        Frame {
-                            kind: Kind::Event,
-                            sequence: 0,
-                            body,
-                            descriptors,
-                        },
-                    );
-                }
-            }
-            Err(error) => eprintln!("failed to encode an event: {error}"),
-        }
-    }
-
-    /// Sends all clients duplicates of the container's terminal and stdin, which would otherwise close if the keeper
-    /// exits.
-    pub(super) fn broadcast_backup_fds(&mut self, container: &Container) {
-        for key in self.clients.keys().copied().collect::<Vec<_>>() {
-            self.send_backup_fds(key, container);
-        }
-    }
-
-    /// Sends a new client those duplicates for every container.
-    pub(super) fn send_all_backup_fds(&mut self, reply: ReplyTo) {
-        for serial in self.containers.keys().copied().collect::<Vec<_>>() {
-            self.with_container(serial, |keeper, container| {
-                keeper.send_backup_fds(reply.client, container)
-            });
-        }
-    }
-
-    fn send_backup_fds(&mut self, key: u64, container: &Container) {
-        let held = [
-            (StoredFdKind::Terminal, container.terminal()),
-            (StoredFdKind::Stdin, container.streams.stdin.as_ref()),
-        ];
-        for (what, descriptor) in held {
-            let Some(descriptor) = descriptor else { continue };
-            let stored = StoredFd {
-                id: container.record.id.clone(),
-                what,
+    pub(super) fn broadcast(&mut self, poller: &mut Poller, event: &Event) {
+        let body = match serde_json::to_vec(event) {
+            Ok(body) => body,
+            Err(error) => return eprintln!("failed to encode an event: {error}"),
+        };
+        for key in self.keys() {
+            let frame = Frame {
+                kind: Kind::Event,
+                sequence: 0,
+                body: body.clone(),
+                descriptors: Vec::new(),
             };
-            match (serde_json::to_vec(&stored), descriptor.try_clone()) {
-                (Ok(body), Ok(copy)) => {
-                    self.queue(
-                        key,
-                        Frame {
-                            kind: Kind::StoredFd,
-                            sequence: 0,
-                            body,
-                            descriptors: vec![copy],
-                        },
-                    );
-                }
-                _ => eprintln!(
-                    "failed to send a duplicate of the terminal or stdin of {}",
-                    container.record.id
-                ),
-            }
+            self.queue(poller, key, frame);
         }
     }
 
-    fn queue(&mut self, key: u64, frame: Frame) {
-        let Some(client) = self.clients.get_mut(&key) else {
+    /// Sends a client a duplicate of `descriptor`, for the client to keep open.
+    pub(super) fn send_stored_fd(&mut self, poller: &mut Poller, key: u64, stored: &StoredFd, descriptor: &OwnedFd) {
+        let (Ok(body), Ok(duplicate)) = (serde_json::to_vec(stored), descriptor.try_clone()) else {
+            eprintln!("failed to send a duplicate of the terminal or stdin of {}", stored.id);
             return;
         };
-        match frame.encode() {
-            Ok(bytes) => {
-                client.out_bytes += bytes.len();
-                client.out.push_back(Message {
-                    bytes,
-                    sent: 0,
-                    descriptors: frame.descriptors,
-                });
-                if client.out_bytes > CLIENT_QUEUE_BYTES_MAX {
-                    eprintln!("disconnecting a client that is not reading");
-                    return self.disconnect(key);
-                }
-                self.flush(key);
-            }
+        let frame = Frame {
+            kind: Kind::StoredFd,
+            sequence: 0,
+            body,
+            descriptors: vec![duplicate],
+        };
+        self.queue(poller, key, frame);
+    }
+
+    fn queue(&mut self, poller: &mut Poller, key: u64, frame: Frame) {
+        let Some(connection) = self.connections.get_mut(&key) else {
+            return;
+        };
+        let bytes = match frame.encode() {
+            Ok(bytes) => bytes,
             Err(error) => {
                 eprintln!("disconnecting a client: {error}");
-                self.disconnect(key);
+                return self.disconnect(poller, key);
             }
+        };
+        connection.unsent_bytes += bytes.len();
+        connection.outgoing.push_back(OutgoingFrame {
+            bytes,
+            sent: 0,
+            descriptors: frame.descriptors,
+        });
+        if connection.unsent_bytes > CLIENT_QUEUE_BYTES_MAX {
+            eprintln!("disconnecting a client that is not reading");
+            return self.disconnect(poller, key);
         }
+        self.flush(poller, key);
     }
 
-    fn flush(&mut self, key: u64) {
-        let Some(client) = self.clients.get_mut(&key) else {
+    /// Sends as much of a client's queue as its socket takes. Disconnects the client after an error.
+    pub(super) fn flush(&mut self, poller: &mut Poller, key: u64) {
+        let Some(connection) = self.connections.get_mut(&key) else {
             return;
         };
-        let outcome = client.flush();
-        let blocked = matches!(&outcome, Err(error) if error.kind() == io::ErrorKind::WouldBlock);
-        if outcome.is_err() && !blocked {
-            return self.disconnect(key);
-        }
-        if blocked != client.waiting_to_write {
-            client.waiting_to_write = blocked;
-            if self
-                .poller
-                .set_interest(&client.socket, client.token, true, blocked)
-                .is_err()
-            {
-                self.disconnect(key);
-            }
+        if connection.flush(poller).is_err() {
+            self.disconnect(poller, key);
         }
     }
 
-    fn disconnect(&mut self, key: u64) {
-        if let Some(client) = self.clients.remove(&key) {
-            self.poller.unwatch(&client.socket, client.token);
+    fn disconnect(&mut self, poller: &mut Poller, key: u64) {
+        if let Some(connection) = self.connections.remove(&key) {
+            poller.unwatch(&connection.socket, connection.token);
         }
     }
 }
 
-impl Client {
-    fn flush(&mut self) -> io::Result<()> {
-        while let Some(message) = self.out.front_mut() {
-            while message.sent < message.bytes.len() {
-                let with: Vec<_> = if message.sent == 0 {
-                    message.descriptors.iter().map(AsFd::as_fd).collect()
+impl Connection {
+    /// Sends what the socket takes, and watches for room for the rest.
+    fn flush(&mut self, poller: &Poller) -> io::Result<()> {
+        let is_blocked = match self.send_queued() {
+            Ok(()) => false,
+            Err(error) if would_block(&error) => true,
+            Err(error) => return Err(error),
+        };
+        if is_blocked != self.waiting_to_write {
+            self.waiting_to_write = is_blocked;
+            let interest = if is_blocked {
+                Interest::ReadAndWrite
+            } else {
+                Interest::Read
+            };
+            poller.set_interest(&self.socket, self.token, interest)?;
+        }
+        Ok(())
+    }
+
+    fn send_queued(&mut self) -> io::Result<()> {
+        while let Some(frame) = self.outgoing.front_mut() {
+            while frame.sent < frame.bytes.len() {
+                // The descriptors travel with the first byte.
+                let descriptors: Vec<_> = if frame.sent == 0 {
+                    frame.descriptors.iter().map(AsFd::as_fd).collect()
                 } else {
                     Vec::new()
                 };
-                let sent = send(&self.socket, &message.bytes[message.sent..], &with)?;
-                message.sent += sent;
-                self.out_bytes = self.out_bytes.saturating_sub(sent);
+                let sent = send(&self.socket, &frame.bytes[frame.sent..], &descriptors)?;
+                frame.sent += sent;
+                self.unsent_bytes = self.unsent_bytes.saturating_sub(sent);
             }
-            self.out.pop_front();
+            self.outgoing.pop_front();
         }
         Ok(())
     }

@@ -1,150 +1,157 @@
-//! The keeper's in-memory state for one container. An idle running container costs a few hundred bytes and about six
-//! descriptors.
+//! The keeper's in-memory state for one container, and the operations that concern only that container. An idle running
+//! container costs a few hundred bytes and about six descriptors.
+//!
+//! The event loop moves a container through its [`Phase`]s. The state of stops, pauses and the cgroup is private to
+//! this module.
 
-use std::collections::BTreeMap;
-use std::os::fd::{AsFd, OwnedFd};
-use std::time::{Duration, Instant};
+mod cgroup;
+mod freeze;
+mod signals;
+mod stdio;
 
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+
+use self::cgroup::CgroupRemoval;
+use self::freeze::FreezeState;
+use crate::clock::boot_time;
 use crate::failure::Failure;
-use crate::keeper::attach::AttachedPipe;
+use crate::keeper::base::Base;
 use crate::keeper::clients::ReplyTo;
-use crate::keeper::log::Log;
-use crate::keeper::poll::{Poller, Token};
+use crate::keeper::error::system_failure;
+use crate::keeper::handover::ContainerHandover;
+use crate::keeper::poll::{Serial, Source, Watched, WatchedFd};
 use crate::keeper::record::Record;
 use crate::keeper::spawn::ControlSocket;
+use crate::keeper::streams::Streams;
+use crate::keeper::timers::TimerKind;
 use crate::state::Termination;
+use crate::sys;
 
 #[derive(Debug)]
 pub(super) struct Container {
+    pub(super) serial: Serial,
     pub(super) record: Record,
     pub(super) phase: Phase,
-    /// The init process, until it is reaped.
+    /// The pidfd of the init process, until it is reaped.
     pub(super) process: Option<WatchedFd>,
-    /// The control socket to the init process, until it execs the command.
-    pub(super) control: Option<(ControlSocket, Token)>,
-    /// The child reported that it is about to exec.
+    /// The control socket to the init process, until it executes the command.
+    pub(super) control: Option<Watched<ControlSocket>>,
+    /// The init process reported that it is about to execute the command.
     pub(super) executing: bool,
     pub(super) streams: Streams,
-    /// Number of stop requests so far. Timers from earlier ones are ignored.
-    pub(super) stops: u64,
-    /// OOM kills already reported.
-    pub(super) oom_kills: u64,
     /// Delete requests that are waiting for the removal to finish.
     pub(super) deleting: Vec<ReplyTo>,
-    /// Pause requests that are waiting for the processes to stop, with their arrival times.
-    pub(super) pausing: Vec<(ReplyTo, Instant)>,
-    /// When the keeper ends a freeze that has a limit.
-    pub(super) frozen_until: Option<Instant>,
-    pub(super) cgroup: CgroupRemoval,
+    /// The number of OOM kills that have been reported.
+    pub(super) oom_kills: u64,
+    /// The number of stop requests so far. Timers from earlier ones are ignored.
+    stops: u64,
+    freeze: FreezeState,
+    cgroup_removal: CgroupRemoval,
 }
 
-/// Lifecycle phase of a container.
+/// Lifecycle phase of a container. "The child" is its init process, before that executes the command.
 #[derive(Debug)]
 pub(super) enum Phase {
-    /// The child is setting up the container for this request.
+    /// The child is setting up the container for a create request, which may also ask to `start` it.
     Building {
         reply: ReplyTo,
         start: bool,
     },
-    /// The child waits for `start`.
+    /// The child waits for a start request.
     Created,
-    /// The child is executing the command. If that fails and the same request created the container (`fresh`), the
-    /// container is discarded.
+    /// The child is executing the command.
     Starting {
         reply: ReplyTo,
-        fresh: bool,
+        by: StartedBy,
     },
     Running,
     /// The start failed and the child is being reaped. If `termination` is set, the container is kept as exited with
     /// that status.
     Failing {
-        reply: Option<(ReplyTo, Failure)>,
+        request: FailedRequest,
         termination: Option<Termination>,
     },
     /// The container has exited, and only its record remains.
     Exited,
-    /// Creation failed. The container is discarded once its cgroup is removed.
+    /// Creation failed. The container is discarded once its cgroup is removed. There is no request to answer if an
+    /// earlier keeper received it.
     Discarding {
-        reply: Option<(ReplyTo, Failure)>,
+        request: Option<FailedRequest>,
     },
 }
 
-/// Progress of removing a container's cgroup.
+/// The kind of request that starts a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum CgroupRemoval {
-    /// The cgroup is still in use.
-    Pending,
-    /// Removal has been attempted since this time.
-    Since(Instant),
-    Done,
+pub(super) enum StartedBy {
+    /// The request that also created the container. If the start fails, the container is discarded.
+    Create,
+    /// A request of its own. If the start fails, the container is kept as exited.
+    Start,
 }
 
-/// A descriptor that is registered with the poller.
+/// A create or start request that has failed. It is answered after the cleanup, so that the client can retry at once.
 #[derive(Debug)]
-pub(super) struct WatchedFd {
-    pub(super) descriptor: OwnedFd,
-    pub(super) token: Token,
-}
-
-impl WatchedFd {
-    /// Deregisters and closes the descriptor.
-    pub(super) fn close(self, poller: &mut Poller) {
-        poller.unwatch(&self.descriptor, self.token);
-    }
-}
-
-/// A container's stdio streams, log, attached clients and held descriptors. All are closed when it exits.
-#[derive(Debug, Default)]
-pub(super) struct Streams {
-    /// Its stdout, or the master of its terminal.
-    pub(super) stdout: Option<WatchedFd>,
-    pub(super) stderr: Option<WatchedFd>,
-    /// The writing end of its stdin.
-    pub(super) stdin: Option<OwnedFd>,
-    pub(super) log: Option<Log>,
-    /// The last write to the log failed. Only the first of a series of failures is reported.
-    pub(super) log_failing: bool,
-    /// When the container's CPU limit will have covered the work done on its output so far, as time since boot.
-    pub(super) charged_until: Duration,
-    /// The output has exceeded the CPU limit, and a timer will resume it.
-    pub(super) throttled: bool,
-    pub(super) attached: Vec<AttachedPipe>,
-    pub(super) held: BTreeMap<String, OwnedFd>,
-}
-
-impl Streams {
-    /// Returns whether the output must stay unread for now, which makes the container wait.
-    pub(super) fn is_output_paused(&self) -> bool {
-        self.throttled || self.attached.iter().any(AttachedPipe::is_full)
-    }
+pub(super) struct FailedRequest {
+    pub(super) reply: ReplyTo,
+    pub(super) failure: Failure,
 }
 
 impl Container {
-    /// Creates the state for a container with no streams or control socket.
-    pub(super) fn new(record: Record, phase: Phase, process: Option<WatchedFd>) -> Self {
+    /// Creates the state for a container with no process, streams or control socket.
+    pub(super) fn new(serial: Serial, record: Record, phase: Phase) -> Self {
         Self {
+            serial,
             record,
             phase,
-            process,
+            process: None,
             control: None,
             executing: false,
-            streams: Streams::default(),
-            stops: 0,
-            oom_kills: 0,
+            streams: Streams::new(serial),
             deleting: Vec::new(),
-            pausing: Vec::new(),
-            frozen_until: None,
-            cgroup: CgroupRemoval::Pending,
+            oom_kills: 0,
+            stops: 0,
+            freeze: FreezeState::default(),
+            cgroup_removal: CgroupRemoval::Pending,
         }
     }
 
-    /// Returns whether the container is running and its process has not been reaped.
+    /// Returns whether the container has an init process that has not been reaped.
+    pub(super) fn is_live(&self) -> bool {
+        self.process.is_some()
+    }
+
+    /// Returns whether the container has executed its command, and its init process has not been reaped.
     pub(super) fn is_running(&self) -> bool {
-        matches!(self.phase, Phase::Running) && self.process.is_some()
+        self.running_process().is_some()
+    }
+
+    fn running_process(&self) -> Option<&WatchedFd> {
+        if matches!(self.phase, Phase::Running) {
+            self.process.as_ref()
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether clients see the container. They do not while it is being created, or if that failed.
+    pub(super) fn is_listed(&self) -> bool {
+        match &self.phase {
+            Phase::Building { .. } | Phase::Discarding { .. } => false,
+            Phase::Failing { termination, .. } => termination.is_some(),
+            Phase::Created | Phase::Starting { .. } | Phase::Running | Phase::Exited => true,
+        }
+    }
+
+    /// Returns whether the cgroup is gone, and the container was deleted or its creation failed.
+    pub(super) fn can_be_forgotten(&self) -> bool {
+        let was_discarded = matches!(self.phase, Phase::Discarding { .. });
+        let was_deleted = matches!(self.phase, Phase::Exited) && !self.deleting.is_empty();
+        self.cgroup_removal == CgroupRemoval::Done && (was_discarded || was_deleted)
     }
 
     /// Returns the status as Docker names it.
-    pub(super) fn status(&self) -> &'static str {
+    fn status(&self) -> &'static str {
         match self.phase {
             Phase::Building { .. } | Phase::Created | Phase::Starting { .. } => "created",
             Phase::Running => "running",
@@ -152,7 +159,8 @@ impl Container {
         }
     }
 
-    /// Returns the error for a request that the current status does not allow.
+    /// Returns the error for a request that the current status does not allow. `request` is a past participle, such as
+    /// "started".
     pub(super) fn wrong_status(&self, request: &str) -> Failure {
         Failure::WrongStatus {
             id: self.record.id.clone(),
@@ -161,19 +169,56 @@ impl Container {
         }
     }
 
-    /// Returns the terminal master, if the container has a terminal.
-    pub(super) fn terminal(&self) -> Option<&OwnedFd> {
-        self.record
-            .terminal
-            .then_some(self.streams.stdout.as_ref())
-            .flatten()
-            .map(|watched| &watched.descriptor)
+    /// Duplicates the pidfd of a running container, for a process that joins its namespaces.
+    pub(super) fn pidfd_to_join(&self) -> Result<OwnedFd, Failure> {
+        let process = self.running_process().ok_or_else(|| self.wrong_status("joined"))?;
+        process
+            .descriptor
+            .try_clone()
+            .map_err(system_failure("duplicate a pidfd"))
     }
 
-    /// Closes the control socket to the child.
-    pub(super) fn close_control(&mut self, poller: &mut Poller) {
-        if let Some((control, token)) = self.control.take() {
-            poller.unwatch(control.as_fd(), token);
+    /// Returns the state that is not in the record, for the keeper's next program.
+    pub(super) fn handover(&self, base: &Base) -> ContainerHandover {
+        let remaining_grace = if self.stops > 0 {
+            base.timers.remaining(TimerKind::Kill(self.serial, self.stops))
+        } else {
+            None
+        };
+        ContainerHandover {
+            control: self
+                .control
+                .as_ref()
+                .map(|control| control.descriptor.as_fd().as_raw_fd()),
+            kill_at: remaining_grace.map(|grace| boot_time().saturating_add(grace)),
+            ..self.streams.handover()
         }
+    }
+
+    /// Takes over the control socket, the streams and the stop timer from the keeper's previous program.
+    pub(super) fn resume(&mut self, base: &mut Base, handover: &ContainerHandover) -> io::Result<()> {
+        if let Some(number) = handover.control {
+            let descriptor = ControlSocket::new(sys::inherit_descriptor(number)?);
+            let token = base.poller.watch(&descriptor, Source::Control(self.serial))?;
+            self.control = Some(Watched { descriptor, token });
+        }
+        if self.record.started_at.is_none() {
+            self.phase = Phase::Created;
+        } else if self.control.is_some() {
+            // The previous program may already have read the child's `Executing` report.
+            self.executing = true;
+            self.phase = Phase::Starting {
+                reply: ReplyTo::DISCARD,
+                by: StartedBy::Start,
+            };
+        }
+        self.streams.resume(&mut base.poller, handover)?;
+        if let Some(kill_at) = handover.kill_at {
+            self.stops += 1;
+            let remaining_grace = kill_at.saturating_sub(boot_time());
+            base.timers
+                .add(remaining_grace, TimerKind::Kill(self.serial, self.stops));
+        }
+        Ok(())
     }
 }

@@ -17,9 +17,9 @@ use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Resource, Rlimit, chdir, getrlimit, setrlimit, setsid};
 
 use crate::cgroup::{self, Step};
+use crate::keeper::event_loop::Keeper;
 use crate::keeper::handover::Handover;
-use crate::keeper::host::Host;
-use crate::keeper::run::Keeper;
+use crate::keeper::host::HostInfo;
 use crate::keeper::{KeepError, KeepOptions, format};
 use crate::sys::{self, Cloned, MountAttributes, SingleThread};
 
@@ -133,7 +133,7 @@ fn serve(single: SingleThread, options: &KeepOptions, ready: &mut Option<File>) 
     raise_open_files()?;
     // This fails if root lacks CAP_SYS_RESOURCE. The keeper can then be OOM-killed like any process, and is restarted.
     let _allowed = std::fs::write("/proc/self/oom_score_adj", "-999");
-    let host = Host::detect(&options.socket, &options.cgroup_parent)?;
+    let host = HostInfo::detect(&options.socket, &options.cgroup_parent)?;
     enter_own_cgroup(&host)?;
     let mut keeper = Keeper::new(single, options, host, lock.into())?;
     keeper.recover(&HashMap::new()).map_err(bad_state)?;
@@ -167,7 +167,7 @@ fn resume(single: SingleThread, options: &KeepOptions) -> Result<(), KeepError> 
     let mut keeper = Keeper::new(
         single,
         options,
-        Host::detect(&options.socket, &options.cgroup_parent)?,
+        HostInfo::detect(&options.socket, &options.cgroup_parent)?,
         lock,
     )?;
     keeper.recover(&handover.containers).map_err(bad_state)?;
@@ -238,7 +238,7 @@ fn raise_open_files() -> Result<(), KeepError> {
 }
 
 /// Leaves the launcher's cgroup, so that stopping the launcher (`systemctl stop`) does not kill the keeper.
-fn enter_own_cgroup(host: &Host) -> Result<(), KeepError> {
+fn enter_own_cgroup(host: &HostInfo) -> Result<(), KeepError> {
     let plan = host.own_cgroup().map_err(|failure| KeepError::Host {
         what: format!("create a cgroup for the keeper: {failure}"),
         source: io::ErrorKind::InvalidInput.into(),

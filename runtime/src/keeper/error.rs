@@ -1,7 +1,9 @@
-//! Fatal keeper errors.
+//! The keeper's fatal errors, and constructors for the failures with which it answers a request.
 
 use std::io;
 use std::path::PathBuf;
+
+use crate::failure::{Failure, Stage, StartFailure};
 
 /// An error that prevents the keeper from starting or makes it exit. Containers keep running in either case.
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +40,40 @@ impl KeepError {
         let what = what.into();
         move |source| Self::Host { what, source }
     }
+}
+
+/// Returns a converter from an I/O error in the keeper itself, rather than in the child, to a `Failure`.
+pub(super) fn system_failure(operation: &str) -> impl FnOnce(io::Error) -> Failure {
+    move |error| match error.raw_os_error() {
+        Some(errno) => Failure::System {
+            operation: operation.to_owned(),
+            errno,
+        },
+        None => Failure::System {
+            operation: format!("{operation}: {error}"),
+            errno: libc::EIO,
+        },
+    }
+}
+
+/// Returns a converter from the error of forking a child to a `Failure`.
+pub(super) fn clone_failure(detail: &str) -> impl FnOnce(io::Error) -> Failure {
+    move |error| {
+        Failure::Start(StartFailure {
+            stage: Stage::Clone,
+            errno: error.raw_os_error().unwrap_or(0),
+            detail: detail.to_owned(),
+        })
+    }
+}
+
+/// Returns the failure for a child that exited before its command without reporting why.
+pub(super) fn silent_exit_failure(detail: &str) -> Failure {
+    Failure::Start(StartFailure {
+        stage: Stage::Protocol,
+        errno: 0,
+        detail: detail.to_owned(),
+    })
 }
 
 #[cfg(test)]

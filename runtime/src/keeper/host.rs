@@ -6,17 +6,17 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 
 use crate::apparmor;
-use crate::cgroup::{CgroupLocation, CgroupPlan, Hierarchy};
+use crate::cgroup::{self, CgroupLocation, CgroupPlan, Hierarchy};
 use crate::clock::boot_time;
 use crate::failure::Failure;
 use crate::keeper::KeepError;
 use crate::plan::HostFacts;
 use crate::seccomp::{Arch, KernelVersion};
-use crate::spec::Resources;
+use crate::spec::{ContainerId, Resources};
 
 /// Host facts and this keeper's identifiers.
 #[derive(Debug)]
-pub(super) struct Host {
+pub(super) struct HostInfo {
     pub(super) facts: HostFacts,
     /// Changes on every boot. PIDs recorded under another boot ID are invalid.
     pub(super) boot_id: String,
@@ -26,7 +26,7 @@ pub(super) struct Host {
     pub(super) instance: String,
 }
 
-impl Host {
+impl HostInfo {
     pub(super) fn detect(socket: &Path, cgroup_parent: &str) -> Result<Self, KeepError> {
         let read = |path: &str| fs::read_to_string(path).map_err(KeepError::host(format!("read {path}")));
         let cgroups = Hierarchy::of_host().map_err(KeepError::host("detect the cgroup hierarchy"))?;
@@ -59,6 +59,23 @@ impl Host {
         )
     }
 
+    /// Moves this process to the root cgroup, and removes the keeper's own cgroup.
+    pub(super) fn remove_own_cgroup(&self) {
+        if let Ok(own) = self.own_cgroup() {
+            let removed = cgroup::enter(&self.locate("/")).and_then(|()| cgroup::remove(&own.location));
+            if let Err(error) = removed {
+                eprintln!("failed to leave the keeper's cgroup: {error}: {}", error.source);
+            }
+        }
+        // The parent stays when another keeper uses it.
+        cgroup::remove_empty(&self.locate(&self.facts.cgroup_parent));
+    }
+
+    /// Returns where a container's cgroup is unless its spec names another parent.
+    pub(super) fn default_cgroup_of(&self, id: &ContainerId) -> CgroupLocation {
+        self.locate(&format!("{}/{id}", self.facts.cgroup_parent))
+    }
+
     /// The name prefix of the cgroups of pre-forked children, for all keepers that have had this socket.
     pub(super) fn prefork_prefix(&self) -> String {
         format!("spare-{}-", self.keeper_id)
@@ -66,7 +83,8 @@ impl Host {
 
     /// Finds the existing cgroups with that prefix.
     pub(super) fn prefork_cgroups(&self) -> Vec<CgroupLocation> {
-        let (parent, prefix) = (&self.facts.cgroup_parent, self.prefork_prefix());
+        let parent = &self.facts.cgroup_parent;
+        let prefix = self.prefork_prefix();
         let mut names = BTreeSet::new();
         for (directory, _) in &self.locate(parent).directories {
             // A hierarchy without the parent has none.

@@ -5,47 +5,47 @@
 use std::time::Duration;
 
 use crate::clock::boot_time;
-use crate::keeper::container::Container;
-use crate::keeper::poll::Serial;
-use crate::keeper::run::Keeper;
-use crate::keeper::timers::TimerKind;
+use crate::keeper::base::Base;
+use crate::keeper::table::ContainerTable;
+use crate::keeper::timers::{TimerKind, Timers};
 
-impl Keeper {
-    /// Sets the lease deadline, as time since boot.
-    pub(super) fn hold_lease(&mut self, until: Duration) {
-        self.lease = until;
-        self.schedule_lease_check();
+/// The one lease that covers all leased containers. It starts out expired.
+#[derive(Debug, Default)]
+pub(super) struct Lease {
+    /// As time since boot.
+    deadline: Duration,
+}
+
+impl Lease {
+    /// Returns when the lease expires, as time since boot.
+    pub(super) fn deadline(&self) -> Duration {
+        self.deadline
+    }
+
+    /// Sets the deadline, as time since boot.
+    pub(super) fn hold_until(&mut self, timers: &mut Timers, deadline: Duration) {
+        self.deadline = deadline;
+        self.schedule_check(timers);
     }
 
     /// Schedules a check for when the lease expires, or immediately if it has.
-    pub(super) fn schedule_lease_check(&mut self) {
-        self.timers
-            .add(self.lease.saturating_sub(boot_time()), TimerKind::LeaseEnd);
+    pub(super) fn schedule_check(&self, timers: &mut Timers) {
+        timers.add(self.deadline.saturating_sub(boot_time()), TimerKind::LeaseEnd);
     }
 
-    /// Kills all leased containers unless the lease was renewed.
-    pub(super) fn enforce_lease(&mut self) {
-        if boot_time() < self.lease {
+    /// Kills all leased containers that have been started, unless the lease was renewed.
+    pub(super) fn enforce(&self, base: &mut Base, containers: &mut ContainerTable) {
+        if boot_time() < self.deadline {
             return;
         }
-        let runs = |container: &Container| {
-            container.record.leased && container.record.started_at.is_some() && container.process.is_some()
-        };
-        let expired: Vec<Serial> = self
-            .containers
-            .iter()
-            .filter(|(_, container)| runs(container))
-            .map(|(serial, _)| *serial)
-            .collect();
-        for serial in expired {
-            self.with_container(serial, |keeper, container| {
-                if let Err(failure) = keeper.kill(container) {
-                    eprintln!(
-                        "failed to kill {} after its lease expired: {failure}",
-                        container.record.id
-                    );
-                }
-            });
+        for container in containers.iter_mut() {
+            let needs_lease = container.record.leased && container.record.started_at.is_some();
+            if needs_lease && let Err(failure) = container.kill(base) {
+                eprintln!(
+                    "failed to kill {} after its lease expired: {failure}",
+                    container.record.id
+                );
+            }
         }
     }
 }

@@ -2,42 +2,43 @@
 //! them and records their exit status. It is a single thread with one epoll loop and no network access; its only input
 //! is its socket.
 //!
+//! `event_loop` owns the parts and coordinates them. Each part owns its state, and borrows `base` for the facilities
+//! that all share.
+//!
 //! State that must outlive the keeper is in its state directory (`record`), from which a new keeper recovers everything
-//! else (`recover`). Containers are unaffected when the keeper is replaced. After an upgrade, the keeper executes the
+//! else (`event_loop::recover`). Containers are unaffected when the keeper is replaced. After an upgrade, the keeper executes the
 //! new program in place (`takeover`, `handover`).
 
 mod attach;
+mod background;
+mod base;
 mod cleanup;
 mod clients;
 mod container;
-mod control;
 mod daemon;
 mod error;
+mod event_loop;
 mod exec;
 mod fifo;
 mod format;
 mod handover;
 mod held;
-mod hooks;
 mod host;
+mod launch;
 mod lease;
-mod lifecycle;
 mod log;
 mod oom;
 mod options;
-mod output;
 mod poll;
 mod prefork;
 mod record;
-mod recover;
-mod requests;
-mod run;
 mod spawn;
-mod start;
+mod streams;
+mod table;
 mod takeover;
+mod terminal;
 mod timers;
 mod unreadable;
-mod user_namespace;
 
 pub use cleanup::cleanup;
 pub use daemon::keep;

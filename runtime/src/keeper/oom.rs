@@ -4,37 +4,62 @@
 use std::fs::File;
 use std::io;
 use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::inotify;
 
-use crate::cgroup::{self, CgroupLocation, Hierarchy};
-use crate::keeper::host::Host;
+use crate::cgroup::{CgroupLocation, Hierarchy};
+use crate::keeper::host::HostInfo;
 use crate::keeper::poll::{Poller, Source};
-use crate::keeper::run::Keeper;
-use crate::keeper::timers::TimerKind;
-use crate::state::Event;
+use crate::keeper::timers::{TimerKind, Timers};
 
-/// One descriptor for all containers: an eventfd that v1's memory cgroups signal, or an inotify on v2's event files.
+/// Receives the kernel's notifications for all containers, and schedules the scans.
 #[derive(Debug)]
-pub(super) enum OomWatch {
-    V1(OwnedFd),
-    V2(OwnedFd),
+pub(super) struct OomWatch {
+    notifier: Notifier,
+    /// How many more times the OOM kill counters will be scanned. A timer is pending unless it is 0.
+    scans_due: u8,
+}
+
+#[derive(Debug)]
+enum Notifier {
+    /// The memory cgroups of v1 signal this descriptor.
+    EventFd(OwnedFd),
+    /// Watches the event files of v2.
+    Inotify(OwnedFd),
+}
+
+impl Notifier {
+    fn descriptor(&self) -> &OwnedFd {
+        match self {
+            Self::EventFd(descriptor) | Self::Inotify(descriptor) => descriptor,
+        }
+    }
+
+    /// Discards the pending notifications, if there are any.
+    fn drain(&self) {
+        let mut buffer = [MaybeUninit::uninit(); DRAIN_BYTES];
+        while let Ok((filled, _)) = rustix::io::read(self.descriptor(), &mut buffer) {
+            if filled.len() < DRAIN_BYTES {
+                break;
+            }
+        }
+    }
 }
 
 impl OomWatch {
-    pub(super) fn new(poller: &mut Poller, host: &Host) -> io::Result<Self> {
-        let watch = match host.facts.cgroups {
-            Hierarchy::V1(_) => Self::V1(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?),
-            Hierarchy::V2 { .. } => Self::V2(inotify::init(
-                inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK,
-            )?),
+    pub(super) fn new(poller: &mut Poller, host: &HostInfo) -> io::Result<Self> {
+        let notifier = match host.facts.cgroups {
+            Hierarchy::V1(_) => Notifier::EventFd(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?),
+            Hierarchy::V2 { .. } => {
+                let flags = inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK;
+                Notifier::Inotify(inotify::init(flags)?)
+            }
         };
-        let (Self::V1(descriptor) | Self::V2(descriptor)) = &watch;
-        poller.watch(descriptor, Source::Oom)?;
-        Ok(watch)
+        poller.watch(notifier.descriptor(), Source::Oom)?;
+        Ok(Self { notifier, scans_due: 0 })
     }
 
     /// Watches a cgroup until it is removed.
@@ -42,66 +67,45 @@ impl OomWatch {
         let Some(directory) = location.directory("memory") else {
             return Ok(());
         };
-        match self {
-            Self::V1(eventfd) => {
+        match &self.notifier {
+            Notifier::EventFd(eventfd) => {
                 let control = File::open(directory.join("memory.oom_control"))?;
-                let line = format!("{} {}", eventfd.as_raw_fd(), control.as_fd().as_raw_fd());
+                let line = format!("{} {}", eventfd.as_raw_fd(), control.as_raw_fd());
                 std::fs::write(directory.join("cgroup.event_control"), line)
             }
-            Self::V2(inotify) => {
+            Notifier::Inotify(inotify) => {
                 inotify::add_watch(inotify, directory.join("memory.events"), inotify::WatchFlags::MODIFY)?;
                 Ok(())
             }
         }
     }
 
-    fn drain(&self) {
-        let (Self::V1(descriptor) | Self::V2(descriptor)) = self;
-        let mut buffer = [MaybeUninit::uninit(); DRAIN_BYTES];
-        // The content is irrelevant, and it may have been drained already.
-        while matches!(rustix::io::read(descriptor, &mut buffer), Ok((taken, _)) if taken.len() == DRAIN_BYTES) {}
-    }
-}
-
-impl Keeper {
     /// Handles an OOM notification, which also fires when a watched cgroup is removed.
-    pub(super) fn oom_ready(&mut self) {
-        self.oom.drain();
-        // v1 notifies when the limit is hit, before the kill is counted, so a scan that is about to run is not enough.
-        if std::mem::replace(&mut self.oom_scans_due, 2) == 0 {
-            self.schedule_oom_scan();
+    pub(super) fn notified(&mut self, timers: &mut Timers, container_count: usize) {
+        self.notifier.drain();
+        if self.scans_due == 0 {
+            schedule_scan(timers, container_count);
         }
+        self.scans_due = SCANS_PER_NOTIFICATION;
     }
 
-    /// The delay grows with the cost of a scan, so that removing all containers takes linear time.
-    fn schedule_oom_scan(&mut self) {
-        let count = u32::try_from(self.containers.len()).unwrap_or(u32::MAX);
-        self.timers
-            .add(SCAN_DELAY + SCAN_DELAY_PER_CONTAINER * count, TimerKind::OomScan);
-    }
-
-    /// Scans the OOM kill counters of all running containers with a memory limit.
-    pub(super) fn oom_scan(&mut self) {
-        self.oom_scans_due = self.oom_scans_due.saturating_sub(1);
-        if self.oom_scans_due > 0 {
-            self.schedule_oom_scan();
-        }
-        let mut hit = Vec::new();
-        for container in self.containers.values_mut() {
-            if container.record.memory_limited && container.is_running() {
-                let kills = cgroup::oom_kills(&self.host.locate(&container.record.cgroup));
-                if kills > container.oom_kills {
-                    container.oom_kills = kills;
-                    hit.push(container.record.id.clone());
-                }
-            }
-        }
-        for id in hit {
-            self.broadcast(&Event::OomKilled { id });
+    /// Counts a scan that the caller is about to make, and schedules the next if one is due.
+    pub(super) fn count_scan(&mut self, timers: &mut Timers, container_count: usize) {
+        self.scans_due = self.scans_due.saturating_sub(1);
+        if self.scans_due > 0 {
+            schedule_scan(timers, container_count);
         }
     }
 }
 
+/// The delay grows with the cost of a scan, so that removing all containers takes linear time.
+fn schedule_scan(timers: &mut Timers, container_count: usize) {
+    let count = u32::try_from(container_count).unwrap_or(u32::MAX);
+    timers.add(SCAN_DELAY + SCAN_DELAY_PER_CONTAINER * count, TimerKind::OomScan);
+}
+
+/// v1 notifies when the limit is hit, before the kill is counted, so a scan that is about to run is not enough.
+const SCANS_PER_NOTIFICATION: u8 = 2;
 const SCAN_DELAY: Duration = Duration::from_millis(20);
 /// About fifty times as long as reading one counter takes.
 const SCAN_DELAY_PER_CONTAINER: Duration = Duration::from_millis(1);

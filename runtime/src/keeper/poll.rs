@@ -27,8 +27,8 @@ pub(super) enum Source {
     ExecExit(u64),
     ExecControl(u64),
     Prefork(u64),
-    /// The pidfd of an `InheritedChild`, by process ID.
-    InheritedChild(u32),
+    /// The pidfd of a background child, by process ID.
+    BackgroundChild(u32),
     Oom,
 }
 
@@ -42,6 +42,31 @@ pub(super) enum Stream {
 /// Identifies an epoll registration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Token(u64);
+
+/// A descriptor that is registered with the poller.
+#[derive(Debug)]
+pub(super) struct Watched<T> {
+    pub(super) descriptor: T,
+    pub(super) token: Token,
+}
+
+pub(super) type WatchedFd = Watched<OwnedFd>;
+
+impl<T: AsFd> Watched<T> {
+    /// Deregisters and closes the descriptor.
+    pub(super) fn close(self, poller: &mut Poller) {
+        poller.unwatch(&self.descriptor, self.token);
+    }
+}
+
+/// What the poller reports about a descriptor. It always reports a hangup.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Interest {
+    HangupOnly,
+    Read,
+    Write,
+    ReadAndWrite,
+}
 
 /// The epoll instance. Tokens are never reused, so a stale event for a removed source is dropped.
 #[derive(Debug)]
@@ -88,27 +113,24 @@ impl Poller {
         Ok(Token(token))
     }
 
-    /// Sets whether readability and writability are reported.
-    pub(super) fn set_interest(&self, descriptor: impl AsFd, token: Token, read: bool, write: bool) -> io::Result<()> {
-        let mut flags = EventFlags::empty();
-        flags.set(EventFlags::IN, read);
-        flags.set(EventFlags::OUT, write);
-        Ok(epoll::modify(
-            &self.epoll,
-            descriptor,
-            EventData::new_u64(token.0),
-            flags,
-        )?)
+    pub(super) fn set_interest(&self, descriptor: impl AsFd, token: Token, interest: Interest) -> io::Result<()> {
+        let flags = match interest {
+            Interest::HangupOnly => EventFlags::empty(),
+            Interest::Read => EventFlags::IN,
+            Interest::Write => EventFlags::OUT,
+            Interest::ReadAndWrite => EventFlags::IN | EventFlags::OUT,
+        };
+        self.modify(descriptor, token, flags)
     }
 
     /// Stops reporting a descriptor until the next `set_interest`. A hangup cannot be masked, and is reported once.
     pub(super) fn suspend(&self, descriptor: impl AsFd, token: Token) -> io::Result<()> {
-        Ok(epoll::modify(
-            &self.epoll,
-            descriptor,
-            EventData::new_u64(token.0),
-            EventFlags::ONESHOT,
-        )?)
+        self.modify(descriptor, token, EventFlags::ONESHOT)
+    }
+
+    fn modify(&self, descriptor: impl AsFd, token: Token, flags: EventFlags) -> io::Result<()> {
+        let data = EventData::new_u64(token.0);
+        Ok(epoll::modify(&self.epoll, descriptor, data, flags)?)
     }
 
     /// Deregisters a descriptor. Call this before closing it, because a duplicate in another process would keep it
@@ -134,7 +156,8 @@ impl Poller {
         Ok(events
             .into_iter()
             .filter_map(|event| {
-                let (data, flags) = (event.data, event.flags);
+                // The struct is packed, so its fields are copied out.
+                let epoll::Event { data, flags, .. } = event;
                 Some(Ready {
                     source: *sources.get(&data.u64())?,
                     writable: flags.contains(EventFlags::OUT),
@@ -143,6 +166,10 @@ impl Poller {
             })
             .collect())
     }
+}
+
+pub(super) fn would_block(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::WouldBlock
 }
 
 const EVENTS_PER_WAIT: usize = 128;

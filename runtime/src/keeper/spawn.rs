@@ -10,7 +10,8 @@ use rustix::process::{WaitId, WaitIdOptions, waitid};
 use crate::init_process::{FromChild, PreforkCgroup, ToChild, child_main};
 use crate::limits::TASK_TIMEOUT;
 use crate::signal::Signal;
-use crate::sys::{self, Cloned, SingleThread};
+use crate::state::Termination;
+use crate::sys::{self, Cloned, SingleThread, WaitStatus};
 use crate::wire::{Decoder, Frame, Kind, receive, send};
 
 /// A child that has not executed its command yet.
@@ -60,6 +61,28 @@ pub(super) fn kill_and_reap(child: Child) {
     }
 }
 
+pub(super) fn to_termination(status: WaitStatus) -> Termination {
+    match status {
+        WaitStatus::Exited(code) => Termination::Code(code as u8),
+        WaitStatus::Killed(number) => Signal::from_number(number).map_or(Termination::Unknown, Termination::Signal),
+    }
+}
+
+/// What one read from a control socket has yielded.
+#[derive(Debug)]
+pub(super) struct ControlInput {
+    pub(super) reports: Vec<ChildReport>,
+    /// No more reports will follow, because the child has executed its command or exited.
+    pub(super) is_closed: bool,
+}
+
+/// A message from a child, and the descriptor that was attached to it.
+#[derive(Debug)]
+pub(super) struct ChildReport {
+    pub(super) message: FromChild,
+    pub(super) descriptor: Option<OwnedFd>,
+}
+
 /// The keeper's end of the control socket to a child. Reads never block.
 #[derive(Debug)]
 pub(super) struct ControlSocket {
@@ -94,8 +117,8 @@ impl ControlSocket {
         let bytes = frame.encode_with(descriptors.len()).map_err(io::Error::other)?;
         let mut sent = 0;
         while sent < bytes.len() {
-            let with = if sent == 0 { descriptors } else { &[] };
-            match send(&self.socket, &bytes[sent..], with) {
+            let attached = if sent == 0 { descriptors } else { &[] };
+            match send(&self.socket, &bytes[sent..], attached) {
                 Ok(more) => sent += more,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.wait_until_writable()?,
                 Err(error) => return Err(error),
@@ -115,33 +138,35 @@ impl ControlSocket {
         }
     }
 
-    /// Returns the messages received so far and whether the socket is still open.
-    pub(super) fn read(&mut self) -> (Vec<(FromChild, Option<OwnedFd>)>, bool) {
-        let mut messages = Vec::new();
-        let mut buffer = [0; READ_BYTES];
-        let open = loop {
-            match receive(&self.socket, &mut buffer) {
-                Ok(received) if received.bytes == 0 => break false,
-                Ok(received) => {
-                    if self
-                        .decoder
-                        .push(&buffer[..received.bytes], received.descriptors)
-                        .is_err()
-                    {
-                        break false;
-                    }
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break true,
-                // The child exited with unread data. Treat that as EOF.
-                Err(_) => break false,
-            }
-        };
+    /// Returns the reports that have arrived since the last call.
+    pub(super) fn read(&mut self) -> ControlInput {
+        let is_closed = !self.receive_available();
+        let mut reports = Vec::new();
         while let Ok(Some(frame)) = self.decoder.next() {
             if let Ok(message) = serde_json::from_slice(&frame.body) {
-                messages.push((message, frame.descriptors.into_iter().next()));
+                let descriptor = frame.descriptors.into_iter().next();
+                reports.push(ChildReport { message, descriptor });
             }
         }
-        (messages, open)
+        ControlInput { reports, is_closed }
+    }
+
+    /// Moves all available bytes into the decoder. Returns whether the socket is still open.
+    fn receive_available(&mut self) -> bool {
+        let mut buffer = [0; READ_BYTES];
+        loop {
+            let received = match receive(&self.socket, &mut buffer) {
+                Ok(received) if received.bytes == 0 => return false,
+                Ok(received) => received,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return true,
+                // The child exited with unread data. Treat that as EOF.
+                Err(_) => return false,
+            };
+            let pushed = self.decoder.push(&buffer[..received.bytes], received.descriptors);
+            if pushed.is_err() {
+                return false;
+            }
+        }
     }
 }
 

@@ -46,7 +46,12 @@ pub fn take_over(options: &TakeoverOptions) -> Result<bool, KeepError> {
     })?;
     check_records(&keeper, directory)?;
     let program = Program::new(pid).map_err(KeepError::host("prepare the new program"))?;
-    if options.ptrace || !request_handover(&keeper, &program)? {
+    let handed_over = if options.ptrace {
+        false
+    } else {
+        request_handover(&keeper, &program)?
+    };
+    if !handed_over {
         version1::take_over(pid, directory, &keeper.terminals(), &program)?;
     }
     if runs_this_program(pid)? {
@@ -91,17 +96,15 @@ fn check_records(keeper: &Keeper, directory: &Path) -> Result<(), KeepError> {
     let (_, unreadable) = records
         .read_all()
         .map_err(KeepError::host(format!("read {}", directory.display())))?;
-    let lost = unreadable.iter().find(|record| {
-        listed.iter().any(|state| record.id().as_ref() == Some(&state.id))
-            && known.iter().all(|known| known.path != record.path)
-    });
-    lost.map_or(Ok(()), |record| {
-        Err(takeover_error(format!(
-            "cannot read {}: {}",
-            record.path.display(),
-            record.reason
-        )))
-    })
+    for record in &unreadable {
+        let is_supervised = listed.iter().any(|state| record.id().as_ref() == Some(&state.id));
+        let is_unreadable_for_keeper = known.iter().any(|known| known.path == record.path);
+        if is_supervised && !is_unreadable_for_keeper {
+            let reason = format!("cannot read {}: {}", record.path.display(), record.reason);
+            return Err(takeover_error(reason));
+        }
+    }
+    Ok(())
 }
 
 impl Program {

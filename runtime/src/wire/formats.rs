@@ -4,7 +4,7 @@ use std::fs::File;
 
 use shoal_format_tests::{Json, messages};
 
-use super::{Decoder, Kind, Request, Response, StoredFd};
+use super::{Decoder, KeeperRequest, Kind, Response, StoredFd};
 use crate::state::Event;
 
 /// Returns the bodies of the recorded frames with this label, which must all be of this kind.
@@ -27,7 +27,7 @@ fn bodies(label: &str, kind: Kind) -> Vec<Vec<u8>> {
 
 #[test]
 fn samples() {
-    Json.check_samples::<Request>("keeper-request");
+    Json.check_samples::<KeeperRequest>("keeper-request");
     Json.check_samples::<Response>("keeper-response");
     Json.check_samples::<Event>("keeper-event");
     Json.check_samples::<StoredFd>("keeper-hold");
@@ -35,14 +35,14 @@ fn samples() {
 
 #[test]
 fn recorded_frames() {
-    let requests: Vec<Request> = bodies("request", Kind::Request)
+    let requests: Vec<KeeperRequest> = bodies("request", Kind::Request)
         .iter()
         .map(|body| Json.round_trip(body))
         .collect();
     assert!(
         requests
             .iter()
-            .any(|it| matches!(it, Request::Create { spec, .. } if spec.process.args == ["/app", "3"]))
+            .any(|it| matches!(it, KeeperRequest::Create { spec, .. } if spec.process.args == ["/app", "3"]))
     );
     let responses: Vec<Response> = bodies("response", Kind::Response)
         .iter()

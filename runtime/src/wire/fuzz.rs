@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Decoder, Frame, Kind, Request, Response, StoredFd};
+use super::{Decoder, Frame, KeeperRequest, Kind, Response, StoredFd};
 use crate::state::Event;
 
 /// Decodes a stream that arrives in `pieces`, up to its first malformed frame. Returns each frame with its message
@@ -32,7 +32,7 @@ pub fn reencode_frames<'a>(
 
 fn reencode(frame: Frame) -> Option<Vec<u8>> {
     let body = match frame.kind {
-        Kind::Request => reencode_body::<Request>(&frame.body),
+        Kind::Request => reencode_body::<KeeperRequest>(&frame.body),
         Kind::Response => reencode_body::<Response>(&frame.body),
         Kind::Event => reencode_body::<Event>(&frame.body),
         Kind::StoredFd => reencode_body::<StoredFd>(&frame.body),

@@ -13,7 +13,7 @@ pub(crate) const PROTOCOL_VERSION: u8 = 1;
 /// A request from a client.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Request {
+pub(crate) enum KeeperRequest {
     /// Requests a `Welcome`, and a `StoredFd` for every terminal and stdin.
     Hello,
     /// Creates a container, and also starts it if `start` is set.

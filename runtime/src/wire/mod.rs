@@ -7,7 +7,7 @@ mod message;
 mod socket;
 
 pub(crate) use frame::{Decoder, Frame, FrameError, Kind};
-pub(crate) use message::{PROTOCOL_VERSION, Request, Response, StoredFd, StoredFdKind, Streams, Welcome};
+pub(crate) use message::{KeeperRequest, PROTOCOL_VERSION, Response, StoredFd, StoredFdKind, Streams, Welcome};
 pub(crate) use socket::{listener_pid, receive, send, send_all};
 
 #[cfg(test)]
