@@ -27,6 +27,6 @@ mod wire;
 
 pub use cgroup::meter;
 pub use init_process::resolve_user;
-pub use sys::make_read_only;
+pub use sys::{FileSystemIds, make_read_only, session_of};
 #[doc(hidden)]
 pub use wire::fuzz::reencode_frames;

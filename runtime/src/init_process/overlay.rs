@@ -67,13 +67,10 @@ impl Overlay<'_> {
 
     pub(super) fn detached(&self) -> rustix::io::Result<OwnedFd> {
         // Before Linux 6.5, each failed attempt would also write an error to the kernel's log.
-        let names = nix::sys::utsname::uname().map_err(|_| Errno::NOSYS)?;
+        let names = rustix::system::uname();
         let release = names.release().to_string_lossy();
-        if release
-            .split(['.', '-'])
-            .map_while(|number| number.parse::<u32>().ok())
-            .lt([6, 5])
-        {
+        let version = release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok());
+        if version.lt([6, 5]) {
             return Err(Errno::NOSYS);
         }
         let fs = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?;

@@ -4,9 +4,9 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout};
 use rustix::fs::{CWD, FileType, Gid, Mode, OFlags, Uid, fchown, fstat, makedev, mknodat, openat};
 use rustix::io::Errno;
+use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 
 use crate::failure::{Stage, StartFailure};
 use crate::init_process::detached::new_mount;
@@ -30,20 +30,32 @@ pub(super) fn install(present: [bool; 3], descriptors: &mut impl Iterator<Item =
 /// Replaces the streams that are the host's `/dev/null`, whose mode and owner the container's root could change through
 /// them. In a user namespace it cannot, so this is not needed there.
 pub(super) fn reopen_null(root: &Root) -> Result<(), StartFailure> {
-    let reopen = || -> io::Result<()> {
-        let found = [is_null(io::stdin()), is_null(io::stdout()), is_null(io::stderr())];
-        if !found.contains(&true) {
-            return Ok(());
-        }
-        let own = root.open_no_symlinks(Path::new("/dev/null"), OFlags::RDWR | OFlags::NONBLOCK | OFlags::NOCTTY);
-        let null = own.ok().filter(|own| is_null(own)).map_or_else(new_null, Ok)?;
-        rustix::fs::fcntl_setfl(&null, OFlags::empty())?;
-        for (found, install) in found.into_iter().zip([dup2_stdin, dup2_stdout, dup2_stderr]) {
-            found.then(|| install(&null)).transpose()?;
-        }
-        Ok(())
+    replace_null_streams(root).at(Stage::Terminal, || "reopening /dev/null".to_owned())
+}
+
+fn replace_null_streams(root: &Root) -> io::Result<()> {
+    let stdin_is_null = is_null(io::stdin());
+    let stdout_is_null = is_null(io::stdout());
+    let stderr_is_null = is_null(io::stderr());
+    if !(stdin_is_null || stdout_is_null || stderr_is_null) {
+        return Ok(());
+    }
+    let in_container = root.open_no_symlinks(Path::new("/dev/null"), OFlags::RDWR | OFlags::NONBLOCK | OFlags::NOCTTY);
+    let null = match in_container.ok().filter(|file| is_null(file)) {
+        Some(null) => null,
+        None => new_null()?,
     };
-    reopen().at(Stage::Terminal, || "reopening /dev/null".to_owned())
+    rustix::fs::fcntl_setfl(&null, OFlags::empty())?;
+    if stdin_is_null {
+        dup2_stdin(&null)?;
+    }
+    if stdout_is_null {
+        dup2_stdout(&null)?;
+    }
+    if stderr_is_null {
+        dup2_stderr(&null)?;
+    }
+    Ok(())
 }
 
 /// Opens a null device that has no path, for a container whose own is missing or has been replaced.
@@ -75,13 +87,13 @@ pub(super) fn install_terminal(peer: &OwnedFd, uid: u32) -> Result<(), StartFail
 /// are the host's files.
 pub(super) fn chown_pipes(uid: u32, gid: Option<u32>) -> Result<(), StartFailure> {
     let (stdin, stdout, stderr) = (io::stdin(), io::stdout(), io::stderr());
-    let is_pipe =
-        |stream: &BorrowedFd<'_>| fstat(stream).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_fifo());
-    let streams = [stdin.as_fd(), stdout.as_fd(), stderr.as_fd()];
-    streams
-        .into_iter()
-        .filter(is_pipe)
-        .try_for_each(|pipe| chown(pipe, uid, gid))
+    for stream in [stdin.as_fd(), stdout.as_fd(), stderr.as_fd()] {
+        let is_pipe = fstat(stream).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_fifo());
+        if is_pipe {
+            chown(stream, uid, gid)?;
+        }
+    }
+    Ok(())
 }
 
 fn chown(stream: BorrowedFd<'_>, uid: u32, gid: Option<u32>) -> Result<(), StartFailure> {
@@ -93,10 +105,8 @@ fn chown(stream: BorrowedFd<'_>, uid: u32, gid: Option<u32>) -> Result<(), Start
 }
 
 fn replace(stdin: &OwnedFd, stdout: &OwnedFd, stderr: &OwnedFd) -> Result<(), StartFailure> {
-    let outcome = dup2_stdin(stdin)
+    dup2_stdin(stdin)
         .and_then(|()| dup2_stdout(stdout))
-        .and_then(|()| dup2_stderr(stderr));
-    outcome
-        .map_err(io::Error::from)
+        .and_then(|()| dup2_stderr(stderr))
         .at(Stage::Terminal, || "installing stdin, stdout and stderr".to_owned())
 }

@@ -7,14 +7,13 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 
 use crate::init_process::credentials::raise_effective;
 use crate::init_process::detached::{attach, clone_mount, has_magic};
 use crate::plan::id_map;
 use crate::spec::{IdMappings, UserNamespace};
-use crate::sys::{self, Cloned, SingleThread};
+use crate::sys::{self, Cloned, FileSystemIds, SingleThread};
 
 /// The user namespace through which a container sees the IDs of its layers.
 #[derive(Debug, Clone, Copy)]
@@ -28,13 +27,10 @@ impl Remap<'_> {
     /// Runs `work` with the host's privileges, but creating files as the namespace's root. The host's root has no ID
     /// on an ID-mapped mount, and overlayfs keeps the credentials that it was mounted with.
     pub(super) fn as_root<T>(self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        let (uid, gid) = (
-            setfsuid(Uid::from_raw(self.root.0)),
-            setfsgid(Gid::from_raw(self.root.1)),
-        );
+        let (uid, gid) = self.root;
+        let previous = FileSystemIds { uid, gid }.assume();
         let outcome = raise_effective().map_err(io::Error::from).and_then(|()| work());
-        setfsuid(uid);
-        setfsgid(gid);
+        previous.assume();
         outcome
     }
 }
@@ -90,9 +86,10 @@ pub(super) fn with_helper<T>(
     let (mut ours, mut theirs) = UnixStream::pair()?;
     let Cloned::Parent { pidfd, .. } = sys::clone_process(single, 0, None)? else {
         drop(ours);
-        let errno = enter()
-            .err()
-            .map_or(0, |error| error.raw_os_error().unwrap_or(libc::EIO));
+        let errno = match enter() {
+            Ok(()) => 0,
+            Err(error) => error.raw_os_error().unwrap_or(libc::EIO),
+        };
         // The read returns when the parent closes its end.
         let _closed = theirs
             .write_all(&errno.to_ne_bytes())

@@ -4,15 +4,13 @@
 use std::io;
 use std::os::fd::OwnedFd;
 
-use nix::sys::signal::SigSet;
-use nix::sys::signalfd::{SfdFlags, SignalFd};
 use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::init_process::Launched;
 use crate::oci::error::{Context, Result};
 use crate::oci::terminal::Relay;
 use crate::signal::Signal;
-use crate::sys::{self, WaitStatus};
+use crate::sys::{self, SignalFd, WaitStatus};
 
 #[derive(Debug)]
 pub(super) struct Foreground {
@@ -24,7 +22,7 @@ impl Foreground {
     /// Blocks all signals for the rest of this program. Call it before the process starts, so that it misses none.
     pub(super) fn new(master: Option<OwnedFd>) -> Result<Self> {
         sys::block_signals().context("block signals")?;
-        let signals = SignalFd::with_flags(&SigSet::all(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK);
+        let signals = SignalFd::new();
         let terminal = master.map(Relay::new).transpose().context("set up the terminal")?;
         Ok(Self {
             signals: signals.context("create a signalfd")?,
@@ -52,8 +50,8 @@ impl Foreground {
             ];
             watched.extend(self.terminal.iter().flat_map(Relay::watched));
             rustix::io::retry_on_intr(|| poll(&mut watched, None))?;
-            while let Some(received) = self.signals.read_signal()? {
-                self.forward(process, received.ssi_signo.cast_signed());
+            while let Some(number) = self.signals.take_pending()? {
+                self.forward(process, number);
             }
             while let Some((pid, status)) = sys::reap_any() {
                 if pid == process.pid {
@@ -70,8 +68,12 @@ impl Foreground {
         match (number, &self.terminal) {
             (libc::SIGCHLD | libc::SIGPIPE, _) => {}
             (libc::SIGWINCH, Some(terminal)) => terminal.resize(),
-            // The process may just have exited.
-            _ => drop(Signal::from_number(number).map(|signal| sys::send_signal(&process.pidfd, signal))),
+            _ => {
+                if let Ok(signal) = Signal::from_number(number) {
+                    // The process may just have exited.
+                    let _sent = sys::send_signal(&process.pidfd, signal);
+                }
+            }
         }
     }
 }

@@ -29,8 +29,7 @@ pub(super) fn run_read_only(single: &SingleThread) -> io::Result<()> {
     let arguments: Vec<CString> = std::env::args_os().map(c_string).collect::<Result<_, _>>()?;
     let variable = |(name, value): (OsString, OsString)| c_string([name, "=".into(), value].into_iter().collect());
     let environment: Vec<CString> = std::env::vars_os().map(variable).collect::<Result<_, _>>()?;
-    let Err(errno) = nix::unistd::fexecve(&mount, &arguments, &environment);
-    Err(errno.into())
+    Err(sys::execute_file(&mount, &arguments, &environment))
 }
 
 const PROGRAM: &str = "/proc/self/exe";

@@ -1,7 +1,7 @@
 //! Process system calls: clone, namespaces, signals, wait and exec.
 #![expect(unsafe_code, reason = "raw system calls; each block says why it is sound")]
 
-use std::ffi::CStr;
+use std::ffi::{CStr, CString};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 
@@ -208,17 +208,25 @@ pub(crate) fn exit_now(code: i32) -> ! {
 
 /// Calls execve(2), which returns only on failure.
 pub(crate) fn execute(path: &CStr, arguments: &[&CStr], environment: &[&CStr]) -> io::Error {
-    let pointers = |strings: &[&CStr]| -> Vec<*const libc::c_char> {
-        strings
-            .iter()
-            .map(|string| string.as_ptr())
-            .chain(std::iter::once(std::ptr::null()))
-            .collect()
-    };
-    let (arguments, environment) = (pointers(arguments), pointers(environment));
+    let arguments = null_terminated(arguments);
+    let environment = null_terminated(environment);
     // SAFETY: both arrays end with a null pointer, and they and their strings outlive the call.
     unsafe { libc::execve(path.as_ptr(), arguments.as_ptr(), environment.as_ptr()) };
     io::Error::last_os_error()
+}
+
+/// Like [`execute`], for an open file; see fexecve(3).
+pub(crate) fn execute_file(program: impl AsFd, arguments: &[CString], environment: &[CString]) -> io::Error {
+    let arguments = null_terminated(arguments);
+    let environment = null_terminated(environment);
+    // SAFETY: as in `execute`.
+    unsafe { libc::fexecve(program.as_fd().as_raw_fd(), arguments.as_ptr(), environment.as_ptr()) };
+    io::Error::last_os_error()
+}
+
+fn null_terminated(strings: &[impl AsRef<CStr>]) -> Vec<*const libc::c_char> {
+    let pointers = strings.iter().map(|string| string.as_ref().as_ptr());
+    pointers.chain([std::ptr::null()]).collect()
 }
 
 /// Resets every signal to its default disposition, so that containers do not inherit the dispositions that the keeper

@@ -6,12 +6,12 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use nix::sys::socket::{getsockopt, sockopt};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
 };
 
 use crate::limits::MESSAGE_DESCRIPTORS_MAX;
+use crate::sys::peer_pid;
 
 /// The result of one read.
 #[derive(Debug)]
@@ -72,6 +72,6 @@ pub(crate) fn send_all(socket: impl AsFd, bytes: &[u8], descriptors: &[BorrowedF
 
 /// Returns the process that listens on a socket, or `None` if there is none in this PID namespace.
 pub(crate) fn listener_pid(socket: &Path) -> Option<u32> {
-    let peer = getsockopt(&UnixStream::connect(socket).ok()?, sockopt::PeerCredentials).ok()?;
-    u32::try_from(peer.pid()).ok().filter(|pid| *pid != 0)
+    let connection = UnixStream::connect(socket).ok()?;
+    peer_pid(&connection).ok().filter(|pid| *pid != 0)
 }

@@ -6,6 +6,7 @@ use std::mem::MaybeUninit;
 use std::os::unix::net::UnixListener;
 
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr};
 use serde_json::json;
 
@@ -74,9 +75,12 @@ fn the_console_socket_is_ignored_without_a_terminal() {
 fn a_foreground_terminal_has_the_callers_size_and_restores_its_mode() {
     let mut bundle = Bundle::new("touch /tmp/ready; read x; echo $x $(stty size); exit 4");
     bundle.config["process"]["terminal"] = json!(true);
-    let own = nix::pty::openpty(None, None).unwrap();
+    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY;
+    let master = openpt(flags).unwrap();
+    unlockpt(&master).unwrap();
+    let peer = ioctl_tiocgptpeer(&master, flags).unwrap();
     rustix::termios::tcsetwinsize(
-        &own.master,
+        &master,
         Winsize {
             ws_row: 33,
             ws_col: 44,
@@ -85,16 +89,16 @@ fn a_foreground_terminal_has_the_callers_size_and_restores_its_mode() {
         },
     )
     .unwrap();
-    let is_raw = || !tcgetattr(&own.slave).unwrap().local_modes.contains(LocalModes::ICANON);
+    let is_raw = || !tcgetattr(&peer).unwrap().local_modes.contains(LocalModes::ICANON);
     let running = Running::start(
         bundle
             .command_after("")
             .args(["run", "box"])
-            .stdin(own.slave.try_clone().unwrap()),
+            .stdin(peer.try_clone().unwrap()),
     );
     bundle.wait_file("ready");
     assert!(is_raw());
-    rustix::io::write(&own.master, b"hello\r").unwrap();
+    rustix::io::write(&master, b"hello\r").unwrap();
     let outcome = running.finish();
     assert_eq!(
         (outcome.code, outcome.out.as_str(), is_raw()),

@@ -4,13 +4,13 @@ use std::os::fd::AsFd;
 use std::panic::resume_unwind;
 use std::{io, thread};
 
-use nix::sched::{CloneFlags, setns, unshare};
 use rustix::mount::{MountPropagationFlags, mount_change};
+use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
 /// Runs `work` in a private copy of this mount namespace. Its mounts are invisible to others and cannot outlive it.
 pub fn in_private_namespace<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     on_thread(|| {
-        unshare(CloneFlags::CLONE_NEWNS)?;
+        unshare(UnshareFlags::NEWNS)?;
         mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
         work()
     })
@@ -22,10 +22,18 @@ pub fn in_namespace<T: Send>(
     work: impl FnOnce() -> io::Result<T> + Send,
 ) -> io::Result<T> {
     on_thread(move || {
-        unshare(CloneFlags::CLONE_FS)?;
-        setns(namespace, CloneFlags::CLONE_NEWNS)?;
+        unshare(UnshareFlags::FS)?;
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Mount))?;
         work()
     })
+}
+
+#[expect(
+    deprecated,
+    reason = "the replacement is unsafe because of `CLONE_FILES`, which is not passed here"
+)]
+fn unshare(flags: UnshareFlags) -> rustix::io::Result<()> {
+    rustix::thread::unshare(flags)
 }
 
 fn on_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {

@@ -12,7 +12,6 @@ use std::{fmt, io};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use nix::unistd::{Pid, getsid};
 use rand::Rng;
 use shoal_runtime::client::{ExecHandle, Keeper, KeeperError, Stdio};
 use shoal_runtime::failure::Failure;
@@ -276,11 +275,11 @@ impl Execs {
             .run(&container.to_owned(), move |id| list_processes(id, pid))
             .await?;
         all.retain(|process| process.state != 'Z');
-        let is_member = |pid: &u32| getsid(Some(Pid::from_raw(pid.cast_signed()))) == Ok(Pid::from_raw(leader));
+        let is_member = |pid: &u32| shoal_runtime::session_of(*pid).is_ok_and(|session| session == leader);
         let mut found: BTreeSet<u32> = all.iter().map(|process| process.pid).filter(is_member).collect();
         while let Some(child) = all
             .iter()
-            .find(|it| found.contains(&it.parent) && !found.contains(&it.pid))
+            .find(|process| found.contains(&process.parent) && !found.contains(&process.pid))
         {
             found.insert(child.pid);
         }

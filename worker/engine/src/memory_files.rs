@@ -3,13 +3,14 @@
 //! Each file is bind-mounted into the container separately. The tmpfs survives a restart of the daemon, and is
 //! unmounted when the container exits.
 
+use std::ffi::CString;
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use nix::errno::Errno;
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use rustix::io::Errno;
+use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount};
 use shoal_runtime::spec as runtime;
 
 use crate::user_namespace::host_owner;
@@ -33,16 +34,15 @@ pub(crate) fn mount_files(
         let owner = host_owner(mappings, file.uid, file.gid)?;
         write(&path, file, owner).map_err(|error| ContainerError::file("write", path, error))?;
     }
-    let read_only = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | FLAGS;
-    mount(None::<&str>, dir, None::<&str>, read_only, None::<&str>)
+    mount_remount(dir, MountFlags::RDONLY | FLAGS, "")
         .map_err(|error| ContainerError::file("remount read-only", dir, error.into()))
 }
 
 /// Detaches the tmpfs. The kernel frees it when no container has any of its files mounted.
 pub(crate) fn unmount_files(dir: &Path) -> Result<(), ContainerError> {
-    match umount2(dir, MntFlags::MNT_DETACH) {
+    match rustix::mount::unmount(dir, UnmountFlags::DETACH) {
         // The path is not a mount point, or does not exist.
-        Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => {}
+        Ok(()) | Err(Errno::INVAL | Errno::NOENT) => {}
         Err(error) => return Err(ContainerError::file("unmount", dir, error.into())),
     }
     match fs::remove_dir(dir) {
@@ -64,13 +64,16 @@ pub(crate) fn file_mounts(dir: &Path, files: &[MemoryFile]) -> Vec<runtime::Moun
 }
 
 /// Uses `noswap` if the kernel supports it (Linux 6.4), so that the files never reach a disk.
-fn mount_memory(dir: &Path, files: &[MemoryFile]) -> nix::Result<()> {
+fn mount_memory(dir: &Path, files: &[MemoryFile]) -> rustix::io::Result<()> {
     let bytes: usize = files.iter().map(|file| file.data.len().next_multiple_of(PAGE)).sum();
     // The root directory is one more inode.
     let size = format!("mode=0700,size={},nr_inodes={}", bytes + PAGE, files.len() + 1);
-    let attempt = |options: &str| mount(Some("tmpfs"), dir, Some("tmpfs"), FLAGS, Some(options));
+    let attempt = |options: &str| {
+        let options = CString::new(options).map_err(|_| Errno::INVAL)?;
+        mount("tmpfs", dir, "tmpfs", FLAGS, options.as_c_str())
+    };
     match attempt(&format!("{size},noswap")) {
-        Err(Errno::EINVAL) => attempt(&size),
+        Err(Errno::INVAL) => attempt(&size),
         outcome => outcome,
     }
 }
@@ -88,7 +91,7 @@ fn host_path(dir: &Path, number: usize) -> PathBuf {
 }
 
 /// Without `noexec`, because a file may be a script that the container runs.
-const FLAGS: MsFlags = MsFlags::MS_NODEV.union(MsFlags::MS_NOSUID);
+const FLAGS: MountFlags = MountFlags::NODEV.union(MountFlags::NOSUID);
 
 /// The largest page size. A tmpfs allocates whole pages; with smaller ones the size limit is merely generous.
 const PAGE: usize = 64 << 10;

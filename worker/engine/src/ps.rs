@@ -6,7 +6,7 @@ use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
-use nix::unistd::{SysconfVar, sysconf};
+use rustix::param::page_size;
 use shoal_proto::model::Timestamp;
 
 use crate::ContainerError;
@@ -78,37 +78,44 @@ fn of_cgroup(pid: u32, cgroup: &str, container: &str, booted: Timestamp) -> Opti
 fn parse(pid: u32, user: u32, stat: &str, cmdline: &str, booted: Timestamp) -> Option<Process> {
     // The name is in parentheses and may contain any character, so the last ')' ends it.
     let (head, tail) = stat.rsplit_once(')')?;
-    let name = head.split_once('(')?.1.to_owned();
+    let (_, name) = head.split_once('(')?;
+    // Fields are numbered as in the manual, where the name is field 2.
     let fields: Vec<&str> = tail.split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3).copied();
     let ticks = |number| {
-        Some(Duration::from_nanos(
-            number_in::<u64>(field(number))?.saturating_mul(NANOS_PER_TICK),
-        ))
+        let count: u64 = number_in(field(number))?;
+        Some(Duration::from_nanos(count.saturating_mul(NANOS_PER_TICK)))
     };
+    let user_time = ticks(14)?;
+    let system_time = ticks(15)?;
+    let started_after_boot = i64::try_from(ticks(22)?.as_nanos()).ok()?;
+    let resident_pages: u64 = number_in(field(24))?;
     let command = cmdline.trim_end_matches('\0').replace('\0', " ");
-    let terminal: u32 = number_in(field(7))?;
     Some(Process {
         pid,
         parent: number_in(field(4))?,
         user,
         state: field(3)?.chars().next()?,
-        terminal: PSEUDO_TERMINALS
-            .contains(&(terminal >> 8 & 0xfff))
-            .then_some(terminal & 0xff),
-        cpu_time: ticks(14)?.checked_add(ticks(15)?)?,
-        started_at: Timestamp(booted.0.checked_add(i64::try_from(ticks(22)?.as_nanos()).ok()?)?),
+        terminal: pseudo_terminal(number_in(field(7))?),
+        cpu_time: user_time.checked_add(system_time)?,
+        started_at: Timestamp(booted.0.checked_add(started_after_boot)?),
         threads: number_in(field(20))?,
         virtual_memory: number_in(field(23))?,
-        resident_memory: number_in::<u64>(field(24))?
-            .checked_mul(sysconf(SysconfVar::PAGE_SIZE).ok()??.unsigned_abs())?,
+        resident_memory: resident_pages.checked_mul(page_size() as u64)?,
         command: if command.is_empty() {
             format!("[{name}]")
         } else {
             command
         },
-        name,
+        name: name.to_owned(),
     })
+}
+
+/// Returns the number of a pseudo-terminal from its device number, or `None` for any other device.
+fn pseudo_terminal(device: u32) -> Option<u32> {
+    let major = (device >> 8) & 0xfff;
+    let minor = device & 0xff;
+    PSEUDO_TERMINALS.contains(&major).then_some(minor)
 }
 
 fn number_in<T: FromStr>(field: Option<&str>) -> Option<T> {

@@ -11,10 +11,10 @@ use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use nix::sched::{CloneFlags, unshare};
-use nix::unistd::{chroot, fchdir};
 use rustix::fs::{CWD, FileType, Mode, OFlags, mknodat};
 use rustix::io::Errno;
+use rustix::process::{chroot, fchdir};
+use rustix::thread::UnshareFlags;
 use shoal_fs::{Confinement, descriptor_path, overlay};
 
 use super::VolumeError;
@@ -36,13 +36,9 @@ pub(super) fn populate_shared(data: &Path, layers: &[PathBuf], target: &str) -> 
     let Some((_image, directory)) = open_source(data, layers, target)? else {
         return Ok(());
     };
-    let enter = || {
-        unshare(CloneFlags::CLONE_FS)
-            .and_then(|()| fchdir(&directory))
-            .and_then(|()| chroot(data))
-    };
+
     let copy = || {
-        enter().map_err(|error| VolumeError::file("enter", data, error.into()))?;
+        confine_thread(&directory, data).map_err(|error| VolumeError::file("enter", data, error.into()))?;
         copy_tree(Path::new("."), Path::new("/"))
     };
     thread::scope(|scope| {
@@ -52,6 +48,17 @@ pub(super) fn populate_shared(data: &Path, layers: &[PathBuf], target: &str) -> 
         let copying = copying.map_err(|error| VolumeError::file("start populating", data, error))?;
         copying.join().unwrap_or_else(|panic| resume_unwind(panic))
     })
+}
+
+/// Gives this thread a root and a working directory of its own. The working directory may be outside the root.
+fn confine_thread(working_directory: &OwnedFd, root: &Path) -> rustix::io::Result<()> {
+    #[expect(
+        deprecated,
+        reason = "the replacement is unsafe because of `CLONE_FILES`, which is not passed here"
+    )]
+    rustix::thread::unshare(UnshareFlags::FS)?;
+    fchdir(working_directory)?;
+    chroot(root)
 }
 
 /// Opens the image root and its `target` directory. Returns `None` if there is no such directory.

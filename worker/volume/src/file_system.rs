@@ -1,17 +1,21 @@
 //! Mounts and unmounts the filesystem that a volume's options specify.
 
+use std::ffi::CString;
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::Path;
 
-use nix::errno::Errno;
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use rustix::io::Errno;
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, mount_change,
+    mount_remount,
+};
 
 /// Arguments for mount(2).
 pub(super) struct FileSystem {
     pub(super) kind: String,
     pub(super) device: String,
-    pub(super) flags: MsFlags,
+    pub(super) flags: MountFlags,
     /// May contain a password.
     pub(super) data: String,
 }
@@ -19,35 +23,29 @@ pub(super) struct FileSystem {
 impl FileSystem {
     /// Mounts the filesystem. Blocks on a remote server for as long as the kernel does.
     pub(super) fn mount(&self, directory: &Path) -> io::Result<()> {
-        if self.flags.contains(MsFlags::MS_BIND) {
+        if self.flags.contains(MountFlags::BIND) {
             return self.bind(directory);
         }
         let (device, data) = self.resolved()?;
-        Ok(mount(
-            Some(device.as_str()),
-            directory,
-            Some(self.kind.as_str()),
-            self.flags,
-            Some(data.as_str()),
-        )?)
+        let data = CString::new(data).map_err(|_| Errno::INVAL)?;
+        Ok(mount(&device, directory, &self.kind, self.flags, data.as_c_str())?)
     }
 
     /// Creates a bind mount. The kernel applies other flags only in a separate remount.
     fn bind(&self, directory: &Path) -> io::Result<()> {
-        let bind_flags = MsFlags::MS_BIND | MsFlags::MS_REC;
-        mount(
-            Some(self.device.as_str()),
-            directory,
-            None::<&str>,
-            self.flags & bind_flags,
-            None::<&str>,
-        )?;
-        let change = |flags| mount(None::<&str>, directory, None::<&str>, flags, None::<&str>);
+        if self.flags.contains(MountFlags::REC) {
+            mount_bind_recursive(&self.device, directory)?;
+        } else {
+            mount_bind(&self.device, directory)?;
+        }
         // Without slave propagation, unmounting the volume would also unmount the source's submounts.
-        let mut result = change(MsFlags::MS_SLAVE | MsFlags::MS_REC);
-        let others = self.flags - bind_flags;
-        if result.is_ok() && !others.is_empty() {
-            result = change(MsFlags::MS_REMOUNT | MsFlags::MS_BIND | others);
+        let mut result = mount_change(
+            directory,
+            MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC,
+        );
+        let other_flags = self.flags - MountFlags::BIND - MountFlags::REC;
+        if result.is_ok() && !other_flags.is_empty() {
+            result = mount_remount(directory, MountFlags::BIND | other_flags, "");
         }
         if result.is_err() {
             unmount(directory)?;
@@ -106,8 +104,8 @@ fn resolve_host(host: &str) -> io::Result<IpAddr> {
 
 /// Lazily unmounts a directory. Containers that use the mount keep it. Succeeds if nothing is mounted.
 pub(super) fn unmount(directory: &Path) -> io::Result<()> {
-    match umount2(directory, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
-        Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => Ok(()),
+    match rustix::mount::unmount(directory, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
+        Ok(()) | Err(Errno::INVAL | Errno::NOENT) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
@@ -123,7 +121,7 @@ mod tests {
             let (device, data) = FileSystem {
                 kind,
                 device,
-                flags: MsFlags::empty(),
+                flags: MountFlags::empty(),
                 data,
             }
             .resolved()

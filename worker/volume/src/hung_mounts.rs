@@ -6,7 +6,7 @@
 use std::io;
 use std::path::Path;
 
-use nix::mount::{MntFlags, umount2};
+use rustix::mount::UnmountFlags;
 use shoal_fs::mount_table::{self, MountEntry};
 
 /// Aborts the mount's requests. That happens even if the unmount then fails because the mount is busy. May block.
@@ -23,7 +23,10 @@ pub(super) fn force_unmount(mountpoint: &Path) -> io::Result<()> {
             point.display()
         )));
     }
-    Ok(umount2(&point, MntFlags::MNT_FORCE | MntFlags::UMOUNT_NOFOLLOW)?)
+    Ok(rustix::mount::unmount(
+        &point,
+        UnmountFlags::FORCE | UnmountFlags::NOFOLLOW,
+    )?)
 }
 
 /// `mounts` has the last mounted first.

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use nix::mount::MsFlags;
+use rustix::mount::MountFlags;
 use shoal_fs::descriptor_path;
 use shoal_fs::mount_table::{self, MountEntry};
 use tokio::sync::{OwnedMutexGuard, oneshot};
@@ -159,7 +159,7 @@ impl Volumes {
                 .mount(data)
                 .map_err(|error| self.failed_mount(&spec.volume, error))?;
         }
-        populate_mounted(data, spec, file_system.flags.contains(MsFlags::MS_RDONLY))
+        populate_mounted(data, spec, file_system.flags.contains(MountFlags::RDONLY))
     }
 
     fn unmount_on_thread(&self, volume: String) {
@@ -262,12 +262,12 @@ mod tests {
     use crate::DriverOptions;
 
     /// A test volume store that unmounts its volumes on drop.
-    struct Host {
+    struct TestHost {
         volumes: Volumes,
         root: TempDir,
     }
 
-    impl Host {
+    impl TestHost {
         fn new(options: &[(&str, &[(&str, &str)])]) -> Self {
             let root = tempfile::tempdir().unwrap();
             fs::create_dir(root.path().join("layer")).unwrap();
@@ -308,7 +308,7 @@ mod tests {
         }
     }
 
-    impl Drop for Host {
+    impl Drop for TestHost {
         fn drop(&mut self) {
             for volume in self.volumes.mounted().unwrap_or_default() {
                 let _unmounted = unmount(&self.volumes.root().join(volume).join(DATA));
@@ -318,7 +318,7 @@ mod tests {
 
     #[tokio::test]
     async fn filesystem_stays_mounted_from_the_first_container_to_the_last() {
-        let host = Host::new(&[(
+        let host = TestHost::new(&[(
             "scratch",
             &[("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=1m,noexec")],
         )]);
@@ -345,7 +345,7 @@ mod tests {
             .into_iter(),
         )
         .unwrap();
-        let host = Host {
+        let host = TestHost {
             volumes: next,
             root: tempfile::tempdir().unwrap(),
         };
@@ -361,7 +361,7 @@ mod tests {
 
     #[tokio::test]
     async fn unused_mounts_of_a_killed_daemon_are_removed_at_startup() {
-        let host = Host::new(&[("left", &[("type", "tmpfs"), ("device", "tmpfs")])]);
+        let host = TestHost::new(&[("left", &[("type", "tmpfs"), ("device", "tmpfs")])]);
         host.mount("left", "one").await.unwrap();
         let next = Volumes::open(host.root.path()).unwrap();
         next.hold_all_mounted("unreadable").unwrap();
@@ -381,7 +381,7 @@ mod tests {
         let source = tempfile::tempdir().unwrap();
         fs::write(source.path().join("kept"), "kept").unwrap();
         let device = source.path().to_str().unwrap();
-        let host = Host::new(&[
+        let host = TestHost::new(&[
             ("read", &[("type", "none"), ("device", device), ("o", "bind,ro")]),
             ("write", &[("type", "none"), ("device", device), ("o", "bind")]),
             ("lost", &[("type", "none"), ("device", "/no/such/path"), ("o", "bind")]),
@@ -409,7 +409,7 @@ mod tests {
         let server = fs::File::options().read(true).write(true).open("/dev/fuse");
         let server = server.expect("this test needs /dev/fuse: run 'modprobe fuse'");
         let connection = format!("fd={},rootmode=40000,user_id=0,group_id=0", server.as_raw_fd());
-        let host = Host::new(&[
+        let host = TestHost::new(&[
             ("away", &[("type", "fuse"), ("device", "server"), ("o", &connection)]),
             ("fast", &[("type", "tmpfs"), ("device", "tmpfs")]),
         ]);

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use nix::mount::MsFlags;
+use rustix::mount::MountFlags;
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::Labels;
 
@@ -87,7 +87,7 @@ impl DriverOptions {
                 "specify what to mount, such as :/export, a path or tmpfs",
             ));
         }
-        if flags.contains(MsFlags::MS_BIND) {
+        if flags.contains(MountFlags::BIND) {
             if !device.starts_with('/') {
                 return Err(VolumeError::option("device", &device, "use an absolute host path"));
             }
@@ -119,7 +119,7 @@ impl DriverOptions {
     /// Builds the mount arguments. Parts of `o` that are not mount flags become filesystem data.
     pub(super) fn file_system(&self) -> FileSystem {
         let option = |name: &str| self.0.get(name).cloned().unwrap_or_default();
-        let mut flags = MsFlags::empty();
+        let mut flags = MountFlags::empty();
         let mut data = Vec::new();
         let words = option("o");
         for word in words.split(',') {
@@ -182,37 +182,37 @@ const SAFE_OPTIONS: [&str; 18] = [
 
 /// mount(8) options that map to flags, and whether each sets or clears its flag. Propagation options have no effect
 /// because containers mount volumes without propagation.
-const FLAGS: [(&str, MsFlags, bool); 30] = [
-    ("defaults", MsFlags::empty(), true),
-    ("ro", MsFlags::MS_RDONLY, true),
-    ("rw", MsFlags::MS_RDONLY, false),
-    ("nosuid", MsFlags::MS_NOSUID, true),
-    ("suid", MsFlags::MS_NOSUID, false),
-    ("nodev", MsFlags::MS_NODEV, true),
-    ("dev", MsFlags::MS_NODEV, false),
-    ("noexec", MsFlags::MS_NOEXEC, true),
-    ("exec", MsFlags::MS_NOEXEC, false),
-    ("sync", MsFlags::MS_SYNCHRONOUS, true),
-    ("async", MsFlags::MS_SYNCHRONOUS, false),
-    ("dirsync", MsFlags::MS_DIRSYNC, true),
-    ("noatime", MsFlags::MS_NOATIME, true),
-    ("atime", MsFlags::MS_NOATIME, false),
-    ("nodiratime", MsFlags::MS_NODIRATIME, true),
-    ("diratime", MsFlags::MS_NODIRATIME, false),
-    ("relatime", MsFlags::MS_RELATIME, true),
-    ("norelatime", MsFlags::MS_RELATIME, false),
-    ("strictatime", MsFlags::MS_STRICTATIME, true),
-    ("nostrictatime", MsFlags::MS_STRICTATIME, false),
-    ("bind", MsFlags::MS_BIND, true),
-    ("rbind", MsFlags::MS_BIND.union(MsFlags::MS_REC), true),
-    ("private", MsFlags::empty(), true),
-    ("rprivate", MsFlags::empty(), true),
-    ("shared", MsFlags::empty(), true),
-    ("rshared", MsFlags::empty(), true),
-    ("slave", MsFlags::empty(), true),
-    ("rslave", MsFlags::empty(), true),
-    ("unbindable", MsFlags::empty(), true),
-    ("runbindable", MsFlags::empty(), true),
+const FLAGS: [(&str, MountFlags, bool); 30] = [
+    ("defaults", MountFlags::empty(), true),
+    ("ro", MountFlags::RDONLY, true),
+    ("rw", MountFlags::RDONLY, false),
+    ("nosuid", MountFlags::NOSUID, true),
+    ("suid", MountFlags::NOSUID, false),
+    ("nodev", MountFlags::NODEV, true),
+    ("dev", MountFlags::NODEV, false),
+    ("noexec", MountFlags::NOEXEC, true),
+    ("exec", MountFlags::NOEXEC, false),
+    ("sync", MountFlags::SYNCHRONOUS, true),
+    ("async", MountFlags::SYNCHRONOUS, false),
+    ("dirsync", MountFlags::DIRSYNC, true),
+    ("noatime", MountFlags::NOATIME, true),
+    ("atime", MountFlags::NOATIME, false),
+    ("nodiratime", MountFlags::NODIRATIME, true),
+    ("diratime", MountFlags::NODIRATIME, false),
+    ("relatime", MountFlags::RELATIME, true),
+    ("norelatime", MountFlags::RELATIME, false),
+    ("strictatime", MountFlags::STRICTATIME, true),
+    ("nostrictatime", MountFlags::STRICTATIME, false),
+    ("bind", MountFlags::BIND, true),
+    ("rbind", MountFlags::BIND.union(MountFlags::REC), true),
+    ("private", MountFlags::empty(), true),
+    ("rprivate", MountFlags::empty(), true),
+    ("shared", MountFlags::empty(), true),
+    ("rshared", MountFlags::empty(), true),
+    ("slave", MountFlags::empty(), true),
+    ("rslave", MountFlags::empty(), true),
+    ("unbindable", MountFlags::empty(), true),
+    ("runbindable", MountFlags::empty(), true),
 ];
 
 #[cfg(test)]
@@ -236,11 +236,11 @@ mod tests {
             (nfs.kind.as_str(), nfs.device.as_str(), nfs.data.as_str()),
             ("nfs", ":/x", "addr=1.1.1.1,soft")
         );
-        assert_eq!(nfs.flags, MsFlags::MS_RDONLY);
+        assert_eq!(nfs.flags, MountFlags::RDONLY);
         let bind = options("type=none device=/srv o=rbind,noatime,rshared")
             .unwrap()
             .file_system();
-        assert_eq!(bind.flags, MsFlags::MS_BIND | MsFlags::MS_REC | MsFlags::MS_NOATIME);
+        assert_eq!(bind.flags, MountFlags::BIND | MountFlags::REC | MountFlags::NOATIME);
         assert_eq!(bind.data, "");
         assert!(options("").unwrap().is_empty());
         options("type=tmpfs device=tmpfs").unwrap();

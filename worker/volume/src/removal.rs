@@ -107,14 +107,14 @@ mod tests {
     use crate::store::is_empty;
 
     /// A store with the volume `db`. It and the directory `disk`, on the same file system, each contain `wal/log`.
-    struct Host {
+    struct TestHost {
         volumes: Volumes,
         data: PathBuf,
         disk: PathBuf,
         root: TempDir,
     }
 
-    impl Host {
+    impl TestHost {
         fn new() -> Self {
             let root = tempfile::Builder::new().prefix("with space").tempdir().unwrap();
             let volumes = Volumes::open(root.path()).unwrap();
@@ -136,7 +136,7 @@ mod tests {
         }
     }
 
-    impl Drop for Host {
+    impl Drop for TestHost {
         fn drop(&mut self) {
             mount_table::points_in(self.root.path())
                 .unwrap()
@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn a_volume_with_a_mount_inside_is_left_complete() {
         for inner in ["wal", "wal/log"] {
-            let host = Host::new();
+            let host = TestHost::new();
             let point = host.data.join(inner);
             mount_bind(host.disk.join(inner), &point).unwrap();
             assert_names(&host.volumes.remove("db").unwrap_err(), &point);
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn removing_a_tree_stops_at_a_bind_mount_of_the_same_file_system() {
         for (inner, tree) in [("wal", ""), ("wal/log", ""), ("wal", "wal")] {
-            let host = Host::new();
+            let host = TestHost::new();
             let point = host.data.join(inner);
             mount_bind(host.disk.join(inner), &point).unwrap();
             assert_names(&remove_tree(&host.data.join(tree)).unwrap_err(), &point);
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn a_disk_on_the_data_directory_is_unmounted_and_keeps_its_files() {
-        let host = Host::new();
+        let host = TestHost::new();
         mount_bind(&host.disk, &host.data).unwrap();
         host.volumes.remove("db").unwrap();
         assert!(is_empty(host.volumes.root()).unwrap() && host.disk.join("wal/log").exists());

@@ -29,11 +29,12 @@ use super::{DriverOptions, VolumeError, copy};
 /// in their name list, create and remove only local volumes.
 #[derive(Debug, Clone)]
 pub struct Volumes {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<VolumeStore>,
 }
 
+/// The state behind all clones of [`Volumes`].
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct VolumeStore {
     root: PathBuf,
     /// Held while a volume is created and populated, because two containers may request the same one concurrently.
     create_lock: Mutex<()>,
@@ -131,7 +132,7 @@ impl Volumes {
         created.map_err(|error| VolumeError::file("create", &root, error))?;
         let (mount_users, listener) = (MountUsers::default(), OnceLock::new());
         let volumes = Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(VolumeStore {
                 root,
                 create_lock: Mutex::new(()),
                 locks: VolumeLocks::default(),

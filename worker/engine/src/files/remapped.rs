@@ -3,9 +3,9 @@
 use std::io::{self, Read};
 use std::path::Path;
 
-use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 use rustix::thread::{CapabilitySets, capabilities, set_capabilities};
 use shoal_image::archive::{Entry, ExtractOptions, Extractor, TarError, TarReader, decoder};
+use shoal_runtime::FileSystemIds;
 use shoal_runtime::spec::{IdMappings, IdRange};
 
 use super::access::Access;
@@ -19,12 +19,20 @@ const OVERFLOW_ID: u32 = 65_534;
 
 /// Gives an entry the IDs that the container sees.
 pub(super) fn to_container(entry: &mut Entry, mappings: &IdMappings) {
-    let map = |ranges: &[IdRange], id: u32| {
-        let within = |range: &IdRange| Some(range.container + id.checked_sub(range.host).filter(|n| *n < range.size)?);
-        ranges.iter().find_map(within).unwrap_or(OVERFLOW_ID)
-    };
-    (entry.uid, entry.gid) = (map(&mappings.uids, entry.uid), map(&mappings.gids, entry.gid));
+    entry.uid = container_id_of(entry.uid, &mappings.uids);
+    entry.gid = container_id_of(entry.gid, &mappings.gids);
     set_capability_root(entry, None);
+}
+
+fn container_id_of(host_id: u32, ranges: &[IdRange]) -> u32 {
+    for range in ranges {
+        if let Some(offset) = host_id.checked_sub(range.host)
+            && offset < range.size
+        {
+            return range.container + offset;
+        }
+    }
+    OVERFLOW_ID
 }
 
 /// Extracts an archive that has the container's IDs, and may be compressed.
@@ -37,6 +45,7 @@ pub(super) fn extract(
 ) -> Result<(), ContainerError> {
     let to_host = |(uid, gid)| host_owner(Some(mappings), uid, gid);
     let (root, owner) = (to_host((0, 0))?, options.owner.map(to_host).transpose()?);
+    let (root_uid, _) = root;
     let failed = |error| ContainerError::file("copy files to", destination, error);
     let unreadable = |error: TarError| access.archive_error(error.into());
     let work = || {
@@ -44,8 +53,11 @@ pub(super) fn extract(
         let mut extractor = Extractor::new(access.tree(), destination, ExtractOptions { owner, root, ..options });
         let mut reader = TarReader::new(decoder(upload).map_err(TarError::Read).map_err(unreadable)?);
         while let Some(mut entry) = reader.next_entry().map_err(unreadable)? {
-            (entry.uid, entry.gid) = owner.map_or_else(|| to_host((entry.uid, entry.gid)), Ok)?;
-            set_capability_root(&mut entry, Some(root.0));
+            (entry.uid, entry.gid) = match owner {
+                Some(owner) => owner,
+                None => to_host((entry.uid, entry.gid))?,
+            };
+            set_capability_root(&mut entry, Some(root_uid));
             extractor
                 .add(&entry, &mut reader)
                 .map_err(|error| access.archive_error(error))?;
@@ -64,8 +76,7 @@ pub(super) fn extract(
 
 /// Changes this thread's file system IDs and keeps its privileges. The host's root has no ID on an ID-mapped mount.
 fn create_files_as((uid, gid): (u32, u32)) -> io::Result<()> {
-    setfsuid(Uid::from_raw(uid));
-    setfsgid(Gid::from_raw(gid));
+    FileSystemIds { uid, gid }.assume();
     let sets = capabilities(None)?;
     Ok(set_capabilities(
         None,
@@ -80,14 +91,19 @@ fn create_files_as((uid, gid): (u32, u32)) -> io::Result<()> {
 /// which has none. See capabilities(7).
 fn set_capability_root(entry: &mut Entry, root: Option<u32>) {
     const REVISION_2_BYTES: usize = 20;
-    for (_, value) in entry
-        .xattrs
-        .iter_mut()
-        .filter(|(key, value)| key == CAPABILITY && value.len() >= REVISION_2_BYTES)
-    {
+    const REVISION_INDEX: usize = 3;
+    for (key, value) in &mut entry.xattrs {
+        if key != CAPABILITY || value.len() < REVISION_2_BYTES {
+            continue;
+        }
         value.truncate(REVISION_2_BYTES);
-        value[3] = if root.is_some() { 3 } else { 2 };
-        value.extend(root.into_iter().flat_map(u32::to_le_bytes));
+        match root {
+            Some(uid) => {
+                value[REVISION_INDEX] = 3;
+                value.extend(uid.to_le_bytes());
+            }
+            None => value[REVISION_INDEX] = 2,
+        }
     }
 }
 

@@ -69,10 +69,7 @@ pub(crate) fn update_resources(
 
 /// The host's current name, which can change while the daemon runs.
 pub(crate) fn host_name() -> String {
-    nix::unistd::gethostname()
-        .unwrap_or_default()
-        .to_string_lossy()
-        .into_owned()
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 pub(crate) fn block_device_numbers(spec: &ContainerSpec) -> Result<DeviceNumbers, ContainerError> {

@@ -15,13 +15,13 @@ use super::*;
 use crate::{DriverOptions, VolumeLock};
 
 /// A store with the volume `site` of the stack `shop`.
-struct Host {
+struct TestHost {
     root: TempDir,
     volumes: Volumes,
     data: PathBuf,
 }
 
-impl Host {
+impl TestHost {
     fn new() -> Self {
         let root = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(root.path()).unwrap();
@@ -102,7 +102,7 @@ impl<F: FnMut()> Read for Meanwhile<F> {
 
 #[test]
 fn edits_create_replace_and_delete_each_kind() {
-    let host = Host::new();
+    let host = TestHost::new();
     let link = || state(FileKind::Symlink, "/etc");
     let first = [
         edit("a/b/c", None, file("one")),
@@ -138,7 +138,7 @@ fn edits_create_replace_and_delete_each_kind() {
 
 #[test]
 fn only_an_edit_in_place_keeps_the_inode() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.edit(&[edit("conf", None, file("long text"))], "long text")
         .unwrap();
     let mounted = fs::File::open(host.data.join("conf")).unwrap();
@@ -157,7 +157,7 @@ fn only_an_edit_in_place_keeps_the_inode() {
 
 #[test]
 fn a_request_with_one_bad_edit_changes_nothing() {
-    let host = Host::new();
+    let host = TestHost::new();
     let outside = host.root.path().join("outside");
     fs::create_dir(&outside).unwrap();
     fs::create_dir_all(host.data.join("full/inner")).unwrap();
@@ -202,7 +202,7 @@ fn a_request_with_one_bad_edit_changes_nothing() {
 
 #[test]
 fn a_move_or_a_restore_that_begins_during_the_upload_fails_the_request() {
-    let host = Host::new();
+    let host = TestHost::new();
     let edits = [edit("new", None, directory())];
     let id = MoveId::from_random(1);
     let mut fence = Meanwhile(|| host.volumes.lock(id, "site", VolumeLock::Fenced).unwrap());
@@ -221,7 +221,7 @@ fn a_move_or_a_restore_that_begins_during_the_upload_fails_the_request() {
 
 #[test]
 fn of_several_requests_that_expect_the_same_content_only_one_succeeds() {
-    let host = &Host::new();
+    let host = &TestHost::new();
     host.edit(&[edit("conf", None, file("0"))], "0").unwrap();
     let winners: Vec<&str> = std::thread::scope(|scope| {
         let send = |text| scope.spawn(move || host.edit(&[edit("conf", file("0"), file(text))], text).map(|()| text));
@@ -236,7 +236,7 @@ fn of_several_requests_that_expect_the_same_content_only_one_succeeds() {
 
 #[test]
 fn a_volume_on_a_small_disk_of_its_own_takes_only_what_fits() {
-    let host = Host::new();
+    let host = TestHost::new();
     mount("none", &host.data, "tmpfs", MountFlags::empty(), c"size=256k").unwrap();
     let small = Vec::from_iter((0..40).map(|number| edit(&format!("{number}/file"), None, file("x"))));
     let fitting = host.edit(&small, &"x".repeat(40));
@@ -257,7 +257,7 @@ fn a_volume_on_a_small_disk_of_its_own_takes_only_what_fits() {
 
 #[test]
 fn only_a_plain_volume_of_the_stack_with_the_recorded_data_is_opened() {
-    let host = Host::new();
+    let host = TestHost::new();
     let options = [("type", "tmpfs"), ("device", "tmpfs")].map(|(key, value)| (key.to_owned(), value.to_owned()));
     host.volumes
         .create("fast", &labels(), DriverOptions::new(options.into()).unwrap())
