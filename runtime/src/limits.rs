@@ -18,6 +18,11 @@ pub const HELD_NAME_BYTES_MAX: usize = 256;
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a new keeper may take to open its socket. It first reads a state file for each container.
 pub const SPAWN_TIMEOUT: Duration = Duration::from_secs(20);
+/// Delays between a client's attempts to reconnect. A keeper that has crashed is usually back within the first few.
+pub const RECONNECT_BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(10),
+    longest: Duration::from_secs(1),
+};
 /// Maximum events queued for a slow subscriber. Further events are replaced by one `Event::Lagged`. This is enough for
 /// all containers of a host to exit at once.
 pub const EVENT_QUEUE_MAX: usize = 4096;

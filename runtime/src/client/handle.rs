@@ -2,7 +2,7 @@
 
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::PathBuf;
-use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::client::results::{Attachment, Created, ExecHandle, KeeperInfo, Output
 use crate::client::{Events, KeeperError, KeeperOptions, Takeover, mount_namespace};
 use crate::failure::Failure;
 use crate::host::HostSupport;
-use crate::limits::{GRACE_MAX, SPAWN_TIMEOUT};
+use crate::limits::{GRACE_MAX, RECONNECT_BACKOFF, SPAWN_TIMEOUT};
 use crate::signal::Signal;
 use crate::spec::{AppArmorProfile, ContainerId, ContainerSpec, ExecSpec};
 use crate::state::{ContainerState, Event, ExecId, Stats, UnreadableRecord};
@@ -22,7 +22,7 @@ use crate::wire::{KeeperRequest, Response, StoredFdKind, Streams, Welcome};
 /// Handle to the keeper. Clones share one connection. Every method may block and can be called from any thread.
 #[derive(Debug, Clone)]
 pub struct Keeper {
-    shared: Arc<Shared>,
+    link: Arc<KeeperLink>,
 }
 
 impl Keeper {
@@ -55,7 +55,7 @@ impl Keeper {
 
     /// The result of the takeover that `launch` attempted.
     pub fn takeover(&self) -> &Takeover {
-        &self.shared.target.takeover
+        &self.link.target.takeover
     }
 
     /// Returns the container records that the keeper cannot read. A version 1 keeper reports none.
@@ -70,7 +70,7 @@ impl Keeper {
 
     /// Asks the keeper to execute `program`. Success shows as `KeeperError::Disconnected`.
     pub(crate) fn hand_over(&self, program: OwnedFd, arguments: Vec<String>) -> Result<(), KeeperError> {
-        self.shared
+        self.link
             .connection()?
             .call_with(&KeeperRequest::HandOver { arguments }, vec![program])
             .map(drop)
@@ -78,7 +78,7 @@ impl Keeper {
 
     /// Copies of the containers' terminal masters.
     pub(crate) fn terminals(&self) -> Vec<(ContainerId, OwnedFd)> {
-        self.shared.inbox.fd_store.terminals()
+        self.link.inbox.fd_store.terminals()
     }
 
     /// Returns the keeper's PID and version.
@@ -218,7 +218,7 @@ impl Keeper {
     /// # Errors
     /// Fails if the container does not exist or has exited.
     pub fn attach(&self, id: &ContainerId, stdin: bool) -> Result<Attachment, KeeperError> {
-        let connection = self.shared.connection()?;
+        let connection = self.link.connection()?;
         let Reply { response, descriptors } = connection.call(&KeeperRequest::Attach { id: id.clone(), stdin })?;
         let Response::Attached {
             streams:
@@ -256,7 +256,7 @@ impl Keeper {
     /// # Errors
     /// Fails if the container does not exist.
     pub fn close_stdin(&self, id: &ContainerId) -> Result<(), KeeperError> {
-        self.shared.inbox.fd_store.close_stdin(id);
+        self.link.inbox.fd_store.close_stdin(id);
         self.call_expecting_done(&KeeperRequest::CloseStdin { id: id.clone() })
     }
 
@@ -292,7 +292,7 @@ impl Keeper {
             id: id.clone(),
             name: name.to_owned(),
         };
-        match self.shared.connection()?.call_with(&request, vec![copy]) {
+        match self.link.connection()?.call_with(&request, vec![copy]) {
             Err(error) if holds_nothing(&error) => Ok(false),
             outcome => outcome.map(|_| true),
         }
@@ -313,7 +313,7 @@ impl Keeper {
 
     /// Subscribes to future events. Subscribe before calling `list` so that no change is missed.
     pub fn subscribe(&self) -> Events {
-        self.shared.inbox.subscribers.add()
+        self.link.inbox.subscribers.add()
     }
 
     /// Shuts the keeper down. The handle and its clones are unusable afterwards.
@@ -321,8 +321,8 @@ impl Keeper {
     /// # Errors
     /// Fails if the keeper still has containers.
     pub fn shutdown(&self) -> Result<(), KeeperError> {
-        let connection = self.shared.connection()?;
-        let close = |closed| self.shared.state.lock().unwrap_or_else(PoisonError::into_inner).closed = closed;
+        let connection = self.link.connection()?;
+        let close = |closed| self.link.lock_state().closed = closed;
         // Mark the handle closed first, so that the keeper's exit does not trigger a restart.
         close(true);
         let outcome = connection.call(&KeeperRequest::Shutdown);
@@ -360,7 +360,7 @@ impl Keeper {
     }
 
     pub(super) fn format_version(&self) -> Result<u32, KeeperError> {
-        self.shared.connection()?.handshake()
+        self.link.connection()?.handshake()
     }
 
     pub(super) fn call_expecting_done(&self, request: &KeeperRequest) -> Result<(), KeeperError> {
@@ -371,36 +371,36 @@ impl Keeper {
     }
 
     pub(super) fn call(&self, request: &KeeperRequest) -> Result<Reply, KeeperError> {
-        self.shared.connection()?.call(request)
+        self.link.connection()?.call(request)
     }
 
     fn open(target: Target) -> Result<Self, KeeperError> {
         let inbox = Arc::new(Inbox::default());
-        let connection = target.open(&inbox)?;
-        let shared = Arc::new(Shared {
+        let ConnectionAndReader { connection, reader } = target.open(&inbox)?;
+        let link = Arc::new(KeeperLink {
             target,
             inbox,
             state: Mutex::new(ConnectionState {
-                connection: Some(Arc::clone(&connection.0)),
+                connection: Some(connection),
                 closed: false,
             }),
             changed: Condvar::new(),
         });
-        let watched = Arc::downgrade(&shared);
+        let watched = Arc::downgrade(&link);
         thread::Builder::new()
             .name("keeper-client".to_owned())
-            .spawn(move || reconnect_loop(&watched, connection))
+            .spawn(move || reconnect_loop(&watched, reader))
             .map_err(|source| KeeperError::Connect {
-                socket: shared.target.socket.clone(),
+                socket: link.target.socket.clone(),
                 source,
             })?;
-        Ok(Self { shared })
+        Ok(Self { link })
     }
 }
 
-/// State shared by all clones. The lock guards only the connection.
+/// The link to the keeper, which outlasts any one connection and is shared by all clones of a handle.
 #[derive(Debug)]
-struct Shared {
+struct KeeperLink {
     target: Target,
     inbox: Arc<Inbox>,
     state: Mutex<ConnectionState>,
@@ -415,11 +415,15 @@ struct ConnectionState {
     closed: bool,
 }
 
-impl Shared {
+impl KeeperLink {
+    fn lock_state(&self) -> MutexGuard<'_, ConnectionState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Returns the connection. If the keeper is unreachable, waits for it with a timeout.
     fn connection(&self) -> Result<Arc<Connection>, KeeperError> {
         let deadline = Instant::now() + SPAWN_TIMEOUT;
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.lock_state();
         loop {
             if let Some(connection) = &state.connection {
                 return Ok(Arc::clone(connection));
@@ -436,7 +440,7 @@ impl Shared {
     }
 }
 
-impl Drop for Shared {
+impl Drop for KeeperLink {
     fn drop(&mut self) {
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
         if let Some(connection) = state.connection.take() {
@@ -455,7 +459,10 @@ struct Target {
 }
 
 /// A connection and the thread that reads it.
-type ConnectionAndReader = (Arc<Connection>, thread::JoinHandle<()>);
+struct ConnectionAndReader {
+    connection: Arc<Connection>,
+    reader: thread::JoinHandle<()>,
+}
 
 impl Target {
     /// Connects and performs the handshake. Starts the keeper first if it is not running and launch options are set.
@@ -493,41 +500,46 @@ impl Target {
             connection.close();
             return Err(error);
         }
-        Ok((connection, reader))
+        Ok(ConnectionAndReader { connection, reader })
     }
 }
 
 /// Reconnects whenever the connection closes, until the last handle is dropped.
-fn reconnect_loop(shared: &Weak<Shared>, first: ConnectionAndReader) {
-    let mut reader = first.1;
-    drop(first.0);
-    let mut pause = RECONNECT_PAUSE_MIN;
+fn reconnect_loop(link: &Weak<KeeperLink>, mut reader: thread::JoinHandle<()>) {
     loop {
         // Treat a reader that panicked like one that returned.
         let _ended = reader.join();
-        reader = loop {
-            let Some(shared) = shared.upgrade() else { return };
-            {
-                let mut state = shared.state.lock().unwrap_or_else(PoisonError::into_inner);
-                state.connection = None;
-                if state.closed {
-                    shared.changed.notify_all();
-                    shared.inbox.subscribers.close();
-                    return;
-                }
-            }
-            shared.inbox.subscribers.publish(&Event::Lagged);
-            if let Ok((connection, reader)) = shared.target.open(&shared.inbox) {
-                shared.state.lock().unwrap_or_else(PoisonError::into_inner).connection = Some(connection);
-                shared.changed.notify_all();
-                shared.inbox.subscribers.publish(&Event::Lagged);
-                pause = RECONNECT_PAUSE_MIN;
-                break reader;
-            }
-            drop(shared);
-            thread::sleep(pause);
-            pause = (pause * 2).min(RECONNECT_PAUSE_MAX);
-        };
+        match reconnect(link) {
+            Some(next) => reader = next,
+            None => return,
+        }
+    }
+}
+
+/// Retries until there is a new connection, and returns its reader. Returns `None` once the last handle is dropped or the
+/// keeper was shut down.
+fn reconnect(link: &Weak<KeeperLink>) -> Option<thread::JoinHandle<()>> {
+    let mut delays = RECONNECT_BACKOFF.start();
+    loop {
+        let link = link.upgrade()?;
+        let mut state = link.lock_state();
+        state.connection = None;
+        if state.closed {
+            link.changed.notify_all();
+            link.inbox.subscribers.close();
+            return None;
+        }
+        drop(state);
+        link.inbox.subscribers.publish(&Event::Lagged);
+        if let Ok(ConnectionAndReader { connection, reader }) = link.target.open(&link.inbox) {
+            link.lock_state().connection = Some(connection);
+            link.changed.notify_all();
+            link.inbox.subscribers.publish(&Event::Lagged);
+            return Some(reader);
+        }
+        // Do not keep the link alive while sleeping.
+        drop(link);
+        thread::sleep(delays.advance());
     }
 }
 
@@ -540,6 +552,3 @@ fn holds_nothing(error: &KeeperError) -> bool {
 fn expected(descriptor: Option<OwnedFd>) -> Result<OwnedFd, KeeperError> {
     descriptor.ok_or_else(|| KeeperError::Protocol("a response is missing a file descriptor".to_owned()))
 }
-
-const RECONNECT_PAUSE_MIN: Duration = Duration::from_millis(10);
-const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(1);

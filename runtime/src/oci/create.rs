@@ -29,7 +29,7 @@ enum Mode {
 }
 
 pub(super) fn create(single: &SingleThread, global: &Global, options: &Create) -> Result<()> {
-    Request::load(global, options, Mode::WaitForStart)?
+    Creation::load(global, options, Mode::WaitForStart)?
         .perform(single)
         .map(drop)
 }
@@ -40,7 +40,7 @@ pub(super) fn run(single: &SingleThread, global: &Global, options: &Run) -> Resu
     if mode == Mode::Foreground && !options.no_subreaper {
         rustix::process::set_child_subreaper(Some(rustix::process::getpid())).context("become a subreaper")?;
     }
-    let (container, process, foreground) = Request::load(global, &options.create, mode)?.perform(single)?;
+    let (container, process, foreground) = Creation::load(global, &options.create, mode)?.perform(single)?;
     container.run_poststart_hooks(global);
     let Some(foreground) = foreground else { return Ok(0) };
     let code = foreground.wait(&process);
@@ -60,7 +60,7 @@ fn clean_up(global: &Global, container: &Container) {
 }
 
 /// A validated request to create a container.
-struct Request<'a> {
+struct Creation<'a> {
     global: &'a Global,
     options: &'a Create,
     mode: Mode,
@@ -70,7 +70,7 @@ struct Request<'a> {
     plan: StartPlan,
 }
 
-impl<'a> Request<'a> {
+impl<'a> Creation<'a> {
     fn load(global: &'a Global, options: &'a Create, mode: Mode) -> Result<Self> {
         let activated = activated_sockets();
         let preserved_descriptors = options.handoff.inherited_descriptors(activated)?;

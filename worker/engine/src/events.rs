@@ -45,12 +45,12 @@ pub struct LocalEventFeed {
 /// The event bus. Clones are handles to the same bus.
 #[derive(Debug, Clone)]
 pub struct LocalEvents {
-    shared: Arc<Mutex<Shared>>,
+    bus: Arc<Mutex<EventBus>>,
 }
 
 /// The lock keeps the history and the broadcast consistent.
 #[derive(Debug)]
-struct Shared {
+struct EventBus {
     history: VecDeque<Arc<LocalEvent>>,
     live: broadcast::Sender<LocalEvent>,
 }
@@ -59,7 +59,7 @@ impl Default for LocalEvents {
     fn default() -> Self {
         let (live, _) = broadcast::channel(EVENT_HISTORY);
         Self {
-            shared: Arc::new(Mutex::new(Shared {
+            bus: Arc::new(Mutex::new(EventBus {
                 history: VecDeque::new(),
                 live,
             })),
@@ -69,20 +69,20 @@ impl Default for LocalEvents {
 
 impl LocalEvents {
     pub fn publish(&self, event: LocalEvent) {
-        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        if shared.history.len() == EVENT_HISTORY {
-            shared.history.pop_front();
+        let mut bus = self.bus.lock().unwrap_or_else(PoisonError::into_inner);
+        if bus.history.len() == EVENT_HISTORY {
+            bus.history.pop_front();
         }
-        shared.history.push_back(Arc::new(event.clone()));
+        bus.history.push_back(Arc::new(event.clone()));
         // Sending fails only if there is no subscriber.
-        let _listeners = shared.live.send(event);
+        let _listeners = bus.live.send(event);
     }
 
     pub fn subscribe(&self) -> LocalEventFeed {
-        let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let bus = self.bus.lock().unwrap_or_else(PoisonError::into_inner);
         LocalEventFeed {
-            past: shared.history.iter().cloned().collect(),
-            live: shared.live.subscribe(),
+            past: bus.history.iter().cloned().collect(),
+            live: bus.live.subscribe(),
         }
     }
 }

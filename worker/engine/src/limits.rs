@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use shoal_backoff::Backoff;
+
 /// Containers that are created or started concurrently. Each occupies a blocking thread and a keeper slot, and more
 /// than a few per CPU only compete with each other.
 pub(crate) const CONCURRENT_STARTS: usize = 16;
@@ -19,15 +21,16 @@ pub(crate) const SIGNAL_THREADS: usize = 4;
 pub(crate) const SAMPLE_THREADS: usize = 2;
 /// Exits queued for the supervisor. It takes them immediately, except while it restores networks at startup.
 pub(crate) const EXIT_QUEUE: usize = 256;
-/// The delay before the first automatic restart, as in Docker. It doubles with each restart.
-pub(crate) const RESTART_DELAY_MIN: Duration = Duration::from_millis(100);
-/// The longest restart delay, as in Docker.
-pub(crate) const RESTART_DELAY_MAX: Duration = Duration::from_secs(60);
+/// The delays before automatic restarts, as in Docker.
+pub(crate) const RESTART_BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(100),
+    longest: Duration::from_secs(60),
+};
 /// A run longer than this resets the restart delay, as in Docker.
 pub(crate) const RESTART_DELAY_RESET: Duration = Duration::from_secs(10);
 /// How long an automatic restart waits for that of a container it depends on: longer than any restart delay. The bound
 /// ends the wait of containers that depend on each other.
-pub(crate) const DEPENDENCY_WAIT: Duration = RESTART_DELAY_MAX.saturating_mul(2);
+pub(crate) const DEPENDENCY_WAIT: Duration = RESTART_BACKOFF.longest.saturating_mul(2);
 /// How long after a stop's timeout the keeper sends SIGKILL, in case the daemon has exited and cannot.
 pub(crate) const KEEPER_KILL_DELAY: Duration = Duration::from_secs(1);
 /// Seconds between the stop signal and SIGKILL if the spec sets no timeout, as in Docker.

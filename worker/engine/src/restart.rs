@@ -176,7 +176,8 @@ impl Restarter {
             let error = &error as &dyn std::error::Error;
             tracing::warn!(container = id, error, "failed to clean up after a container exited");
         }
-        Some((restart.pending?, restart.delay))
+        let delay = restart.delay();
+        Some((restart.pending?, delay))
     }
 
     async fn restart_after(self: Arc<Self>, id: String, exit: ExitInfo, delay: Duration) {
@@ -209,7 +210,8 @@ impl Restarter {
             "failed to restart a container"
         );
         let restart = self.containers.with_restart(id, |restart| restart.clone())?;
-        Some((restart.pending.filter(|failure| failure != exit)?, restart.delay))
+        let delay = restart.delay();
+        Some((restart.pending.filter(|failure| failure != exit)?, delay))
     }
 
     async fn await_dependencies(&self, id: &str) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::limits::{RESTART_DELAY_MAX, RESTART_DELAY_MIN, RESTART_DELAY_RESET};
+use crate::limits::{RESTART_BACKOFF, RESTART_DELAY_RESET};
 use crate::{ExitInfo, RestartPolicy};
 
 /// The restart history of one container. It changes atomically with the container's state, so a container that will be
@@ -15,8 +15,8 @@ pub(crate) struct RestartState {
     pub(crate) is_fenced: bool,
     /// Automatic restarts, including the pending one.
     pub(crate) count: u32,
-    /// The delay before the latest of them.
-    pub(crate) delay: Duration,
+    /// How many delays of the backoff have been used since it was last reset.
+    delays_used: u32,
     /// The exit after which the container is waiting to be started.
     pub(crate) pending: Option<ExitInfo>,
 }
@@ -31,32 +31,46 @@ impl RestartState {
 
     /// The pending restart that clients see. The first start by a new daemon does not count as one.
     pub(crate) fn restarting(&self) -> Option<&ExitInfo> {
-        self.pending.as_ref().filter(|_| self.count > 0)
+        if self.count > 0 { self.pending.as_ref() } else { None }
     }
 
+    /// The delay before the latest restart, or zero if there has been none since the last reset.
+    pub(crate) fn delay(&self) -> Duration {
+        match self.delays_used.checked_sub(1) {
+            Some(retries) => RESTART_BACKOFF.delay(retries),
+            None => Duration::ZERO,
+        }
+    }
+
+    /// Makes a restart pending if the policy asks for one.
     pub(crate) fn on_exit(&mut self, policy: RestartPolicy, exit: &ExitInfo) {
-        self.pending = self.should_restart(policy, exit).then(|| exit.clone());
-        if self.pending.is_none() {
+        if !self.should_restart(policy, exit) {
+            self.pending = None;
             return;
         }
+        self.pending = Some(exit.clone());
         self.count = self.count.saturating_add(1);
-        self.delay = if exit.finished_at.since(exit.started_at) > RESTART_DELAY_RESET {
-            RESTART_DELAY_MIN
+        let ran_long = exit.finished_at.since(exit.started_at) > RESTART_DELAY_RESET;
+        self.delays_used = if ran_long {
+            1
         } else {
-            (self.delay * 2).clamp(RESTART_DELAY_MIN, RESTART_DELAY_MAX)
+            self.delays_used.saturating_add(1)
         };
     }
 
     /// Handles a container that a new daemon finds exited. As in Docker, reboots do not use up its retries.
     pub(crate) fn on_daemon_start(&mut self, policy: RestartPolicy, exit: &ExitInfo) {
         if self.pending.is_none() && self.should_restart(policy, exit) {
-            (self.count, self.delay, self.pending) = (0, RESTART_DELAY_MIN, Some(exit.clone()));
+            self.count = 0;
+            self.delays_used = 1;
+            self.pending = Some(exit.clone());
         }
     }
 
     /// Handles a start that a client requested. Its outcome ends a pending restart, and wakes those who wait for that.
     pub(crate) fn reset(&mut self) {
-        (self.count, self.delay) = (0, Duration::ZERO);
+        self.count = 0;
+        self.delays_used = 0;
     }
 
     pub(crate) fn is_suspended(&self) -> bool {
@@ -64,12 +78,17 @@ impl RestartState {
     }
 
     fn should_restart(&self, policy: RestartPolicy, exit: &ExitInfo) -> bool {
-        !self.is_suspended()
-            && match policy {
-                RestartPolicy::No => false,
-                RestartPolicy::Always | RestartPolicy::UnlessStopped => true,
-                RestartPolicy::OnFailure(limit) => exit.code != 0 && (limit == 0 || self.count < limit),
+        if self.is_suspended() {
+            return false;
+        }
+        match policy {
+            RestartPolicy::No => false,
+            RestartPolicy::Always | RestartPolicy::UnlessStopped => true,
+            RestartPolicy::OnFailure(limit) => {
+                let has_retries_left = limit == 0 || self.count < limit;
+                exit.code != 0 && has_retries_left
             }
+        }
     }
 }
 
@@ -87,7 +106,7 @@ mod tests {
         let mut state = RestartState::default();
         let delays = [&short, &short, &long, &short].map(|exit| {
             state.on_exit(RestartPolicy::OnFailure(3), exit);
-            state.restarting().map(|_| state.delay.as_millis())
+            state.restarting().map(|_| state.delay().as_millis())
         });
         assert_eq!((delays, state.count), ([Some(100), Some(200), Some(100), None], 3));
         state.reset();

@@ -45,7 +45,7 @@ pub struct CopyOptions {
 
 /// A path as the client gave it, for error messages.
 #[derive(Debug)]
-struct Request {
+struct RequestedPath {
     container: String,
     given: String,
     path: CopyPath,
@@ -55,7 +55,7 @@ impl Files {
     /// Describes a file in a container or in one of its mounts.
     pub async fn stat_path(self: &Arc<Self>, reference: &str, path: &str) -> Result<PathStat, ContainerError> {
         let access = self.open_files(reference, Scope::WithMounts).await?;
-        let request = Request::new(reference, path);
+        let request = RequestedPath::new(reference, path);
         unbounded(move || request.stat(access.tree())).await
     }
 
@@ -66,7 +66,7 @@ impl Files {
         path: &str,
     ) -> Result<(PathStat, ArchiveStream), ContainerError> {
         let access = self.open_files(reference, Scope::WithMounts).await?;
-        let request = Request::new(reference, path);
+        let request = RequestedPath::new(reference, path);
         let this = self.clone();
         unbounded(move || {
             let stat = request.stat(access.tree())?;
@@ -87,7 +87,7 @@ impl Files {
     /// Archives a container's root file system, without its mounts.
     pub async fn export(self: &Arc<Self>, reference: &str) -> Result<ArchiveStream, ContainerError> {
         let access = self.open_files(reference, Scope::RootOnly).await?;
-        let request = Request::new(reference, "/");
+        let request = RequestedPath::new(reference, "/");
         let walk = access
             .root()
             .walk(Path::new("/"))
@@ -107,7 +107,7 @@ impl Files {
         archive: BoxStream<'static, io::Result<Bytes>>,
     ) -> Result<(), ContainerError> {
         let access = self.open_files(reference, Scope::WithMounts).await?;
-        let request = Request::new(reference, path);
+        let request = RequestedPath::new(reference, path);
         let this = self.clone();
         unbounded(move || {
             let tree = access.tree();
@@ -139,7 +139,7 @@ impl Files {
     }
 }
 
-impl Request {
+impl RequestedPath {
     fn new(container: &str, path: &str) -> Self {
         Self {
             container: container.to_owned(),
