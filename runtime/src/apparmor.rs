@@ -62,11 +62,12 @@ pub(crate) fn load_default_profile() -> Result<(), StartFailure> {
 /// Unloads the default profile if it is loaded and confines no process. Another daemon's containers may still use it.
 pub(crate) fn unload_default_profile() -> io::Result<()> {
     let names_default = |path: &Path| lists_default_profile(&fs::read_to_string(path).unwrap_or_default());
-    if !names_default(Path::new(PROFILES))
-        || fs::read_dir("/proc")?
-            .flatten()
-            .any(|process| names_default(&process.path().join("attr/apparmor/current")))
-    {
+    if !names_default(Path::new(PROFILES)) {
+        return Ok(());
+    }
+    let mut processes = fs::read_dir("/proc")?.flatten();
+    let is_in_use = processes.any(|process| names_default(&process.path().join("attr/apparmor/current")));
+    if is_in_use {
         return Ok(());
     }
     let mut remove = fs::File::options()

@@ -150,13 +150,18 @@ impl Capabilities {
                     Ok(set.union(CapabilitySet::parse(name)?))
                 })
         };
-        let (add_all, drop_all) = (add.iter().any(|n| is_all(n)), drop.iter().any(|n| is_all(n)));
-        let (added, dropped) = (collect(add)?, collect(drop)?);
-        Ok(Self::same(match (add_all, drop_all) {
-            (true, _) => CapabilitySet::ALL.without(dropped),
-            (false, true) => added,
-            (false, false) => defaults::CAPABILITIES.union(added).without(dropped),
-        }))
+        let add_all = add.iter().any(|n| is_all(n));
+        let drop_all = drop.iter().any(|n| is_all(n));
+        let added = collect(add)?;
+        let dropped = collect(drop)?;
+        let set = if add_all {
+            CapabilitySet::ALL.without(dropped)
+        } else if drop_all {
+            added
+        } else {
+            defaults::CAPABILITIES.union(added).without(dropped)
+        };
+        Ok(Self::same(set))
     }
 }
 

@@ -12,7 +12,8 @@ use crate::sys;
 /// # Errors
 /// Fails with [`io::ErrorKind::Unsupported`] if their file system does not enforce project quotas.
 pub fn limit_overlay(upper: &Path, work: &Path, bytes: u64) -> io::Result<()> {
-    let (upper, work) = (File::open(upper)?, File::open(work)?);
+    let upper = File::open(upper)?;
+    let work = File::open(work)?;
     if !sys::enforces_project_quotas(&upper) {
         return Err(io::ErrorKind::Unsupported.into());
     }

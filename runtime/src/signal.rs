@@ -50,35 +50,25 @@ impl Signal {
         if let Some((_, number)) = NAMES.iter().chain(ALIASES).find(|(name, _)| *name == bare) {
             return Ok(Self(*number));
         }
-        let offset = |rest: &str| {
-            if rest.is_empty() {
-                Some(0)
-            } else {
-                rest[1..].parse::<i32>().ok()
-            }
-        };
-        let number = if let Some(rest) = bare
-            .strip_prefix("RTMIN")
-            .filter(|r| r.is_empty() || r.starts_with('+'))
-        {
-            offset(rest).and_then(|n| REALTIME_FIRST.checked_add(n))
-        } else if let Some(rest) = bare
-            .strip_prefix("RTMAX")
-            .filter(|r| r.is_empty() || r.starts_with('-'))
-        {
-            offset(rest).and_then(|n| REALTIME_LAST.checked_sub(n))
-        } else {
-            None
-        };
-        number
-            .filter(|n| (REALTIME_FIRST..=REALTIME_LAST).contains(n))
-            .map(Self)
-            .ok_or_else(invalid)
+        realtime_number(bare).map(Self).ok_or_else(invalid)
     }
 
     pub fn number(self) -> i32 {
         self.0
     }
+}
+
+/// Parses `RTMIN`, `RTMIN+N`, `RTMAX` or `RTMAX-N`.
+fn realtime_number(name: &str) -> Option<i32> {
+    let number = match name {
+        "RTMIN" => REALTIME_FIRST,
+        "RTMAX" => REALTIME_LAST,
+        _ => match name.strip_prefix("RTMIN+") {
+            Some(offset) => REALTIME_FIRST.checked_add(offset.parse().ok()?)?,
+            None => REALTIME_LAST.checked_sub(name.strip_prefix("RTMAX-")?.parse().ok()?)?,
+        },
+    };
+    (REALTIME_FIRST..=REALTIME_LAST).contains(&number).then_some(number)
 }
 
 impl fmt::Display for Signal {

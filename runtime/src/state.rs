@@ -31,8 +31,10 @@ impl Timestamp {
 /// Formats as RFC 3339 in UTC with nanoseconds. Trailing zeros are dropped, as in Go.
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, nanos) = (self.0.div_euclid(1_000_000_000), self.0.rem_euclid(1_000_000_000));
-        let (days, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
+        let seconds = self.0.div_euclid(1_000_000_000);
+        let nanos = self.0.rem_euclid(1_000_000_000);
+        let days = seconds.div_euclid(86_400);
+        let second = seconds.rem_euclid(86_400);
         let (year, month, day) = civil_date(days);
         write!(
             f,
@@ -53,7 +55,8 @@ impl fmt::Display for Timestamp {
 fn civil_date(days: i64) -> (i64, i64, i64) {
     // Count in 400-year eras that start on 1 March, so that the leap day is the last day of its year.
     let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
+    let era = shifted.div_euclid(146_097);
+    let day_of_era = shifted.rem_euclid(146_097);
     let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let month_from_march = (5 * day_of_year + 2) / 153;

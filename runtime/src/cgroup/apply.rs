@@ -28,27 +28,33 @@ pub(crate) fn apply<'a>(steps: impl IntoIterator<Item = &'a Step>) -> Result<(),
     // Reuse the open file, because rule lists are written to one file with one write per rule.
     let mut last: Option<(&Path, File)> = None;
     for step in steps {
-        let outcome = match (step, &mut last) {
-            (Step::Write { file, value, .. }, Some((open, handle))) if open == file => {
-                handle.write_all(value.as_bytes())
-            }
-            (Step::Write { file, value, .. }, last) => OpenOptions::new().write(true).open(file).and_then(|handle| {
-                let (_, handle) = last.insert((file, handle));
-                handle.write_all(value.as_bytes())
-            }),
-            (other, _) => do_step(other),
+        let outcome = match step {
+            Step::Write { file, value, .. } => write_reusing(&mut last, file, value),
+            other => do_step(other),
         };
-        match (outcome, step) {
-            (Ok(()), _) | (Err(_), Step::Write { optional: true, .. }) => {}
-            (Err(source), _) => {
-                return Err(CgroupError {
-                    what: describe(step),
-                    source,
-                });
-            }
+        let is_optional = matches!(step, Step::Write { optional: true, .. });
+        if let Err(source) = outcome
+            && !is_optional
+        {
+            return Err(CgroupError {
+                what: describe(step),
+                source,
+            });
         }
     }
     Ok(())
+}
+
+/// Writes through the handle in `last` if that is for the same file. Otherwise opens the file, and leaves it in `last`.
+fn write_reusing<'a>(last: &mut Option<(&'a Path, File)>, file: &'a Path, value: &str) -> io::Result<()> {
+    if let Some((open, handle)) = last
+        && *open == file
+    {
+        return handle.write_all(value.as_bytes());
+    }
+    let handle = OpenOptions::new().write(true).open(file)?;
+    let (_, handle) = last.insert((file, handle));
+    handle.write_all(value.as_bytes())
 }
 
 /// Like `apply`, but after a failure it writes the previous values back. That is possible for all files that hold a
@@ -61,7 +67,9 @@ pub(crate) fn apply_or_revert<'a>(steps: impl IntoIterator<Item = &'a Step>) -> 
         }
         if let Err(error) = apply([step]) {
             // In reverse order, each write restores a state that the kernel has accepted before.
-            previous.iter().rev().for_each(|(file, value)| drop(write(file, value)));
+            for (file, value) in previous.iter().rev() {
+                let _restored = write(file, value);
+            }
             return Err(error);
         }
     }
@@ -87,6 +95,7 @@ fn do_step(step: &Step) -> io::Result<()> {
         Step::InheritCpuset(path) => inherit_cpuset(path),
         Step::Write { file, value, .. } => write(file, value),
         Step::WriteAny(writes) => {
+            // All writes are attempted, and one success is enough.
             let outcomes = writes.iter().map(|(file, value)| write(file, value));
             outcomes.reduce(io::Result::or).unwrap_or(Ok(()))
         }

@@ -180,9 +180,9 @@ mod tests {
         ) {
             let rules: Vec<(DeviceRule, bool)> = rules.iter().map(|(rule, allow)| (rule.parse().unwrap(), *allow)).collect();
             let covers = |rule: &DeviceRule, bit: usize| {
-                rule.kind.is_none_or(|it| (it == Block) == (kind == 1))
-                    && rule.major.is_none_or(|it| it == major)
-                    && rule.minor.is_none_or(|it| it == minor)
+                rule.kind.is_none_or(|rule_kind| (rule_kind == Block) == (kind == 1))
+                    && rule.major.is_none_or(|rule_major| rule_major == major)
+                    && rule.minor.is_none_or(|rule_minor| rule_minor == minor)
                     && [rule.access.mknod, rule.access.read, rule.access.write][bit]
             };
             let allows = |bit| rules.iter().rfind(|(rule, _)| covers(rule, bit)).is_some_and(|(_, allow)| *allow);

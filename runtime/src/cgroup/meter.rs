@@ -212,6 +212,7 @@ impl CgroupMeter {
     }
 }
 
+/// Without `all`, it reads what [`CgroupMeter::read_main`] describes.
 fn read_v1(files: &mut [KernelFile; V1_FILES.len()], all: bool, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
     let [
         memory,
@@ -270,6 +271,7 @@ fn read_v1(files: &mut [KernelFile; V1_FILES.len()], all: bool, buffer: &mut Vec
     })
 }
 
+/// Like [`read_v1`].
 fn read_v2(files: &mut [KernelFile; V2_FILES.len()], all: bool, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
     let [memory, memory_stat, memory_events, io_stat, pids, cpu_max, cpu_stat] = files;
     let io_stat = io_stat.read(buffer)?;

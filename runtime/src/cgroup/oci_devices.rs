@@ -28,7 +28,8 @@ impl DevicePolicy {
             rules: Vec::new(),
         };
         for entry in entries {
-            let (rule, allow) = (parse(entry)?, entry.allow());
+            let rule = parse(entry)?;
+            let allow = entry.allow();
             if rule == DeviceRule::ALL {
                 policy = Self {
                     allow_others: allow,
@@ -140,14 +141,16 @@ fn parse(entry: &LinuxDeviceCgroup) -> Result<DeviceRule, Failure> {
 }
 
 /// Returns whether two rules with different numbers cover a common access.
-fn cuts(a: &DeviceRule, b: &DeviceRule) -> bool {
-    let meet = |a: Option<u32>, b: Option<u32>| a.is_none() || b.is_none() || a == b;
-    let (x, y) = (a.access, b.access);
-    a.kind == b.kind
-        && (a.major, a.minor) != (b.major, b.minor)
-        && meet(a.major, b.major)
-        && meet(a.minor, b.minor)
-        && (x.read && y.read || x.write && y.write || x.mknod && y.mknod)
+fn cuts(left: &DeviceRule, right: &DeviceRule) -> bool {
+    // `None` stands for every number.
+    let overlap = |left: Option<u32>, right: Option<u32>| left.is_none() || right.is_none() || left == right;
+    let has_same_numbers = left.major == right.major && left.minor == right.minor;
+    let shares_devices =
+        left.kind == right.kind && overlap(left.major, right.major) && overlap(left.minor, right.minor);
+    let both_read = left.access.read && right.access.read;
+    let both_write = left.access.write && right.access.write;
+    let both_mknod = left.access.mknod && right.access.mknod;
+    shares_devices && !has_same_numbers && (both_read || both_write || both_mknod)
 }
 
 #[cfg(test)]

@@ -45,14 +45,17 @@ pub(crate) fn oci_limits(
         current,
         settings: Vec::new(),
     };
-    resources.memory().iter().try_for_each(|memory| plan.memory(memory))?;
-    resources.cpu().iter().try_for_each(|cpu| plan.cpu(cpu))?;
+    if let Some(memory) = resources.memory() {
+        plan.memory(memory)?;
+    }
+    if let Some(cpu) = resources.cpu() {
+        plan.cpu(cpu)?;
+    }
     let pids = nonzero(resources.pids().map(|pids| pids.limit()));
     plan.set("pids.limit", ["pids.max"; 2], pids.map(or_max))?;
-    resources
-        .block_io()
-        .iter()
-        .try_for_each(|block_io| plan.block_io(block_io))?;
+    if let Some(block_io) = resources.block_io() {
+        plan.block_io(block_io)?;
+    }
     plan.huge_pages(resources)?;
     plan.network_and_rdma(resources)?;
     plan.unified(resources)?;
@@ -70,8 +73,14 @@ struct Planner<'a> {
 type Files<'a> = [&'a str; 2];
 
 impl Planner<'_> {
+    /// Plans a write, if there is a value.
     fn set(&mut self, field: &str, files: Files<'_>, value: Option<impl Display>) -> Result<(), Failure> {
         self.push(field, files, value, false)
+    }
+
+    /// Like [`Self::set`], for a write that may fail.
+    fn try_set(&mut self, field: &str, files: Files<'_>, value: Option<impl Display>) -> Result<(), Failure> {
+        self.push(field, files, value, true)
     }
 
     fn push(
@@ -104,16 +113,13 @@ impl Planner<'_> {
     }
 
     fn directory(&self, field: &str, value: &str, controller: &str) -> Result<&std::path::Path, Failure> {
-        let directory = self.location.directory(controller);
-        directory
-            .filter(|_| controller == "cgroup" || self.host.has(controller))
-            .ok_or_else(|| {
-                refuse(
-                    field,
-                    value,
-                    &format!("this host has no {controller} controller; remove the field or enable it"),
-                )
-            })
+        // The files named `cgroup.*` need no controller.
+        let is_available = controller == "cgroup" || self.host.has(controller);
+        if is_available && let Some(directory) = self.location.directory(controller) {
+            return Ok(directory);
+        }
+        let remedy = format!("this host has no {controller} controller; remove the field or enable it");
+        Err(refuse(field, value, &remedy))
     }
 
     /// Formats a limit for which a negative number means unlimited.
@@ -127,9 +133,9 @@ impl Planner<'_> {
 
     fn memory(&mut self, memory: &LinuxMemory) -> Result<(), Failure> {
         let limit = nonzero(memory.limit());
-        if let Some((limit, current)) = limit
-            .zip(self.current)
-            .filter(|_| memory.check_before_update() == Some(true))
+        if memory.check_before_update() == Some(true)
+            && let Some(limit) = limit
+            && let Some(current) = self.current
             && u64::try_from(limit).is_ok_and(|limit| limit <= current.memory_usage)
         {
             return Err(refuse(
@@ -141,12 +147,9 @@ impl Planner<'_> {
         let swap = self.swap(limit, nonzero(memory.swap()))?;
         let swap_files = ["memory.memsw.limit_in_bytes", "memory.swap.max"];
         // v1 keeps memory below memory+swap, so the order of an update depends on the current values.
-        self.push(
-            "memory.swap",
-            swap_files,
-            swap.as_ref().filter(|_| self.current.is_some()),
-            true,
-        )?;
+        if self.current.is_some() {
+            self.try_set("memory.swap", swap_files, swap.as_ref())?;
+        }
         self.set(
             "memory.limit",
             ["memory.limit_in_bytes", "memory.max"],
@@ -222,8 +225,12 @@ impl Planner<'_> {
         self.bandwidth(nonzero(cpu.quota()), nonzero(cpu.period()))?;
         let burst = cpu.burst().filter(|burst| *burst != 0 || is_update);
         self.set("cpu.burst", ["cpu.cfs_burst_us", "cpu.max.burst"], burst)?;
-        let (runtime, files) = (nonzero(cpu.realtime_runtime()), ["cpu.rt_runtime_us", ""]);
-        self.push("cpu.realtimeRuntime", files, runtime.filter(|_| is_update), true)?;
+        let runtime = nonzero(cpu.realtime_runtime());
+        let files = ["cpu.rt_runtime_us", ""];
+        // The runtime must stay below the period, so an update tries it both before and after the period.
+        if is_update {
+            self.try_set("cpu.realtimeRuntime", files, runtime)?;
+        }
         self.set(
             "cpu.realtimePeriod",
             ["cpu.rt_period_us", ""],
@@ -254,7 +261,9 @@ impl Planner<'_> {
             return self.set("cpu.quota", files, Some(format!("{quota} {period}")));
         }
         // The old quota in the new period may exceed the parent's limit.
-        self.push("cpu.quota", files, self.current.map(|_| &quota), true)?;
+        if self.current.is_some() {
+            self.try_set("cpu.quota", files, Some(&quota))?;
+        }
         self.set("cpu.period", ["cpu.cfs_period_us", ""], Some(period))?;
         self.set("cpu.quota", files, Some(quota))
     }
@@ -301,13 +310,11 @@ impl Planner<'_> {
         let directory = self
             .directory("blockIO", "set", if self.location.v2 { "io" } else { "blkio" })?
             .to_owned();
-        let (mut writes, resources) = (
-            Writes::new(&directory),
-            Resources {
-                blkio,
-                ..Resources::default()
-            },
-        );
+        let mut writes = Writes::new(&directory);
+        let resources = Resources {
+            blkio,
+            ..Resources::default()
+        };
         if self.location.v2 {
             writes.v2_limits(&[], &resources);
         } else {
@@ -361,7 +368,8 @@ impl Planner<'_> {
     fn unified(&mut self, resources: &LinuxResources) -> Result<(), Failure> {
         const NOT_SETTINGS: [&str; 4] = ["cgroup.procs", "cgroup.threads", "cgroup.kill", "cgroup.freeze"];
         for (name, value) in resources.unified().iter().flatten().collect::<BTreeMap<_, _>>() {
-            if name.contains('/') || !name.trim_matches('.').contains('.') || NOT_SETTINGS.contains(&name.as_str()) {
+            let is_controller_file = !name.contains('/') && name.trim_matches('.').contains('.');
+            if !is_controller_file || NOT_SETTINGS.contains(&name.as_str()) {
                 return Err(refuse(
                     "unified",
                     name,

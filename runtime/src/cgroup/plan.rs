@@ -146,10 +146,9 @@ fn v1(trees: &[Controllers], path: &str, resources: &Resources) -> CgroupPlan {
     if let Some(directory) = plan.location.directory("devices") {
         plan.own.extend(v1_devices(directory));
         let mut writes = Writes::new(directory);
-        extra_rules(resources)
-            .unwrap_or(vec![DeviceRule::ALL])
-            .iter()
-            .for_each(|rule| writes.set("devices.allow", Some(rule)));
+        for rule in extra_rules(resources).unwrap_or(vec![DeviceRule::ALL]) {
+            writes.set("devices.allow", Some(rule));
+        }
         plan.limits.extend(writes.steps);
     }
     plan
@@ -193,9 +192,9 @@ fn v1_limits(trees: &[Controllers], path: &str, resources: &Resources, update: b
         }
         let directory = below(path);
         let mut writes = Writes::new(&directory);
-        tree.names
-            .iter()
-            .for_each(|name| writes.v1_limits(name, resources, update));
+        for controller in &tree.names {
+            writes.v1_limits(controller, resources, update);
+        }
         steps.extend(writes.steps);
     }
     steps
@@ -260,15 +259,14 @@ fn v2_directories(mount: &Path, controllers: &[&str], path: &str) -> CgroupPlan 
 
 /// Returns every prefix of a path: `/a/b` gives `/a` and `/a/b`.
 fn prefixes(path: &str) -> Vec<String> {
+    let mut prefixes = Vec::new();
     let mut prefix = String::new();
-    path.split('/')
-        .filter(|part| !part.is_empty())
-        .map(|part| {
-            prefix.push('/');
-            prefix.push_str(part);
-            prefix.clone()
-        })
-        .collect()
+    for part in path.split('/').filter(|part| !part.is_empty()) {
+        prefix.push('/');
+        prefix.push_str(part);
+        prefixes.push(prefix.clone());
+    }
+    prefixes
 }
 
 fn parent_of(path: &str) -> &str {
@@ -278,10 +276,11 @@ fn parent_of(path: &str) -> &str {
 fn checked_parent(parent: &str) -> Result<&str, Failure> {
     let is_valid =
         parent.starts_with('/') && !parent.contains('\0') && !parent.split('/').any(|part| part == ".." || part == ".");
-    if is_valid {
-        return Ok(parent.trim_end_matches('/')).map(|trimmed| if trimmed.is_empty() { "/" } else { trimmed });
+    if !is_valid {
+        return Err(invalid("cgroup_parent", parent, "use an absolute path without . or .."));
     }
-    Err(invalid("cgroup_parent", parent, "use an absolute path without . or .."))
+    let trimmed = parent.trim_end_matches('/');
+    Ok(if trimmed.is_empty() { "/" } else { trimmed })
 }
 
 impl fmt::Display for CgroupPlan {

@@ -25,12 +25,18 @@ impl<'a> Writes<'a> {
         self.push(file, value, false);
     }
 
+    /// Like [`Self::set`], for a write that may fail.
+    fn try_set(&mut self, file: &str, value: Option<impl fmt::Display>) {
+        self.push(file, value, true);
+    }
+
     fn push(&mut self, file: &str, value: Option<impl fmt::Display>, optional: bool) {
-        self.steps.extend(value.map(|value| Step::Write {
+        let Some(value) = value else { return };
+        self.steps.push(Step::Write {
             file: self.directory.join(file),
             value: text(value),
             optional,
-        }));
+        });
     }
 
     /// Adds the limits of a v1 controller.
@@ -41,19 +47,24 @@ impl<'a> Writes<'a> {
         match controller {
             "memory" => {
                 let both = memory_and_swap(resources);
-                self.push("memory.memsw.limit_in_bytes", both.filter(|_| update), true);
+                if update {
+                    self.try_set("memory.memsw.limit_in_bytes", both);
+                }
                 self.set("memory.limit_in_bytes", resources.memory);
                 self.set("memory.soft_limit_in_bytes", resources.memory_reservation);
                 self.push("memory.memsw.limit_in_bytes", both, resources.memory_swap.is_none());
-                self.push("memory.swappiness", resources.memory_swappiness, true);
+                self.try_set("memory.swappiness", resources.memory_swappiness);
                 self.set("memory.oom_control", resources.oom_kill_disable.then_some(1));
             }
             "cpu" => {
-                let (quota, realtime) = (cpu_quota(resources), &resources.realtime);
+                let quota = cpu_quota(resources);
+                let realtime = &resources.realtime;
                 self.set("cpu.shares", resources.cpu_shares);
                 self.set("cpu.cfs_period_us", quota.map(|(_, period)| period));
                 self.set("cpu.cfs_quota_us", quota.map(|(quota, _)| quota));
-                self.push("cpu.rt_runtime_us", realtime.runtime.filter(|_| update), true);
+                if update {
+                    self.try_set("cpu.rt_runtime_us", realtime.runtime);
+                }
                 self.set("cpu.rt_period_us", realtime.period);
                 self.set("cpu.rt_runtime_us", realtime.runtime);
             }
@@ -81,10 +92,9 @@ impl<'a> Writes<'a> {
     /// Adds the limits of a v2 cgroup that has `controllers`.
     pub(super) fn v2_limits(&mut self, controllers: &[&str], resources: &Resources) {
         self.set("memory.max", resources.memory);
-        self.set(
-            "memory.low",
-            resources.memory_reservation.filter(|_| controllers.contains(&"memory")),
-        );
+        if controllers.contains(&"memory") {
+            self.set("memory.low", resources.memory_reservation);
+        }
         self.set("cpu.weight", resources.cpu_shares.map(weight));
         let cpu_max = |(quota, period)| {
             if quota < 0 {
@@ -96,28 +106,19 @@ impl<'a> Writes<'a> {
         self.set("cpu.max", cpu_quota(resources).map(cpu_max));
         self.set("cpuset.cpus", resources.cpuset_cpus.as_ref());
         self.set("cpuset.mems", resources.cpuset_mems.as_ref());
-        self.set("pids.max", pids(resources).filter(|_| controllers.contains(&"pids")));
+        if controllers.contains(&"pids") {
+            self.set("pids.max", pids(resources));
+        }
         if let (Some(both), Some(memory)) = (memory_and_swap(resources), resources.memory) {
             let value = u64::try_from(both).map_or_else(|_| "max".to_owned(), |both| text(both.saturating_sub(memory)));
             self.push("memory.swap.max", Some(value), resources.memory_swap.is_none());
         }
         let blkio = &resources.blkio;
-        let weights = blkio
-            .weight_devices
-            .iter()
-            .map(|device| (for_device(device, ""), device.value));
-        for (prefix, weight) in blkio
-            .weight
-            .map(|weight| (String::new(), weight.into()))
-            .into_iter()
-            .chain(weights)
-        {
-            // A disk obeys the BFQ scheduler's weight or iocost's, whose range is 1 to 10000.
-            let scaled = 1 + (weight.clamp(10, 1000) - 10) * 9999 / 990;
-            let write = |(file, weight)| (self.directory.join(file), format!("{prefix}{weight}"));
-            self.steps.push(Step::WriteAny(
-                [("io.bfq.weight", weight), ("io.weight", scaled)].map(write).into(),
-            ));
+        if let Some(weight) = blkio.weight {
+            self.v2_io_weight("", weight.into());
+        }
+        for device in &blkio.weight_devices {
+            self.v2_io_weight(&for_device(device, ""), device.value);
         }
         for (_, key, device) in throttles(blkio) {
             let limit = if device.value == 0 {
@@ -127,6 +128,16 @@ impl<'a> Writes<'a> {
             };
             self.set("io.max", Some(for_device(device, format!("{key}={limit}"))));
         }
+    }
+
+    /// Sets the weight of the device that `prefix` names, or the default weight. A disk obeys the BFQ scheduler's weight or
+    /// iocost's, whose range is 1 to 10000 instead of 10 to 1000.
+    fn v2_io_weight(&mut self, prefix: &str, weight: u64) {
+        let scaled = 1 + (weight.clamp(10, 1000) - 10) * 9999 / 990;
+        self.steps.push(Step::WriteAny(vec![
+            (self.directory.join("io.bfq.weight"), format!("{prefix}{weight}")),
+            (self.directory.join("io.weight"), format!("{prefix}{scaled}")),
+        ]));
     }
 }
 
@@ -181,7 +192,10 @@ fn cpu_quota(resources: &Resources) -> Option<(i64, u64)> {
 /// Returns the CPU limit in thousandths of a CPU, which is at least 1, or `None` if there is no limit.
 pub(crate) fn milli_cpus(resources: &Resources) -> Option<u32> {
     let (quota, period) = cpu_quota(resources)?;
-    u32::try_from((u64::try_from(quota).ok()?.saturating_mul(1000) / period).max(1)).ok()
+    // A negative quota means no limit.
+    let quota = u64::try_from(quota).ok()?;
+    let milli_cpus = quota.saturating_mul(1000) / period;
+    u32::try_from(milli_cpus.max(1)).ok()
 }
 
 fn pids(resources: &Resources) -> Option<String> {
@@ -203,7 +217,14 @@ fn text(value: impl fmt::Display) -> String {
 
 /// Fails if a limit is invalid or the host lacks its controller.
 pub(super) fn check(host: &Hierarchy, resources: &Resources) -> Result<(), Failure> {
-    let (is_v2, blkio) = (matches!(host, Hierarchy::V2 { .. }), &resources.blkio);
+    check_host_support(host, resources)?;
+    check_memory(resources)?;
+    check_cpu(resources)
+}
+
+fn check_host_support(host: &Hierarchy, resources: &Resources) -> Result<(), Failure> {
+    let is_v2 = matches!(host, Hierarchy::V2 { .. });
+    let blkio = &resources.blkio;
     let wanted = [
         ("memory", "resources.memory", resources.memory.map(text)),
         ("cpu", "resources.nano_cpus", resources.nano_cpus.map(text)),
@@ -231,12 +252,18 @@ pub(super) fn check(host: &Hierarchy, resources: &Resources) -> Result<(), Failu
         return Err(invalid(field, "set", "cgroup v2 has no such setting; remove it"));
     }
     for (controller, field, value) in wanted {
-        if let Some(value) = value.filter(|_| !host.has(controller)) {
+        if let Some(value) = value
+            && !host.has(controller)
+        {
             let remedy =
                 format!("this host's kernel has no {controller} controller; remove the limit or enable the controller");
             return Err(invalid(field, &value, &remedy));
         }
     }
+    Ok(())
+}
+
+fn check_memory(resources: &Resources) -> Result<(), Failure> {
     if let Some(memory) = resources.memory.filter(|memory| *memory < MEMORY_MIN) {
         return Err(invalid(
             "resources.memory",
@@ -268,6 +295,10 @@ pub(super) fn check(host: &Hierarchy, resources: &Resources) -> Result<(), Failu
         }
         _ => {}
     }
+    Ok(())
+}
+
+fn check_cpu(resources: &Resources) -> Result<(), Failure> {
     if let Some(shares) = resources.cpu_shares.filter(|shares| !(2..=262_144).contains(shares)) {
         return Err(invalid(
             "resources.cpu_shares",

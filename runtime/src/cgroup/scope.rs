@@ -34,25 +34,24 @@ impl Scope {
         };
         let slice = if slice.is_empty() { "system.slice" } else { slice };
         let stem = slice.strip_suffix(".slice").ok_or_else(invalid)?;
-        let is_valid = cgroups_path
+        let has_valid_characters = cgroups_path
             .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b":-_.\\".contains(&byte))
-            && (stem == "-" || !stem.split('-').any(str::is_empty))
-            && !name.is_empty()
-            && !name.ends_with(".slice");
+            .all(|byte| byte.is_ascii_alphanumeric() || b":-_.\\".contains(&byte));
+        // `-.slice` is the root.
+        let is_valid_slice = stem == "-" || !stem.split('-').any(str::is_empty);
+        let is_valid_name = !name.is_empty() && !name.ends_with(".slice");
+        if !(has_valid_characters && is_valid_slice && is_valid_name) {
+            return Err(invalid());
+        }
         let unit = if prefix.is_empty() {
             format!("{name}.scope")
         } else {
             format!("{prefix}-{name}.scope")
         };
-        if is_valid {
-            Ok(Self {
-                unit,
-                slice: slice.to_owned(),
-            })
-        } else {
-            Err(invalid())
-        }
+        Ok(Self {
+            unit,
+            slice: slice.to_owned(),
+        })
     }
 
     /// Returns the cgroup's path. Each dash in a slice's name adds a level.
@@ -62,12 +61,14 @@ impl Scope {
             .strip_suffix(".slice")
             .filter(|stem| *stem != "-")
             .unwrap_or_default();
-        let ends = stem
-            .match_indices('-')
-            .map(|(at, _)| at)
-            .chain((!stem.is_empty()).then_some(stem.len()));
-        let slices: String = ends.map(|end| format!("/{}.slice", &stem[..end])).collect();
-        format!("{slices}/{}", self.unit)
+        let mut path = String::new();
+        for (dash, _) in stem.match_indices('-') {
+            path += &format!("/{}.slice", &stem[..dash]);
+        }
+        if !stem.is_empty() {
+            path += &format!("/{stem}.slice");
+        }
+        format!("{path}/{}", self.unit)
     }
 }
 
@@ -100,30 +101,33 @@ pub(crate) fn limit_properties(settings: &[Setting], v2: bool) -> Vec<Property> 
     }
     let bandwidth = last("cpu.max").map(|both| both.split_once(' ').unwrap_or((both, "")));
     if let Some((quota, period)) = bandwidth.or(last("cpu.cfs_quota_us").zip(last("cpu.cfs_period_us"))) {
-        let period = period
-            .parse()
-            .ok()
-            .filter(|period| *period != 0)
-            .unwrap_or(CPU_PERIOD_US);
-        // systemd stores whole percents, so round up.
-        let per_second = |quota: u64| quota.checked_mul(100)?.div_ceil(period).checked_mul(10_000);
-        properties.push(property(
-            "CPUQuotaPerSecUSec",
-            "t",
-            [number(quota).and_then(per_second).unwrap_or(u64::MAX)],
-        ));
-        properties.push(property("CPUQuotaPeriodUSec", "t", [period]));
+        properties.extend(bandwidth_properties(quota, period));
     }
     for (file, name) in [("cpuset.cpus", "AllowedCPUs"), ("cpuset.mems", "AllowedMemoryNodes")] {
-        if let Some(mask) = last(file).filter(|_| v2).and_then(bit_mask) {
-            properties.push(property(
-                name,
-                "ay",
-                [mask.len()].into_iter().chain(mask.into_iter().map(usize::from)),
-            ));
+        if v2 && let Some(mask) = last(file).and_then(bit_mask) {
+            // A D-Bus array begins with its length.
+            let mut words = vec![mask.len()];
+            words.extend(mask.into_iter().map(usize::from));
+            properties.push(property(name, "ay", words));
         }
     }
     properties
+}
+
+/// Converts a CFS quota and period, as they are written to a cgroup's files.
+fn bandwidth_properties(quota: &str, period: &str) -> [Property; 2] {
+    let period = period
+        .parse()
+        .ok()
+        .filter(|period| *period != 0)
+        .unwrap_or(CPU_PERIOD_US);
+    // systemd stores whole percents, so round up.
+    let per_second = |quota: u64| quota.checked_mul(100)?.div_ceil(period).checked_mul(10_000);
+    let quota_per_second = number(quota).and_then(per_second).unwrap_or(u64::MAX);
+    [
+        property("CPUQuotaPerSecUSec", "t", [quota_per_second]),
+        property("CPUQuotaPeriodUSec", "t", [period]),
+    ]
 }
 
 /// Returns the properties that keep a device policy on cgroup v1, where systemd manages the device files too. On v2 it
@@ -168,15 +172,12 @@ fn number(value: &str) -> Option<u64> {
         return Some(u64::MAX);
     }
     // The memory controller accepts a binary suffix.
-    let shift = value
-        .chars()
-        .last()
-        .and_then(|last| "KMGT".find(last.to_ascii_uppercase()))
-        .map_or(0, |at| at + 1);
-    value[..value.len() - shift.min(1)]
-        .parse::<u64>()
-        .ok()?
-        .checked_mul(1 << (10 * shift))
+    for (suffix, shift) in [('K', 10), ('M', 20), ('G', 30), ('T', 40)] {
+        if let Some(digits) = value.strip_suffix([suffix, suffix.to_ascii_lowercase()]) {
+            return digits.parse::<u64>().ok()?.checked_mul(1 << shift);
+        }
+    }
+    value.parse().ok()
 }
 
 /// Converts a list such as `0-3,7` to a little-endian bit mask. The kernel reports an invalid list when it is written.

@@ -50,7 +50,8 @@ pub(crate) fn current_limits(location: &CgroupLocation) -> CurrentLimits {
     } else {
         file("cpu.cfs_quota_us") + &file("cpu.cfs_period_us")
     };
-    let (mut words, stats) = (both.split_whitespace(), stats(location));
+    let mut words = both.split_whitespace();
+    let stats = stats(location);
     CurrentLimits {
         memory: stats.memory_limit,
         memory_usage: stats.memory_usage.unwrap_or(0),
@@ -70,7 +71,8 @@ fn v1(location: &CgroupLocation) -> Stats {
             .unwrap_or_default()
     };
     let number = |controller: &str, name: &str| file(controller, name).trim().parse::<u64>().ok();
-    let (memory, cpu) = (file("memory", "memory.stat"), file("cpu", "cpu.stat"));
+    let memory = file("memory", "memory.stat");
+    let cpu = file("cpu", "cpu.stat");
     let account = file("cpuacct", "cpuacct.stat");
     let ticks = |key| keyed(&account, key).map(|ticks| ticks * NANOS_PER_TICK);
     let io_stats = file("blkio", "blkio.throttle.io_service_bytes_recursive");
@@ -106,7 +108,8 @@ fn v2(location: &CgroupLocation) -> Stats {
             .unwrap_or_default()
     };
     let number = |name: &str| file(name).trim().parse::<u64>().ok();
-    let (memory, cpu) = (file("memory.stat"), file("cpu.stat"));
+    let memory = file("memory.stat");
+    let cpu = file("cpu.stat");
     let micros = |key| keyed(&cpu, key).map(|micros| micros * 1000);
     let io_stats = file("io.stat");
     Stats {
@@ -146,12 +149,8 @@ fn counters(text: &str) -> BTreeMap<String, u64> {
 /// Sums the number that follows `marker` on each per-device line. Returns `None` if no line matches.
 pub(super) fn sum_over_devices(text: &str, marker: &str) -> Option<u64> {
     let number = |line: &str| {
-        line.split_once(marker)?
-            .1
-            .split_whitespace()
-            .next()?
-            .parse::<u64>()
-            .ok()
+        let (_, rest) = line.split_once(marker)?;
+        rest.split_whitespace().next()?.parse::<u64>().ok()
     };
     text.lines().filter_map(number).reduce(u64::saturating_add)
 }

@@ -80,13 +80,13 @@ impl Keeper {
     pub(super) fn check_options(&self, spec: &ContainerSpec) -> Result<(), KeeperError> {
         let needs_version_5 = spec.namespaces.user.is_some() || spec.namespaces.network == NetworkNamespace::New;
         let needed = if needs_version_5 {
-            Some(5)
+            5
+        } else if needs_version_4(spec) {
+            4
         } else {
-            needs_version_4(spec).then_some(4)
+            return Ok(());
         };
-        if let Some(needed) = needed
-            && self.format_version()? < needed
-        {
+        if self.format_version()? < needed {
             return Err(too_old("container", spec.id.as_str()));
         }
         Ok(())
@@ -117,7 +117,8 @@ pub(super) fn too_old(field: &str, value: &str) -> KeeperError {
 }
 
 fn needs_version_4(spec: &ContainerSpec) -> bool {
-    let (resources, namespaces) = (&spec.resources, &spec.namespaces);
+    let resources = &spec.resources;
+    let namespaces = &spec.namespaces;
     let is_new_mount = |kind: &MountKind| match kind {
         MountKind::Bind(bind) => bind.flags != BindFlags::default() || bind.beneath.is_some(),
         MountKind::Overlay(_) => true,
@@ -133,7 +134,7 @@ fn needs_version_4(spec: &ContainerSpec) -> bool {
         || matches!(namespaces.network, NetworkNamespace::Container(_))
         || [&namespaces.pid, &namespaces.ipc]
             .into_iter()
-            .any(|it| matches!(it, Namespace::Container(_)))
+            .any(|namespace| matches!(namespace, Namespace::Container(_)))
         || !resources.device_rules.is_empty()
         || resources.oom_kill_disable
         || resources.realtime != Realtime::default()

@@ -176,21 +176,9 @@ impl Keeper {
             Stdio::Terminal(expected(descriptors.next())?)
         } else {
             Stdio::Pipes {
-                stdin: if streams.stdin {
-                    Some(expected(descriptors.next())?)
-                } else {
-                    None
-                },
-                stdout: if streams.stdout {
-                    Some(expected(descriptors.next())?)
-                } else {
-                    None
-                },
-                stderr: if streams.stderr {
-                    Some(expected(descriptors.next())?)
-                } else {
-                    None
-                },
+                stdin: next_if_sent(&mut descriptors, streams.stdin)?,
+                stdout: next_if_sent(&mut descriptors, streams.stdout)?,
+                stderr: next_if_sent(&mut descriptors, streams.stderr)?,
             }
         };
         Ok(ExecHandle { exec, pid, stdio })
@@ -235,17 +223,9 @@ impl Keeper {
         let mut descriptors = descriptors.into_iter();
         Ok(Attachment {
             terminal,
-            stdin: if stdin {
-                Some(expected(descriptors.next())?)
-            } else {
-                None
-            },
+            stdin: next_if_sent(&mut descriptors, stdin)?,
             stdout: expected(descriptors.next())?,
-            stderr: if stderr {
-                Some(expected(descriptors.next())?)
-            } else {
-                None
-            },
+            stderr: next_if_sent(&mut descriptors, stderr)?,
             source: OutputSource(Arc::downgrade(&connection)),
         })
     }
@@ -322,12 +302,11 @@ impl Keeper {
     /// Fails if the keeper still has containers.
     pub fn shutdown(&self) -> Result<(), KeeperError> {
         let connection = self.link.connection()?;
-        let close = |closed| self.link.lock_state().closed = closed;
         // Mark the handle closed first, so that the keeper's exit does not trigger a restart.
-        close(true);
+        self.link.lock_state().closed = true;
         let outcome = connection.call(&KeeperRequest::Shutdown);
         if outcome.is_err() {
-            close(false);
+            self.link.lock_state().closed = false;
         }
         outcome.map(drop)
     }
@@ -478,7 +457,8 @@ impl Target {
 
     fn open_running(&self, inbox: &Arc<Inbox>) -> Result<ConnectionAndReader, KeeperError> {
         let connection = Arc::new(Connection::open(&self.socket)?);
-        let (reading, reader_inbox) = (Arc::clone(&connection), Arc::clone(inbox));
+        let reading = Arc::clone(&connection);
+        let reader_inbox = Arc::clone(inbox);
         let reader = thread::Builder::new()
             .name("keeper-events".to_owned())
             .spawn(move || reading.read(&reader_inbox))
@@ -547,6 +527,18 @@ fn reconnect(link: &Weak<KeeperLink>) -> Option<thread::JoinHandle<()>> {
 fn holds_nothing(error: &KeeperError) -> bool {
     matches!(error, KeeperError::Rejected(failure)
         if failure.is_unknown_request() || matches!(failure, Failure::NotFound { .. }))
+}
+
+/// Takes the descriptor of an optional stream, if the response says that it was sent.
+fn next_if_sent(
+    descriptors: &mut impl Iterator<Item = OwnedFd>,
+    was_sent: bool,
+) -> Result<Option<OwnedFd>, KeeperError> {
+    if was_sent {
+        expected(descriptors.next()).map(Some)
+    } else {
+        Ok(None)
+    }
 }
 
 fn expected(descriptor: Option<OwnedFd>) -> Result<OwnedFd, KeeperError> {

@@ -22,9 +22,7 @@ pub(super) fn check(socket: &Path) -> Result<(), KeeperError> {
 
 /// Returns `false` if the process cannot be inspected, for example because it has just exited.
 fn differs_from(pid: u32) -> bool {
-    let (own, other) = (
-        fs::read_link("/proc/thread-self/ns/mnt"),
-        fs::read_link(format!("/proc/{pid}/ns/mnt")),
-    );
+    let own = fs::read_link("/proc/thread-self/ns/mnt");
+    let other = fs::read_link(format!("/proc/{pid}/ns/mnt"));
     matches!((own, other), (Ok(own), Ok(other)) if own != other)
 }

@@ -69,51 +69,65 @@ impl HostSupport {
     /// Removes the limits that this host cannot enforce, as Docker does, and returns Docker's warning for each kind. A memory
     /// reservation gets no warning, because scheduling still honours it.
     pub fn discard_unsupported(&self, resources: &mut Resources) -> Vec<String> {
-        let discarded = self.missing().filter(|feature| (feature.discard)(resources));
-        let mut warnings: Vec<String> = discarded
-            .map(|feature| format!("{} To enforce it, {}.", feature.discarded, feature.fix))
-            .collect();
+        let mut warnings = Vec::new();
+        for feature in self.missing() {
+            let had_limit = (feature.discard)(resources);
+            if had_limit {
+                warnings.push(format!("{} To enforce it, {}.", feature.discarded, feature.fix));
+            }
+        }
         // Many hosts lack these, so they are reported only to those who ask for them.
-        let (blkio, throttle) = (&mut resources.blkio, self.blkio_throttle);
-        let optional = [
-            (
-                !self.memory_swappiness && resources.memory_swappiness.take().is_some(),
-                ("memory swappiness capabilities", "Memory swappiness"),
-            ),
-            (
-                !self.blkio_weight && blkio.weight.take().is_some(),
-                ("Block I/O weight", "Weight"),
-            ),
-            (
-                !self.blkio_weight && !take(&mut blkio.weight_devices).is_empty(),
-                ("Block I/O weight_device", "Weight-device"),
-            ),
-            (
-                !throttle && !take(&mut blkio.read_bps).is_empty(),
-                ("BPS Block I/O read limit", "Block I/O BPS read limit"),
-            ),
-            (
-                !throttle && !take(&mut blkio.write_bps).is_empty(),
-                ("BPS Block I/O write limit", "Block I/O BPS write limit"),
-            ),
-            (
-                !throttle && !take(&mut blkio.read_iops).is_empty(),
-                ("IOPS Block read limit", "Block I/O IOPS read limit"),
-            ),
-            (
-                !throttle && !take(&mut blkio.write_iops).is_empty(),
-                ("IOPS Block write limit", "Block I/O IOPS write limit"),
-            ),
-        ];
-        warnings.extend(
-            optional
-                .into_iter()
-                .filter(|(discarded, _)| *discarded)
-                .map(|(_, (feature, setting))| {
-                    format!("Your kernel does not support {feature} or the cgroup is not mounted. {setting} discarded.")
-                }),
-        );
-        if !self.oom_kill_disable && take(&mut resources.oom_kill_disable) {
+        let mut warn_if = |was_set: bool, feature: &str, setting: &str| {
+            if was_set {
+                warnings.push(format!(
+                    "Your kernel does not support {feature} or the cgroup is not mounted. {setting} discarded."
+                ));
+            }
+        };
+        if !self.memory_swappiness {
+            let swappiness = resources.memory_swappiness.take();
+            warn_if(
+                swappiness.is_some(),
+                "memory swappiness capabilities",
+                "Memory swappiness",
+            );
+        }
+        let blkio = &mut resources.blkio;
+        if !self.blkio_weight {
+            let weight = blkio.weight.take();
+            warn_if(weight.is_some(), "Block I/O weight", "Weight");
+            let devices = take(&mut blkio.weight_devices);
+            warn_if(!devices.is_empty(), "Block I/O weight_device", "Weight-device");
+        }
+        if !self.blkio_throttle {
+            let throttles = [
+                (
+                    take(&mut blkio.read_bps),
+                    "BPS Block I/O read limit",
+                    "Block I/O BPS read limit",
+                ),
+                (
+                    take(&mut blkio.write_bps),
+                    "BPS Block I/O write limit",
+                    "Block I/O BPS write limit",
+                ),
+                (
+                    take(&mut blkio.read_iops),
+                    "IOPS Block read limit",
+                    "Block I/O IOPS read limit",
+                ),
+                (
+                    take(&mut blkio.write_iops),
+                    "IOPS Block write limit",
+                    "Block I/O IOPS write limit",
+                ),
+            ];
+            for (devices, feature, setting) in throttles {
+                warn_if(!devices.is_empty(), feature, setting);
+            }
+        }
+        if !self.oom_kill_disable && resources.oom_kill_disable {
+            resources.oom_kill_disable = false;
             warnings.push("Your kernel does not support OomKillDisable. OomKillDisable discarded.".to_owned());
         }
         warnings
@@ -159,11 +173,9 @@ static MEMORY: Feature = Feature {
     fix: "add cgroup_enable=memory to the kernel command line, remove cgroup_disable=memory from it, and reboot",
     discarded: "Your kernel does not support memory limit capabilities or the cgroup is not mounted. Limitation discarded.",
     discard: |resources| {
-        (
-            resources.memory_swap,
-            resources.memory_swappiness,
-            resources.memory_reservation,
-        ) = (None, None, None);
+        resources.memory_swap = None;
+        resources.memory_swappiness = None;
+        resources.memory_reservation = None;
         resources.memory.take().is_some()
     },
 };
@@ -173,7 +185,10 @@ static SWAP: Feature = Feature {
     fix: "add swapaccount=1 to the kernel command line and reboot",
     discarded: "Your kernel does not support swap limit capabilities or the cgroup is not mounted. Memory limited without \
                 swap.",
-    discard: |resources| resources.memory_swap.take() != Some(-1) && resources.memory.is_some(),
+    discard: |resources| {
+        let was_unlimited = resources.memory_swap.take() == Some(-1);
+        resources.memory.is_some() && !was_unlimited
+    },
 };
 
 static CPU: Feature = Feature {
@@ -182,9 +197,10 @@ static CPU: Feature = Feature {
     discarded: "Your kernel does not support CPU CFS scheduler. CPU period/quota discarded.",
     discard: |resources| {
         resources.cpu_period = None;
-        resources.nano_cpus.take().is_some()
-            | resources.cpu_quota.take().is_some()
-            | resources.cpu_shares.take().is_some()
+        let nano_cpus = resources.nano_cpus.take();
+        let quota = resources.cpu_quota.take();
+        let shares = resources.cpu_shares.take();
+        nano_cpus.is_some() || quota.is_some() || shares.is_some()
     },
 };
 
@@ -192,7 +208,11 @@ static CPUSET: Feature = Feature {
     consequence: "CPU sets are not enforced, because this host has no cpuset cgroup controller",
     fix: "boot a kernel with CONFIG_CPUSETS and without cgroup_disable=cpuset",
     discarded: "Your kernel does not support cpuset or the cgroup is not mounted. Cpuset discarded.",
-    discard: |resources| resources.cpuset_cpus.take().is_some() | resources.cpuset_mems.take().is_some(),
+    discard: |resources| {
+        let cpus = resources.cpuset_cpus.take();
+        let mems = resources.cpuset_mems.take();
+        cpus.is_some() || mems.is_some()
+    },
 };
 
 static PIDS: Feature = Feature {

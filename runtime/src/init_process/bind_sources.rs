@@ -134,14 +134,12 @@ impl BindSources {
         for (index, source) in &self.mounts {
             let name = index.to_string();
             let name = Path::new(&name);
-            attach(
-                source,
-                if is_directory(source)? {
-                    staging.directory(name)?
-                } else {
-                    staging.file(name)?
-                },
-            )?;
+            let target = if is_directory(source)? {
+                staging.directory(name)?
+            } else {
+                staging.file(name)?
+            };
+            attach(source, target)?;
         }
         fchdir(&staging)?;
         Ok(Staged(self.mounts.into_keys().collect()))
@@ -151,17 +149,14 @@ impl BindSources {
 impl Staged {
     /// Returns the sources and the root in the new mount namespace. The root is on its mountpoint again.
     pub(super) fn reopen(self) -> io::Result<(BindSources, Root)> {
-        let sources = self.0.into_iter().map(|index| {
-            Ok((
-                index,
-                open(index.to_string(), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?,
-            ))
-        });
-        let sources = BindSources {
-            mounts: sources.collect::<io::Result<_>>()?,
+        let mut sources = BindSources {
             is_staged: true,
             ..BindSources::default()
         };
+        for index in self.0 {
+            let mount = open(index.to_string(), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+            sources.mounts.insert(index, mount);
+        }
         let root = clone_path(STAGED_ROOT, true)?;
         attach(&root, open_directory(".")?)?;
         Ok((sources, Root::new(root)))
@@ -226,16 +221,14 @@ fn open_bind(single: &SingleThread, bind: &PlannedBind, user: Option<&OwnedFd>) 
     Ok(mount)
 }
 
+/// Applies the planned changes to a source that has just been opened.
 fn configure(bind: &PlannedBind, mount: io::Result<OwnedFd>) -> Result<OwnedFd, StartFailure> {
-    let apply = |mount| {
-        bind.changes
-            .iter()
-            .try_for_each(|change| sys::set_attributes(&mount, *change))
-            .map(|()| mount)
-    };
-    mount
-        .and_then(apply)
-        .at(Stage::Mount, || format!("bind source {}", bind.source.display()))
+    let detail = || format!("bind source {}", bind.source.display());
+    let mount = mount.at(Stage::Mount, detail)?;
+    for change in &bind.changes {
+        sys::set_attributes(&mount, *change).at(Stage::Mount, detail)?;
+    }
+    Ok(mount)
 }
 
 fn clone_source(bind: &PlannedBind) -> io::Result<OwnedFd> {

@@ -27,6 +27,7 @@ pub(crate) fn create_blank_namespace(single: &SingleThread) -> io::Result<OwnedF
         mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
         let trees = ["/dev", "/proc", "/sys"].map(|path| (Path::new(path), clone_path(path, true)));
         let root = Root::new(new_mount("tmpfs", &[("mode", "700")], 0)?);
+        // The new root needs a mount point before pivot_root. Any directory will do.
         attach(&root, open_directory("/proc")?)?;
         root.directory(Path::new(MOUNTPOINT))?;
         for (path, tree) in trees {
@@ -67,7 +68,7 @@ impl HostMounts {
         })
     }
 
-    /// Calls `open` there, and returns to the current mount namespace.
+    /// Calls `open` in the host's mount namespace and root, and returns to the current mount namespace.
     pub(super) fn visit(
         &self,
         single: &SingleThread,
@@ -78,9 +79,8 @@ impl HostMounts {
         sys::join_namespaces(single, &self.namespace, libc::CLONE_NEWNS).at(Stage::Namespace, detail)?;
         rootfs::enter(&self.root).at(Stage::Namespace, detail)?;
         let opened = open();
-        sys::join_namespaces(single, &own, libc::CLONE_NEWNS)
-            .at(Stage::Namespace, detail)
-            .and(opened)
+        sys::join_namespaces(single, &own, libc::CLONE_NEWNS).at(Stage::Namespace, detail)?;
+        opened
     }
 }
 

@@ -69,11 +69,8 @@ pub(super) fn run_child(
         channel.report(&FromChild::Failed(failure), None)
     }));
     // If the report failed, the parent has exited. Exit without running the destructors of state copied from it.
-    sys::exit_now(if matches!(outcome, Ok(Ok(()))) {
-        1
-    } else {
-        EXIT_UNREPORTED
-    })
+    let has_reported = outcome.is_ok_and(|reported| reported.is_ok());
+    sys::exit_now(if has_reported { 1 } else { EXIT_UNREPORTED })
 }
 
 /// Closes the parent's descriptors from `first` on, by number. Their owning values are never dropped in a child.
@@ -145,10 +142,12 @@ pub(super) fn perform(
 
 /// Returns when the parent, or whoever connects to the gate after the parent has detached, sends `Go`.
 fn wait_for_start(channel: &mut Channel, gate: Option<UnixListener>) -> io::Result<()> {
-    match (channel.wait()?.0, gate) {
+    let (message, _) = channel.wait()?;
+    match (message, gate) {
         (ToChild::Go, _) => Ok(()),
         (ToChild::Detach, Some(gate)) => loop {
-            *channel = Channel::new(gate.accept()?.0.into());
+            let (connection, _) = gate.accept()?;
+            *channel = Channel::new(connection.into());
             if let Ok((ToChild::Go, _)) = channel.wait() {
                 return Ok(());
             }
@@ -207,7 +206,8 @@ fn confine(prepared: &mut PreparedProcess) -> Result<(), StartFailure> {
     if *init && identity.uid != 0 {
         // Exec would clear these sets for a non-root user, but the init never execs.
         let sets = &mut process.capabilities;
-        (sets.effective, sets.permitted) = (sets.ambient, sets.ambient);
+        sets.effective = sets.ambient;
+        sets.permitted = sets.ambient;
     }
     credentials::set_rlimits(process)?;
     credentials::drop_privileges(process, identity, listener.take())?;

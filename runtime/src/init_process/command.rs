@@ -18,10 +18,8 @@ pub(super) fn execute(process: &ProcessPlan, identity: &ResolvedUser) -> Result<
     let environment = environment(&process.env, &identity.home);
     let arguments = c_strings(&process.args)?;
     let strings = c_strings(&environment)?;
-    let (arguments, strings): (Vec<&CStr>, Vec<&CStr>) = (
-        arguments.iter().map(CString::as_c_str).collect(),
-        strings.iter().map(CString::as_c_str).collect(),
-    );
+    let arguments: Vec<&CStr> = arguments.iter().map(CString::as_c_str).collect();
+    let strings: Vec<&CStr> = strings.iter().map(CString::as_c_str).collect();
     search(process, |path| {
         Err(sys::execute(&CString::new(path)?, &arguments, &strings))
     })
@@ -30,8 +28,13 @@ pub(super) fn execute(process: &ProcessPlan, identity: &ResolvedUser) -> Result<
 /// Keeps the last value of each variable, and sets `HOME` if it is missing or empty.
 pub(super) fn environment(listed: &[String], home: &str) -> Vec<String> {
     let mut names = BTreeSet::new();
-    let last_values = listed.iter().rev().filter(|pair| names.insert(pair.split('=').next()));
-    let mut environment: Vec<String> = last_values.filter(|pair| *pair != "HOME=").cloned().collect();
+    let mut environment = Vec::new();
+    for pair in listed.iter().rev() {
+        let is_last_value = names.insert(pair.split('=').next());
+        if is_last_value && pair != "HOME=" {
+            environment.push(pair.clone());
+        }
+    }
     environment.reverse();
     if !environment.iter().any(|pair| pair.starts_with("HOME=")) {
         environment.push(format!("HOME={home}"));
@@ -64,7 +67,8 @@ fn search<T>(process: &ProcessPlan, try_path: impl Fn(&str) -> io::Result<T>) ->
     if name.contains('/') {
         return try_path(name).map_err(|error| explicit_failure(name, &error));
     }
-    let (mut forbidden, mut incomplete) = (None, None);
+    let mut forbidden = None;
+    let mut incomplete = None;
     for candidate in candidates(name, &process.env) {
         let error = match try_path(&candidate) {
             Ok(found) => return Ok(found),

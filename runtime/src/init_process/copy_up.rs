@@ -33,7 +33,8 @@ fn copy_entries(from: &OwnedFd, to: BorrowedFd<'_>, depth: usize) -> io::Result<
 
 fn copy_entry(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &CStr, depth: usize) -> io::Result<()> {
     let stat = statat(from, name, AtFlags::SYMLINK_NOFOLLOW)?;
-    let (uid, gid) = (Some(Uid::from_raw(stat.st_uid)), Some(Gid::from_raw(stat.st_gid)));
+    let uid = Some(Uid::from_raw(stat.st_uid));
+    let gid = Some(Gid::from_raw(stat.st_gid));
     let mode = Mode::from_raw_mode(stat.st_mode);
     let copy = match FileType::from_raw_mode(stat.st_mode) {
         FileType::Directory => {

@@ -31,11 +31,11 @@ pub(crate) fn own_capabilities() -> CapabilitySet {
 /// only raised, because low ones would hinder the setup.
 pub(super) fn use_host_privileges(process: &ProcessPlan) -> Result<(), StartFailure> {
     // The keyring counts against the quota of its creator, which is small except for the host's root.
-    match (!process.options.keeps_keyring).then(sys::new_session_keyring) {
-        Some(Err(error)) if error.raw_os_error() != Some(libc::ENOSYS) => {
-            return Err(error).at(Stage::Namespace, || "creating a session keyring".to_owned());
-        }
-        _ => {}
+    if !process.options.keeps_keyring
+        && let Err(error) = sys::new_session_keyring()
+        && error.raw_os_error() != Some(libc::ENOSYS)
+    {
+        return Err(error).at(Stage::Namespace, || "creating a session keyring".to_owned());
     }
     for limit in &process.rlimits {
         if getrlimit(resource(limit.kind))
@@ -45,7 +45,10 @@ pub(super) fn use_host_privileges(process: &ProcessPlan) -> Result<(), StartFail
             set_rlimit(limit, limit.hard)?;
         }
     }
-    process.oom_score_adj.map_or(Ok(()), set_oom_score_adj)
+    if let Some(score) = process.oom_score_adj {
+        set_oom_score_adj(score)?;
+    }
+    Ok(())
 }
 
 fn set_oom_score_adj(score: i32) -> Result<(), StartFailure> {
@@ -120,7 +123,8 @@ pub(super) fn drop_privileges(
     }
     let detail = || format!("uid {} gid {}", identity.uid, identity.gid);
     let groups: Vec<Gid> = identity.groups.iter().map(|group| Gid::from_raw(*group)).collect();
-    let (uid, gid) = (Uid::from_raw(identity.uid), Gid::from_raw(identity.gid));
+    let uid = Uid::from_raw(identity.uid);
+    let gid = Gid::from_raw(identity.gid);
     // Keep capabilities across the user change. They are set below.
     set_keep_capabilities(true).at(Stage::Capability, detail)?;
     match set_thread_groups(&groups) {

@@ -56,8 +56,10 @@ pub(super) fn create(root: &Root, plan: &StartPlan, identity: &ResolvedUser) -> 
     let create = |node: &PlannedDevice| -> io::Result<()> {
         let (parent, name) = root.parent(&node.path)?;
         if create_node(&parent, name, node, plan)? {
-            let (uid, gid) = (node.uid.unwrap_or(identity.uid), node.gid.unwrap_or(identity.gid));
-            let (uid, gid) = (Uid::from_raw_unchecked(uid), Gid::from_raw_unchecked(gid));
+            let uid = node.uid.unwrap_or(identity.uid);
+            let gid = node.gid.unwrap_or(identity.gid);
+            let uid = Uid::from_raw_unchecked(uid);
+            let gid = Gid::from_raw_unchecked(gid);
             chownat(&parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
         }
         Ok(())
@@ -100,7 +102,8 @@ fn create_node(parent: &OwnedFd, name: &OsStr, node: &PlannedDevice, plan: &Star
     let source = candidates.find(|source| fstat(source).is_ok_and(|stat| is_node(&stat, node)));
     let source = source.ok_or_else(|| io::Error::other("it cannot be created here, and the host has no such node"))?;
     sys::set_attributes(&source, Propagate::Private.change(false))?;
-    attach(source, mount_point(parent, name)?).map(|()| false)
+    attach(source, mount_point(parent, name)?)?;
+    Ok(false)
 }
 
 /// Opens the file `name` without following a symlink, after creating it if it is missing.

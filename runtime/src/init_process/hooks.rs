@@ -48,7 +48,8 @@ pub(super) fn create(plan: &HookPlan, runner: OwnedFd, has_user_namespace: bool)
         runner.write_all(&pid.to_ne_bytes())?;
         Ok(serde_json::from_str(&io::read_to_string(runner)?)?)
     };
-    wait(runner.into()).at(Stage::Hook, || "waiting for the hooks on the host".to_owned())??;
+    let outcome_on_host = wait(runner.into()).at(Stage::Hook, || "waiting for the hooks on the host".to_owned())?;
+    outcome_on_host?;
     let stages = [HookStage::CreateContainer];
     if !has_user_namespace || plan.config.is_none() {
         return run(plan, &stages, std::process::id());
@@ -73,7 +74,10 @@ pub(super) fn run_on_host(work: &HookRun, init: Option<OwnedFd>) {
             .stages
             .iter()
             .flat_map(|stage| run_hooks(&work.plan, *stage, work.pid));
-        return failures.for_each(|failure| eprintln!("{failure}"));
+        for failure in failures {
+            eprintln!("{failure}");
+        }
+        return;
     };
     // If the socket fails, the init process has exited, and its parent reports why.
     let mut pid = [0; 4];
@@ -112,7 +116,8 @@ fn run_hook(plan: &HookPlan, hook: &Hook, pid: u32) -> Result<(), StartFailure> 
 fn execute(hook: &Hook, state: &str) -> io::Result<(Option<ExitStatus>, String)> {
     // Unlike pipes, files never block the hook, and need not be closed by the processes that it leaves behind.
     let memory_file = || memfd_create("hook", MemfdFlags::CLOEXEC).map(File::from);
-    let (mut input, mut output) = (memory_file()?, memory_file()?);
+    let mut input = memory_file()?;
+    let mut output = memory_file()?;
     input.write_all(state.as_bytes())?;
     input.rewind()?;
     let mut command = Command::new(&hook.path);

@@ -77,11 +77,9 @@ fn elf_loader(header: &[u8]) -> Option<String> {
         Some(field.iter().rfold(0, |value, byte| (value << 8) | usize::from(*byte)))
     };
     // e_phoff, e_phentsize and e_phnum
-    let (table, size, count) = (
-        number(24 + word, word)?,
-        number(30 + 3 * word, 2)?,
-        number(32 + 3 * word, 2)?,
-    );
+    let table = number(24 + word, word)?;
+    let size = number(30 + 3 * word, 2)?;
+    let count = number(32 + 3 * word, 2)?;
     let mut segments = (0..count).map(|index| table.saturating_add(index * size));
     let segment = segments.find(|at| number(*at, 4) == Some(PT_INTERP))?;
     // p_offset

@@ -23,7 +23,9 @@ pub(super) fn join(single: &SingleThread, plan: ExecPlan, pidfd: &OwnedFd) -> Re
     let profile_change = apparmor::prepare(&process, false)?;
     credentials::use_host_privileges(&process)?;
     let mut listener = Listener::connect(&process)?;
-    listener.as_mut().map(Listener::set_pid).transpose()?;
+    if let Some(listener) = &mut listener {
+        listener.set_pid()?;
+    }
     set_affinity(&plan.initial_cpus)?;
     cgroup::enter(&plan.cgroup).map_err(|error| cgroup_failure(&error))?;
     if plan.initial_cpus.is_empty() {
@@ -36,7 +38,9 @@ pub(super) fn join(single: &SingleThread, plan: ExecPlan, pidfd: &OwnedFd) -> Re
     // One call joins all namespaces. It fails if the process has exited, so the PID above has not been reused.
     sys::join_namespaces(single, pidfd, plan.namespaces)
         .at(Stage::Namespace, || "the container's namespaces".to_owned())?;
-    chroot.map(rootfs::enter).transpose().at(Stage::Rootfs, detail)?;
+    if let Some(directory) = chroot {
+        rootfs::enter(directory).at(Stage::Rootfs, detail)?;
+    }
     let has_user_namespace = plan.namespaces & libc::CLONE_NEWUSER != 0;
     if has_user_namespace {
         become_root()?;
@@ -46,7 +50,11 @@ pub(super) fn join(single: &SingleThread, plan: ExecPlan, pidfd: &OwnedFd) -> Re
         stdio::reopen_null(&root)?;
     }
     let identity = user::resolve(&root, &process)?;
-    let terminal = process.terminal.then(|| Terminal::open(&root, &process)).transpose()?;
+    let terminal = if process.terminal {
+        Some(Terminal::open(&root, &process)?)
+    } else {
+        None
+    };
     enter_directory(&root, &process)?;
     Ok(PreparedProcess {
         process,

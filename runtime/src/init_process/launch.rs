@@ -37,6 +37,7 @@ pub(crate) struct Launched {
     pub(crate) pid: u32,
     pub(crate) pidfd: OwnedFd,
     channel: Channel,
+    /// The child waits until the caller has moved it into its cgroup.
     is_held: bool,
     /// The hooks, and the socket on which the child asks for those that run on the host.
     hooks: Option<(HookPlan, OwnedFd)>,
@@ -46,7 +47,9 @@ pub(crate) struct Launched {
 struct Job {
     work: Work,
     descriptors: Vec<OwnedFd>,
+    /// How many descriptors after the standard streams the command inherits.
     preserved: u32,
+    /// The socket on which a detached child waits to be started.
     gate: Option<UnixListener>,
     is_held: bool,
 }
@@ -64,7 +67,8 @@ pub(crate) fn launch(
         }
         _ => None,
     };
-    let (mut hooks, mut descriptors) = (None, Vec::new());
+    let mut hooks = None;
+    let mut descriptors = Vec::new();
     if let Some(plan) = &plan.hooks {
         let (ours, theirs) = UnixStream::pair().at(Stage::Hook, || "creating a socket".to_owned())?;
         hooks = Some((plan.clone(), ours.into()));
@@ -75,10 +79,8 @@ pub(crate) fn launch(
         Placement::CloneInto(directory) => (CgroupEntry::Inside, Some(directory.as_fd())),
         Placement::ByCaller => (CgroupEntry::Inside, None),
     };
-    let (flags, preserved) = (
-        plan.namespaces.clone_flags(),
-        plan.process.options.preserved_descriptors,
-    );
+    let flags = plan.namespaces.clone_flags();
+    let preserved = plan.process.options.preserved_descriptors;
     let work = Work::Start {
         plan: Box::new(plan),
         entry,
@@ -176,7 +178,8 @@ impl Launched {
             match receive(&mut self.channel)? {
                 Some((FromChild::Forked { pid }, Some(pidfd))) => {
                     let _reaped = waitid(WaitId::PidFd(self.pidfd.as_fd()), WaitIdOptions::EXITED);
-                    (self.pid, self.pidfd) = (pid, pidfd);
+                    self.pid = pid;
+                    self.pidfd = pidfd;
                 }
                 Some((FromChild::HoldRoot, Some(root))) => {
                     hold(root, &self.pidfd).at(Stage::Rootfs, || "starting the process that holds it".to_owned())?;
@@ -199,7 +202,7 @@ impl Launched {
 
     /// Kills and reaps the child.
     pub(crate) fn abort(self) {
-        // It may have exited already.
+        // The child may have exited already.
         let _ended = sys::send_signal(&self.pidfd, Signal::KILL);
         let _reaped = waitid(WaitId::PidFd(self.pidfd.as_fd()), WaitIdOptions::EXITED);
     }
@@ -208,9 +211,9 @@ impl Launched {
 /// Forks a process on the host that keeps `root` open until the process `pidfd` has exited.
 fn hold(root: OwnedFd, pidfd: &OwnedFd) -> io::Result<()> {
     if let Cloned::Child = sys::clone_process(&SingleThread::prove()?, 0, None)? {
-        // It must not keep the caller's streams or locks, or get the signals of its terminal.
+        // The holder must not keep the caller's streams or locks, or get the signals of its terminal.
         let _detached = setsid();
-        let _closed = close_all_except(0, [&root, pidfd].map(|it| it.as_raw_fd().cast_unsigned()).to_vec());
+        let _closed = close_all_except(0, [&root, pidfd].map(|kept| kept.as_raw_fd().cast_unsigned()).to_vec());
         let _exited = retry_on_intr(|| poll(&mut [PollFd::new(pidfd, PollFlags::IN)], None));
         sys::exit_now(0)
     }

@@ -23,9 +23,10 @@ pub(super) struct Unfinished<'a>(Vec<(&'a PlannedMount, OwnedFd)>);
 
 impl Unfinished<'_> {
     pub(super) fn finish(self) -> Result<(), StartFailure> {
-        self.0
-            .iter()
-            .try_for_each(|(planned, mount)| apply(planned, mount, &planned.last_changes))
+        for (planned, mount) in &self.0 {
+            apply(planned, mount, &planned.last_changes)?;
+        }
+        Ok(())
     }
 }
 
@@ -43,16 +44,21 @@ pub(super) fn mount_all<'a>(
             .at(Stage::Mount, || planned.target.display().to_string())?;
         let mount = match (&planned.kind, source) {
             (PlannedKind::Bind(source), opened) => {
-                let opened = opened.map_or_else(|| sources.open_late(single, root, source), Ok)?;
-                Some(bind(root, &planned.target, opened).or_else(|failure| {
-                    if failure.errno != libc::ELOOP {
-                        return Err(failure);
+                let opened = match opened {
+                    Some(opened) => opened,
+                    None => sources.open_late(single, root, source)?,
+                };
+                let mount = match bind(root, &planned.target, opened) {
+                    // The kernel refuses a tree in which a mount namespace is mounted.
+                    Err(failure) if failure.errno == libc::ELOOP => {
+                        let Some(reopened) = sources.reopen_without_namespaces(single, source) else {
+                            return Err(failure);
+                        };
+                        bind(root, &planned.target, reopened?)?
                     }
-                    let reopened = sources
-                        .reopen_without_namespaces(single, source)
-                        .unwrap_or(Err(failure))?;
-                    bind(root, &planned.target, reopened)
-                })?)
+                    outcome => outcome?,
+                };
+                Some(mount)
             }
             (_, Some(source)) => Some(bind(root, &planned.target, source)?),
             (PlannedKind::Filesystem(filesystem), None) => {
@@ -88,7 +94,8 @@ fn mount_filesystem(
     filesystem: &PlannedFilesystem,
     in_user_namespace: bool,
 ) -> Result<Option<OwnedFd>, StartFailure> {
-    let (path, kind) = (&planned.target, filesystem.kind.as_str());
+    let path = &planned.target;
+    let kind = filesystem.kind.as_str();
     let detail = || format!("{kind} on {} with options {:?}", path.display(), filesystem.data);
     let (target, data) = open_target(root, path, filesystem).at(Stage::Mount, detail)?;
     let target = checked_target(root, path, target)?;
@@ -119,7 +126,8 @@ fn mount_filesystem(
 
 /// Returns the mount point and the mount data. A tmpfs without a mode gets that of the directory that it covers.
 fn open_target(root: &Root, path: &Path, filesystem: &PlannedFilesystem) -> io::Result<(OwnedFd, CString)> {
-    let (kind, mut data) = (filesystem.kind.as_str(), filesystem.data.clone());
+    let kind = filesystem.kind.as_str();
+    let mut data = filesystem.data.clone();
     let is_remount = filesystem.flags & libc::MS_REMOUNT != 0;
     if kind == "tmpfs"
         && !is_remount

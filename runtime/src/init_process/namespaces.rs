@@ -136,8 +136,9 @@ impl<'a> Namespaces<'a> {
 
     /// Replaces this process with a sibling, which the parent hears of before anything else from it.
     fn fork(&self, channel: &Channel) -> io::Result<()> {
+        // The sibling waits on this pipe until the parent has been told about it.
         let (mut reported, mut report) = io::pipe()?;
-        let flags = libc::CLONE_PARENT | self.plan.new & libc::CLONE_NEWPID;
+        let flags = libc::CLONE_PARENT | (self.plan.new & libc::CLONE_NEWPID);
         let Cloned::Parent { pid, pidfd } = sys::clone_process(self.single, flags as u64, None)? else {
             drop(report);
             return reported.read_exact(&mut [0]);

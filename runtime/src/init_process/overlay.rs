@@ -54,7 +54,9 @@ impl Overlay<'_> {
                     .map(|rest| mapped.join(rest))
                     .map_err(io::Error::other)
             };
-            let (lower, upper, work) = (scratch.layers(self.lower)?, below(self.upper)?, below(self.work)?);
+            let lower = scratch.layers(self.lower)?;
+            let upper = below(self.upper)?;
+            let work = below(self.work)?;
             let overlay = Overlay {
                 lower: &lower,
                 upper: &upper,
@@ -107,11 +109,10 @@ impl Overlay<'_> {
         // and contain no colons or commas.
         let mut held: Vec<OwnedFd> = Vec::new();
         let mut short = |path: &Path| -> io::Result<String> {
-            held.push(open_directory(path)?);
-            Ok(held
-                .last()
-                .map(|directory| directory.as_raw_fd().to_string())
-                .unwrap_or_default())
+            let directory = open_directory(path)?;
+            let number = directory.as_raw_fd().to_string();
+            held.push(directory);
+            Ok(number)
         };
         let layers = self
             .lower
@@ -148,11 +149,9 @@ impl Overlay<'_> {
 pub(super) fn open_layers(mount: &OverlayMount, scratch: &Path, remap: Option<Remap<'_>>) -> io::Result<OwnedFd> {
     let detached = Scratch::with(scratch, remap, |scratch| {
         // Even a read-only mount gets an upper directory, because overlayfs would otherwise need two layers.
-        let (lower, upper, work) = (
-            scratch.layers(&mount.lower)?,
-            scratch.directory("upper")?,
-            scratch.directory("work")?,
-        );
+        let lower = scratch.layers(&mount.lower)?;
+        let upper = scratch.directory("upper")?;
+        let work = scratch.directory("work")?;
         let overlay = Overlay {
             lower: &lower,
             upper: &upper,

@@ -20,6 +20,13 @@ pub(super) struct Root {
     links: usize,
 }
 
+/// What to create at a path that does not exist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Directory,
+    File,
+}
+
 impl AsFd for Root {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.directory.as_fd()
@@ -51,7 +58,8 @@ impl Root {
 
     /// Opens a directory, creating any missing components.
     pub(super) fn directory(&self, path: &Path) -> io::Result<OwnedFd> {
-        self.open_or_create(path, true, &mut { self.links })
+        let mut links = self.links;
+        self.open_or_create(path, Kind::Directory, &mut links)
     }
 
     /// Opens a directory whose path must not contain symlinks, creating any missing components.
@@ -67,7 +75,8 @@ impl Root {
 
     /// Opens a path. If it does not exist, creates an empty file and its parent directories.
     pub(super) fn file(&self, path: &Path) -> io::Result<OwnedFd> {
-        self.open_or_create(path, false, &mut { self.links })
+        let mut links = self.links;
+        self.open_or_create(path, Kind::File, &mut links)
     }
 
     /// Opens or creates the directory that contains `path`, and returns it with the last component.
@@ -76,9 +85,10 @@ impl Root {
         Ok((self.directory(parent)?, name))
     }
 
-    fn open_or_create(&self, path: &Path, is_directory: bool, links: &mut usize) -> io::Result<OwnedFd> {
+    /// `links` counts down the dangling symlinks that may still be followed.
+    fn open_or_create(&self, path: &Path, kind: Kind, links: &mut usize) -> io::Result<OwnedFd> {
         let path = Path::new("/").join(path);
-        let flags = if is_directory {
+        let flags = if kind == Kind::Directory {
             OFlags::PATH | OFlags::DIRECTORY
         } else {
             OFlags::PATH
@@ -88,10 +98,10 @@ impl Root {
             outcome => return outcome,
         }
         let above = path.parent().ok_or(Errno::NOENT)?;
-        let parent = self.open_or_create(above, true, links)?;
+        let parent = self.open_or_create(above, Kind::Directory, links)?;
         // Create relative to the parent's descriptor, so the entry lands where the previous component resolved.
         let name = path.file_name().unwrap_or(OsStr::new("."));
-        let created = if is_directory {
+        let created = if kind == Kind::Directory {
             mkdirat(&parent, name, DIRECTORY_MODE)
         } else {
             let flags = OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::WRONLY | OFlags::CLOEXEC;
@@ -99,9 +109,12 @@ impl Root {
         };
         match created {
             Err(Errno::EXIST) => {
-                if let Some(content) = readlinkat(&parent, name, Vec::new()).ok().filter(|_| *links > 0) {
+                // The name exists although it could not be opened, so it may be a dangling symlink.
+                if let Ok(content) = readlinkat(&parent, name, Vec::new())
+                    && *links > 0
+                {
                     *links -= 1;
-                    self.open_or_create(&above.join(OsStr::from_bytes(content.as_bytes())), is_directory, links)?;
+                    self.open_or_create(&above.join(OsStr::from_bytes(content.as_bytes())), kind, links)?;
                 }
             }
             outcome => outcome?,

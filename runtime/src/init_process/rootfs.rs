@@ -20,7 +20,8 @@ use crate::sys::{self, MountAttributes, Propagate, SingleThread};
 
 /// Mounts the root on its mountpoint.
 pub(super) fn mount(plan: &StartPlan, remap: Option<Remap<'_>>) -> Result<Root, StartFailure> {
-    let (rootfs, mountpoint) = (&plan.rootfs, &plan.rootfs.mountpoint);
+    let rootfs = &plan.rootfs;
+    let mountpoint = &plan.rootfs.mountpoint;
     let detail = || format!("{} on {}", describe(&rootfs.layers), mountpoint.display());
     let target = open_directory(mountpoint).at(Stage::Rootfs, || format!("mountpoint {}", mountpoint.display()))?;
     let mount = match &rootfs.layers {
@@ -66,9 +67,9 @@ fn clone_directory(path: &Path, plan: &StartPlan, remap: Option<Remap<'_>>) -> i
     if plan.root.propagation.propagation == Some(Propagate::Private) {
         sys::set_attributes(&mount, plan.root.propagation)?;
     }
-    remap
-        .map(|remap| sys::map_ids(&mount, remap.namespace, false))
-        .transpose()?;
+    if let Some(remap) = remap {
+        sys::map_ids(&mount, remap.namespace, false)?;
+    }
     Ok(mount)
 }
 
@@ -96,7 +97,8 @@ pub(super) fn change_root(
             .at(Stage::Protocol, || "reporting".to_owned())?;
         sys::join_namespaces(single, namespace, libc::CLONE_NEWNS)
             .at(Stage::Namespace, || "joining the mnt namespace".to_owned())?;
-        return enter(&root).at(Stage::Rootfs, || "chroot".to_owned()).map(|()| root);
+        enter(&root).at(Stage::Rootfs, || "chroot".to_owned())?;
+        return Ok(root);
     }
     if plan.root.no_pivot {
         move_over_host_root(&root).at(Stage::Rootfs, || "moving the root".to_owned())?;

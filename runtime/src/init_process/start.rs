@@ -38,17 +38,22 @@ pub(super) fn start(
     scheduling::reset_affinity();
     credentials::use_host_privileges(&plan.process)?;
     let mut listener = Listener::connect(&plan.process)?;
-    plan.hooks.as_ref().map(hooks::write_config).transpose()?;
+    if let Some(hooks) = &plan.hooks {
+        hooks::write_config(hooks)?;
+    }
     let namespaces = Namespaces::open(single, &plan.namespaces, &mut descriptors)?;
-    let hook_runner = plan.hooks.as_ref().and_then(|_| descriptors.next());
-    if hook_runner.is_some() != plan.hooks.is_some() {
-        return Err(stage_failure(Stage::Protocol, "the task is missing a descriptor"));
+    let mut hook_runner = None;
+    if plan.hooks.is_some() {
+        let missing = || stage_failure(Stage::Protocol, "the task is missing a descriptor");
+        hook_runner = Some(descriptors.next().ok_or_else(missing)?);
     }
     let (sources, root) = enter_namespaces(single, channel, &plan, &namespaces, descriptors.next())?;
     let root = root.creating_link_targets(plan.root.creates_link_targets);
     let has_helpers = plan.init || plan.hooks.as_ref().is_some_and(|hooks| hooks.runs_in_container());
     let profile_change = apparmor::prepare(&plan.process, has_helpers)?;
-    listener.as_mut().map(Listener::set_pid).transpose()?;
+    if let Some(listener) = &mut listener {
+        listener.set_pid()?;
+    }
     if namespaces.user.is_some() {
         become_root()?;
     }
@@ -56,20 +61,7 @@ pub(super) fn start(
     set_host_and_domain_name(&plan)?;
     sysctls(&plan)?;
     let identity = user::resolve(&root, &plan.process)?;
-    let dev = plan
-        .default_devices
-        .then(|| devices::populate(&root, &plan))
-        .transpose()?;
-    let terminal = plan
-        .process
-        .terminal
-        .then(|| Terminal::open(&root, &plan.process))
-        .transpose()?;
-    terminal
-        .as_ref()
-        .zip(dev)
-        .map(|(terminal, dev)| terminal.bind_console(&dev))
-        .transpose()?;
+    let terminal = create_default_devices_and_terminal(&root, &plan)?;
     devices::create(&root, &plan, &identity)?;
     if let Some((hooks, runner)) = plan.hooks.as_ref().zip(hook_runner) {
         // Hooks expect the root as their working directory, and need it writable.
@@ -100,6 +92,23 @@ pub(super) fn start(
         profile_change,
         listener,
     })
+}
+
+/// Populates `/dev` and opens the terminal, if the plan has them. With both, the terminal also becomes `/dev/console`.
+fn create_default_devices_and_terminal(root: &Root, plan: &StartPlan) -> Result<Option<Terminal>, StartFailure> {
+    let dev = if plan.default_devices {
+        Some(devices::populate(root, plan)?)
+    } else {
+        None
+    };
+    if !plan.process.terminal {
+        return Ok(None);
+    }
+    let terminal = Terminal::open(root, &plan.process)?;
+    if let Some(dev) = dev {
+        terminal.bind_console(&dev)?;
+    }
+    Ok(Some(terminal))
 }
 
 fn enter_cgroup(plan: &StartPlan, entry: CgroupEntry) -> Result<(), StartFailure> {
@@ -134,11 +143,13 @@ fn enter_namespaces(
         return Ok((sources, root));
     }
     namespaces.join()?;
-    let remap = user.zip(plan.namespaces.root_ids()).filter(|_| plan.root.id_mapped);
-    let remap = remap.map(|(namespace, root)| Remap {
-        namespace: namespace.as_fd(),
-        root,
-    });
+    let remap = match (user, plan.namespaces.root_ids()) {
+        (Some(namespace), Some(root)) if plan.root.id_mapped => Some(Remap {
+            namespace: namespace.as_fd(),
+            root,
+        }),
+        _ => None,
+    };
     sources.open_overlays(plan, remap)?;
     let root = rootfs::mount(plan, remap)?;
     if user.is_none() {

@@ -86,7 +86,9 @@ pub(super) fn install_terminal(peer: &OwnedFd, uid: u32) -> Result<(), StartFail
 /// Changes the owner of the streams that are pipes, so that the process can reopen them (`/dev/stdout`). Other kinds
 /// are the host's files.
 pub(super) fn chown_pipes(uid: u32, gid: Option<u32>) -> Result<(), StartFailure> {
-    let (stdin, stdout, stderr) = (io::stdin(), io::stdout(), io::stderr());
+    let stdin = io::stdin();
+    let stdout = io::stdout();
+    let stderr = io::stderr();
     for stream in [stdin.as_fd(), stdout.as_fd(), stderr.as_fd()] {
         let is_pipe = fstat(stream).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_fifo());
         if is_pipe {

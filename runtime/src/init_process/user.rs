@@ -101,7 +101,10 @@ fn resolve_in(user: &str, additional: &[String], passwd: &str, group: &str) -> R
     }
     let wanted = if user.is_empty() { "0" } else { user };
     let number = parse_number(wanted)?;
-    let entry = accounts(passwd).find(|entry| number.map_or(entry.name == wanted, |uid| entry.uid == uid));
+    let entry = accounts(passwd).find(|entry| match number {
+        Some(uid) => entry.uid == uid,
+        None => entry.name == wanted,
+    });
     let (uid, mut gid, home) = match (&entry, number) {
         (Some(entry), _) => (entry.uid, entry.gid, entry.home.to_owned()),
         (None, Some(uid)) => (uid, 0, "/".to_owned()),
@@ -115,15 +118,15 @@ fn resolve_in(user: &str, additional: &[String], passwd: &str, group: &str) -> R
     match given_group {
         Some(name) => gid = find_group(name, group)?,
         None => {
-            let member = |members: &str| {
+            let lists_user = |members: &str| {
                 entry
                     .as_ref()
-                    .is_some_and(|entry| members.split(',').any(|m| m == entry.name))
+                    .is_some_and(|entry| members.split(',').any(|member| member == entry.name))
             };
             groups.extend(
                 lines(group)
-                    .filter(|fields| fields.get(3).is_some_and(|list| member(list)))
-                    .filter_map(|f| gid_of(&f)),
+                    .filter(|fields| fields.get(3).is_some_and(|list| lists_user(list)))
+                    .filter_map(|fields| gid_of(&fields)),
             );
         }
     }
@@ -195,7 +198,7 @@ fn lines(text: &str) -> impl Iterator<Item = Vec<&str>> {
     text.lines()
         .map(str::trim)
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
-        .map(|l| l.split(':').collect())
+        .map(|line| line.split(':').collect())
 }
 
 #[cfg(test)]

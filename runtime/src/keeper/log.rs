@@ -68,7 +68,8 @@ impl Log {
     pub(super) fn append(&mut self, stream: Stream, bytes: &[u8], at: Timestamp) -> io::Result<()> {
         let mut pending = std::mem::take(&mut self.partial[stream as usize]);
         pending.extend_from_slice(bytes);
-        let (mut rest, mut entries) = (pending.as_slice(), Vec::new());
+        let mut rest = pending.as_slice();
+        let mut entries = Vec::new();
         while let Some((length, is_partial)) = next_entry(rest) {
             entries.push((&rest[..length], is_partial));
             rest = &rest[length..];
@@ -97,11 +98,9 @@ impl Log {
         let end = format!("{},\"time\":\"{at}\"}}\n", self.attributes);
         let mut text = Vec::new();
         for (bytes, is_partial) in entries {
-            if self
-                .spec
-                .max_size
-                .is_some_and(|max| max > 0 && self.size + text.len() as u64 >= max)
-            {
+            let size = self.size + text.len() as u64;
+            let is_full = self.spec.max_size.is_some_and(|max| max > 0 && size >= max);
+            if is_full {
                 self.flush(&mut text)?;
                 self.rotate()?;
             }
@@ -124,10 +123,13 @@ impl Log {
             text.insert(0, b'\n');
         }
         let outcome = self.file.write_all(text);
-        (self.size, self.torn) = match outcome {
-            Ok(()) => (self.size + text.len() as u64, false),
-            Err(_) => inspect_end(&self.file).unwrap_or((self.size, true)),
-        };
+        if outcome.is_ok() {
+            self.size += text.len() as u64;
+            self.torn = false;
+        } else {
+            // A part of the text may have been written.
+            (self.size, self.torn) = inspect_end(&self.file).unwrap_or((self.size, true));
+        }
         text.clear();
         outcome
     }
@@ -149,7 +151,9 @@ impl Log {
         // On a file system without extended attributes, readers cannot check for gaps.
         let _unsupported = fsetxattr(&next, LogSpec::START_ATTRIBUTE, &link, XattrFlags::empty())
             .and_then(|()| fsetxattr(&self.file, LogSpec::END_ATTRIBUTE, &link, XattrFlags::empty()));
-        (self.file, self.size, self.torn) = (next, 0, false);
+        self.file = next;
+        self.size = 0;
+        self.torn = false;
         if self.spec.max_files <= 1 {
             fs::remove_file(numbered(path, 1))
         } else {
@@ -174,7 +178,8 @@ fn next_entry(bytes: &[u8]) -> Option<(usize, bool)> {
 
 /// Returns a file's size and whether it ends inside an entry.
 fn inspect_end(file: &File) -> io::Result<(u64, bool)> {
-    let (size, mut last) = (file.metadata()?.len(), [b'\n']);
+    let size = file.metadata()?.len();
+    let mut last = [b'\n'];
     if size > 0 {
         file.read_exact_at(&mut last, size - 1)?;
     }

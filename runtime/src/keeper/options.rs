@@ -66,7 +66,8 @@ impl KeepOptions {
     /// Fails if an argument is unknown, has no value or is missing.
     pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Self, OptionsError> {
         let mut arguments = arguments.into_iter();
-        let (mut socket, mut state) = (None, None);
+        let mut socket = None;
+        let mut state = None;
         let mut options = Self {
             socket: PathBuf::new(),
             state_directory: PathBuf::new(),

@@ -176,7 +176,8 @@ impl Records {
 
     /// Returns all readable records and a list of the unreadable ones.
     pub(super) fn read_all(&self) -> io::Result<(Vec<Record>, Vec<UnreadableRecord>)> {
-        let (mut records, mut broken) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut broken = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
             if path.extension().is_some_and(|kind| kind == STATE) {
@@ -242,7 +243,8 @@ fn replay(text: &str) -> io::Result<Record> {
                 memory_limited,
                 milli_cpus,
             } => {
-                (record.memory_limited, record.milli_cpus) = (memory_limited, milli_cpus);
+                record.memory_limited = memory_limited;
+                record.milli_cpus = milli_cpus;
             }
             Line::Ended { status } => {
                 record.started_at = status.started_at;

@@ -19,7 +19,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>> {
             Box::new(File::open(path)?)
         };
         let mut bytes = Vec::with_capacity(32 << 10);
-        if source.take(CONFIG_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > CONFIG_BYTES_MAX {
+        source.take(CONFIG_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+        if bytes.len() as u64 > CONFIG_BYTES_MAX {
             return Err(io::Error::other(format!(
                 "it is larger than {} MiB",
                 CONFIG_BYTES_MAX >> 20
@@ -35,15 +36,11 @@ pub(super) fn parse<T: DeserializeOwned>(path: &Path, json: &[u8], warnings: &mu
     plan::oci::parse(json, warnings).map_err(|error| {
         // Tracking the field costs time, so it is done only for an error.
         let tracked = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(json));
-        let field = tracked
-            .err()
-            .filter(|_| error.is_data())
-            .map(|error| format!("{}: ", error.path()));
-        Error::refused(format!(
-            "invalid {}: {}{error}",
-            path.display(),
-            field.unwrap_or_default()
-        ))
+        let field = match tracked {
+            Err(tracked) if error.is_data() => format!("{}: ", tracked.path()),
+            Ok(_) | Err(_) => String::new(),
+        };
+        Error::refused(format!("invalid {}: {field}{error}", path.display()))
     })
 }
 

@@ -45,18 +45,17 @@ impl NewCgroup {
             (None, None) => default_path(&global.root, id),
         };
         let directories = CgroupPlan::unrestricted(&host, &path);
-        let (location, none) = (&directories.location, LinuxResources::default());
+        let location = &directories.location;
+        let none = LinuxResources::default();
         let resources = linux.and_then(|linux| linux.resources().as_ref()).unwrap_or(&none);
         let devices = DevicePolicy::new(resources.devices().as_deref().unwrap_or_default(), location.v2)?;
         let mut settings = cgroup::oci_limits(&host, location, resources, None)?;
         let mut properties = Vec::new();
         if scope.is_some() {
             properties = cgroup::limit_properties(&settings, location.v2);
-            properties.extend(if location.v2 {
-                Vec::new()
-            } else {
-                cgroup::device_properties(&devices)?
-            });
+            if !location.v2 {
+                properties.extend(cgroup::device_properties(&devices)?);
+            }
         }
         settings.extend(devices.settings(location)?);
         Ok(Self {
@@ -74,11 +73,12 @@ impl NewCgroup {
     /// Fails if the cgroup exists and is in use, because deleting the container would kill its processes.
     pub(super) fn check_unused(&self) -> Result<()> {
         let location = self.location();
-        let problem = match (cgroup::all_pids(location).is_empty(), cgroup::is_frozen(location)) {
-            (true, false) => return Ok(()),
-            (false, _) => "is not empty",
-            (true, true) => "is frozen",
-        };
+        let is_empty = cgroup::all_pids(location).is_empty();
+        let is_frozen = cgroup::is_frozen(location);
+        if is_empty && !is_frozen {
+            return Ok(());
+        }
+        let problem = if is_empty { "is frozen" } else { "is not empty" };
         Err(Error::refused(format!(
             "container's cgroup {} {problem}; choose another linux.cgroupsPath",
             location.path
@@ -131,12 +131,10 @@ pub(super) fn in_field(settings: &[Setting], error: CgroupError) -> Error {
 
 /// Removes a container's cgroup. If `is_vacated`, all of the container's processes are known to have exited.
 pub(super) fn remove(record: &Record, is_vacated: bool) -> Result<()> {
-    let (location, deadline) = (&record.cgroup, Instant::now() + CGROUP_REMOVAL_MAX);
+    let location = &record.cgroup;
+    let deadline = Instant::now() + CGROUP_REMOVAL_MAX;
     // Without its cgroup the scope is gone, and a unit of that name is someone else's.
-    let scope = record
-        .scope
-        .as_ref()
-        .filter(|_| location.directory("name=systemd").is_some_and(Path::exists));
+    let has_scope = record.scope.is_some() && location.directory("name=systemd").is_some_and(Path::exists);
     while let Err(error) = cgroup::remove(location) {
         if error.source.kind() != ErrorKind::ResourceBusy || Instant::now() > deadline {
             return Err(error.into());
@@ -150,7 +148,10 @@ pub(super) fn remove(record: &Record, is_vacated: bool) -> Result<()> {
         // Cgroup v1 has no notification for this.
         std::thread::sleep(Duration::from_millis(1));
     }
-    scope.map_or(Ok(()), systemd::stop)
+    if has_scope && let Some(scope) = &record.scope {
+        systemd::stop(scope)?;
+    }
+    Ok(())
 }
 
 /// A relative path is also taken from the hierarchy's root.

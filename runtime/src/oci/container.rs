@@ -66,11 +66,10 @@ impl Container {
     }
 
     pub(super) fn new(id: ContainerId, directory: StateDirectory, record: Record) -> Result<Self> {
-        let init = record
-            .init
-            .as_ref()
-            .map_or(Ok(None), |init| init.open())
-            .context("find the init process")?;
+        let init = match &record.init {
+            Some(identity) => identity.open().context("find the init process")?,
+            None => None,
+        };
         Ok(Self {
             id,
             directory,
@@ -92,11 +91,10 @@ impl Container {
 
     /// Returns the host PID of the init process, or 0 if it has exited.
     pub(super) fn pid(&self) -> u32 {
-        self.record
-            .init
-            .as_ref()
-            .filter(|_| self.init.is_some())
-            .map_or(0, |init| init.pid)
+        match &self.record.init {
+            Some(identity) if self.init.is_some() => identity.pid,
+            _ => 0,
+        }
     }
 
     /// Returns the configuration as it was when the container was created.
@@ -120,18 +118,19 @@ impl Container {
     /// Kills all of the container's processes, without waiting for them.
     pub(super) fn kill(&self) -> Result<()> {
         match self.signal(Signal::KILL) {
-            Err(Error::NotRunning) if self.has_no_process_without_init() => return Ok(()),
+            Err(Error::NotRunning) if self.ends_with_init() => return Ok(()),
             Ok(()) | Err(Error::NotRunning) => {}
             Err(error) => return Err(error),
         }
-        if !self.has_no_process_without_init() {
+        if !self.ends_with_init() {
             cgroup::kill(&self.record.cgroup).context("kill the cgroup")?;
         }
         // On cgroup v1, a frozen process does not exit.
         cgroup::thaw(&self.record.cgroup).context("thaw the cgroup")
     }
 
-    fn has_no_process_without_init(&self) -> bool {
+    /// Returns whether all processes end with the init process, as they do in a PID namespace of their own.
+    fn ends_with_init(&self) -> bool {
         self.record.own_pid_namespace && self.record.init.is_some()
     }
 
@@ -145,7 +144,7 @@ impl Container {
                 "container init still running: it is blocked in the kernel; try again later",
             ));
         }
-        cgroups::remove(&self.record, self.has_no_process_without_init())?;
+        cgroups::remove(&self.record, self.ends_with_init())?;
         let hooks = self.late_hooks();
         self.directory.remove()?;
         self.directory.unlock();
@@ -169,10 +168,12 @@ impl Container {
 /// Runs hooks whose failure, according to the specification, is only a warning.
 fn report_hooks(global: &Global, hooks: Result<Option<HookPlan>>, stage: HookStage, pid: u32) {
     match hooks {
-        Ok(hooks) => hooks
-            .iter()
-            .flat_map(|plan| run_hooks(plan, stage, pid))
-            .for_each(|failure| global.warn(failure)),
+        Ok(Some(plan)) => {
+            for failure in run_hooks(&plan, stage, pid) {
+                global.warn(failure);
+            }
+        }
+        Ok(None) => {}
         Err(error) => global.warn(error),
     }
 }

@@ -75,7 +75,8 @@ impl<'a> Creation<'a> {
         let activated = activated_sockets();
         let preserved_descriptors = options.handoff.inherited_descriptors(activated)?;
         let bundle = fs::canonicalize(&options.bundle).context(format_args!("bundle {}", options.bundle.display()))?;
-        let (path, mut warnings) = (bundle.join("config.json"), Vec::new());
+        let path = bundle.join("config.json");
+        let mut warnings = Vec::new();
         let config = bundle::read(&path)?;
         let mut spec: Spec = bundle::parse(&path, &config, &mut warnings)?;
         match spec.process_mut() {
@@ -86,7 +87,7 @@ impl<'a> Creation<'a> {
             None if mode != Mode::WaitForStart => return Err(Error::refused(NO_PROCESS)),
             _ => {}
         }
-        let (id, no_pivot, no_new_keyring) = (&options.target.id, options.no_pivot, options.no_new_keyring);
+        let id = &options.target.id;
         let cgroup = NewCgroup::plan(global, id, &spec)?;
         let location = cgroup.location().clone();
         let existing = CgroupPlan {
@@ -99,8 +100,8 @@ impl<'a> Creation<'a> {
         let planning = Options {
             id: id.as_str(),
             bundle: &bundle,
-            no_pivot,
-            no_new_keyring,
+            no_pivot: options.no_pivot,
+            no_new_keyring: options.no_new_keyring,
             preserved_descriptors,
             capabilities,
         };
@@ -108,15 +109,10 @@ impl<'a> Creation<'a> {
         options
             .handoff
             .check_terminal(plan.process.terminal, mode != Mode::Foreground)?;
-        warnings.iter().for_each(|warning| global.warn_in_log(warning));
-        let mut namespaces = spec
-            .linux()
-            .iter()
-            .flat_map(|linux| linux.namespaces().iter().flatten());
-        let late_hooks = spec
-            .hooks()
-            .iter()
-            .flat_map(|hooks| [hooks.poststart(), hooks.poststop()]);
+        for warning in &warnings {
+            global.warn_in_log(warning);
+        }
+
         let record = Record {
             oci_version: spec.version().clone(),
             bundle,
@@ -125,10 +121,8 @@ impl<'a> Creation<'a> {
             annotations: spec.annotations().clone().into_iter().flatten().collect(),
             cgroup: cgroup.location().clone(),
             scope: cgroup.scope.clone(),
-            own_pid_namespace: namespaces.any(|namespace| {
-                namespace.typ() == LinuxNamespaceType::Pid && namespace.path().as_ref().is_none_or(|path| path == "")
-            }),
-            has_late_hooks: late_hooks.flatten().any(|hooks| !hooks.is_empty()),
+            own_pid_namespace: creates_pid_namespace(&spec),
+            has_late_hooks: has_late_hooks(&spec),
             init: None,
         };
         Ok(Self {
@@ -158,12 +152,16 @@ impl<'a> Creation<'a> {
             fs::write(directory.config(), config).context("copy config.json to the state directory")?;
             directory.write_record(&record)
         });
-        recorded.inspect_err(|_| drop(directory.remove()))?;
+        if let Err(error) = recorded {
+            let _removed = directory.remove();
+            return Err(error);
+        }
         let mut container = Container::new(options.target.id.clone(), directory, record)?;
         let spawn = || -> Result<Launched> {
-            let gate = (mode == Mode::WaitForStart)
-                .then(|| container.directory.listen_for_start())
-                .transpose()?;
+            let gate = match mode {
+                Mode::WaitForStart => Some(container.directory.listen_for_start()?),
+                Mode::Detach | Mode::Foreground => None,
+            };
             Ok(launch(single, plan, cgroup.create()?, gate)?)
         };
         let mut process = spawn().inspect_err(|_| clean_up(global, &container))?;
@@ -185,6 +183,21 @@ impl<'a> Creation<'a> {
             }
         }
     }
+}
+
+fn creates_pid_namespace(spec: &Spec) -> bool {
+    let Some(linux) = spec.linux() else { return false };
+    linux.namespaces().iter().flatten().any(|namespace| {
+        let is_new = namespace.path().as_ref().is_none_or(|path| path == "");
+        namespace.typ() == LinuxNamespaceType::Pid && is_new
+    })
+}
+
+/// Returns whether there are `poststart` or `poststop` hooks, which a later command may have to run.
+fn has_late_hooks(spec: &Spec) -> bool {
+    let Some(hooks) = spec.hooks() else { return false };
+    let stages = [hooks.poststart(), hooks.poststop()];
+    stages.into_iter().flatten().any(|hooks| !hooks.is_empty())
 }
 
 /// Waits until the init process has set up the container, and records it. Returns the terminal's master if this process
@@ -210,14 +223,17 @@ fn release(
     master: Option<OwnedFd>,
     mode: Mode,
 ) -> Result<Option<Foreground>> {
-    let foreground = (mode == Mode::Foreground)
-        .then(|| Foreground::new(master))
-        .transpose()?;
-    if mode == Mode::WaitForStart {
-        process.detach()
-    } else {
-        process.start()
-    }?;
+    let foreground = match mode {
+        Mode::Foreground => Some(Foreground::new(master)?),
+        Mode::WaitForStart | Mode::Detach => {
+            drop(master);
+            None
+        }
+    };
+    match mode {
+        Mode::WaitForStart => process.detach()?,
+        Mode::Detach | Mode::Foreground => process.start()?,
+    }
     container.directory.unlock();
     Ok(foreground)
 }
@@ -225,11 +241,11 @@ fn release(
 /// Returns how many sockets systemd has passed to this process; see sd_listen_fds(3).
 fn activated_sockets() -> u16 {
     let is_ours = std::env::var("LISTEN_PID").is_ok_and(|pid| pid == std::process::id().to_string());
-    std::env::var("LISTEN_FDS")
-        .ok()
-        .filter(|_| is_ours)
-        .and_then(|count| count.parse().ok())
-        .unwrap_or(0)
+    if !is_ours {
+        return 0;
+    }
+    let count = std::env::var("LISTEN_FDS").unwrap_or_default();
+    count.parse().unwrap_or(0)
 }
 
 pub(super) const NO_PROCESS: &str = "config.json has no process to start";

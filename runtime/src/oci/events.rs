@@ -13,7 +13,8 @@ use crate::state::Stats;
 
 /// Prints events until the container exits or, if `once`, only the current usage.
 pub(super) fn events(container: &Container, interval: Duration, once: bool) -> Result<()> {
-    let (id, location) = (&container.id, &container.record.cgroup);
+    let id = &container.id;
+    let location = &container.record.cgroup;
     if interval.is_zero() {
         return Err(Error::refused("duration interval must be greater than 0"));
     }
@@ -25,12 +26,16 @@ pub(super) fn events(container: &Container, interval: Duration, once: bool) -> R
     if once {
         return print_usage();
     }
-    let (mut kills, mut printed) = (cgroup::oom_kills(location), Instant::now());
+    let mut kills = cgroup::oom_kills(location);
+    let mut printed = Instant::now();
     loop {
         let timeout = interval.saturating_sub(printed.elapsed()).min(OOM_CHECK_INTERVAL);
         let has_exited = wait_for_exit(init, timeout).context("wait for the container")?;
-        let earlier = std::mem::replace(&mut kills, cgroup::oom_kills(location));
-        (earlier..kills).try_for_each(|_| print(json!({"type": "oom", "id": id})))?;
+        let earlier_kills = kills;
+        kills = cgroup::oom_kills(location);
+        for _ in earlier_kills..kills {
+            print(json!({"type": "oom", "id": id}))?;
+        }
         if has_exited {
             return Ok(());
         }

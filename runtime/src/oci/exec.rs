@@ -23,7 +23,8 @@ pub(super) fn exec(single: &SingleThread, global: &Global, options: &Exec) -> Re
     let preserved_descriptors = options.handoff.inherited_descriptors(0)?;
     let (id, command) = split_id(&options.words)?;
     let mut container = Container::open(&global.root, id)?;
-    let (pid, status) = (container.pid(), container.status());
+    let pid = container.pid();
+    let status = container.status();
     let init = container
         .init
         .take()
@@ -33,7 +34,8 @@ pub(super) fn exec(single: &SingleThread, global: &Global, options: &Exec) -> Re
             "cannot exec in a paused container (use --ignore-paused to override)",
         ));
     }
-    let (spec, mut warnings) = (container.config()?, Vec::new());
+    let spec = container.config()?;
+    let mut warnings = Vec::new();
     let mut process: Process = match (&options.process, command) {
         (Some(path), []) => bundle::parse(path, &bundle::read(path)?, &mut warnings)?,
         (Some(_), _) => return Err(Error::refused("pass either --process or a command, not both")),
@@ -55,17 +57,25 @@ pub(super) fn exec(single: &SingleThread, global: &Global, options: &Exec) -> Re
     };
     let cgroup = target_cgroup(&container.record.cgroup, pid, &options.cgroup)?;
     let plan = exec_plan(&spec, &process, &planning, ExecTarget { pid, cgroup }, &mut warnings)?;
-    warnings.iter().for_each(|warning| global.warn_in_log(warning));
+    for warning in &warnings {
+        global.warn_in_log(warning);
+    }
     let mut process = launch_exec(single, plan, init)?;
     let mut start = || {
         let master = process.prepare()?;
         let master = options.handoff.deliver(&process, master)?;
-        let foreground = (!options.detach).then(|| Foreground::new(master)).transpose()?;
+        let foreground = if options.detach {
+            drop(master);
+            None
+        } else {
+            Some(Foreground::new(master)?)
+        };
         process.start()?;
         Ok(foreground)
     };
     match start() {
-        Ok(foreground) => foreground.map_or(Ok(0), |foreground| foreground.wait(&process)),
+        Ok(Some(foreground)) => foreground.wait(&process),
+        Ok(None) => Ok(0),
         Err(error) => {
             process.abort();
             options.handoff.withdraw();
@@ -80,14 +90,10 @@ pub(super) fn split_id(words: &[String]) -> Result<(ContainerId, &[String])> {
         .split_first()
         .ok_or(Error::refused("a container ID is required"))?;
     let id = ContainerId::new(id).map_err(|error| Error::refused(error.to_string()))?;
-    Ok((
-        id,
-        if rest.first().is_some_and(|word| word == "--") {
-            &rest[1..]
-        } else {
-            rest
-        },
-    ))
+    match rest {
+        [separator, rest @ ..] if separator == "--" => Ok((id, rest)),
+        _ => Ok((id, rest)),
+    }
 }
 
 /// Returns the container's process with the changes from the command line.
@@ -100,30 +106,34 @@ fn from_command_line(spec: &Spec, options: &Exec, command: &[String]) -> Result<
         (Some(list), Value::Array(added)) => list.extend(added),
         (_, added) => *list = added,
     };
-    (process["args"], process["terminal"]) = (json!(command), json!(false));
+    process["args"] = json!(command);
+    process["terminal"] = json!(false);
     let name = |pair: &str| pair.split('=').next().map(str::to_owned);
     if let Some(env) = process["env"].as_array_mut() {
         env.retain(|old| !options.env.iter().any(|new| name(new) == old.as_str().and_then(name)));
     }
     append(&mut process["env"], json!(options.env));
     append(&mut process["user"]["additionalGids"], json!(options.additional_gids));
-    for set in ["bounding", "effective", "permitted"]
-        .into_iter()
-        .filter(|_| !options.cap.is_empty())
-    {
-        append(&mut process["capabilities"][set], json!(options.cap));
+    if !options.cap.is_empty() {
+        for set in ["bounding", "effective", "permitted"] {
+            append(&mut process["capabilities"][set], json!(options.cap));
+        }
     }
     if let Some((uid, gid)) = options.user {
         process["user"]["uid"] = json!(uid);
-        gid.into_iter().for_each(|gid| process["user"]["gid"] = json!(gid));
+        if let Some(gid) = gid {
+            process["user"]["gid"] = json!(gid);
+        }
     }
     let texts = [
         ("cwd", &options.cwd),
         ("apparmorProfile", &options.apparmor),
         ("selinuxLabel", &options.process_label),
     ];
-    for (key, value) in texts.into_iter().filter(|(_, value)| value.is_some()) {
-        process[key] = json!(value);
+    for (key, value) in texts {
+        if let Some(value) = value {
+            process[key] = json!(value);
+        }
     }
     serde_json::from_value(process).map_err(|error| Error::refused(format!("invalid --cap: {error}")))
 }
@@ -138,13 +148,16 @@ fn target_cgroup(container: &CgroupLocation, init: u32, choices: &[String]) -> R
             return Err(invalid("use a path below the container's cgroup"));
         }
         for controller in controllers.split(',') {
-            let is_named = |names: &[String]| controller.is_empty() || names.iter().any(|name| name == controller);
-            let pairs = target.directories.iter_mut().zip(&container.directories);
-            let mut named = pairs.filter(|(_, (_, names))| is_named(names)).peekable();
-            named
-                .peek()
-                .ok_or_else(|| invalid("name only cgroup v1 controllers that this host has"))?;
-            named.for_each(|((directory, _), (base, _))| *directory = base.join(path.trim_start_matches('/')));
+            let mut is_known = false;
+            for ((directory, _), (base, names)) in target.directories.iter_mut().zip(&container.directories) {
+                if controller.is_empty() || names.iter().any(|name| name == controller) {
+                    *directory = base.join(path.trim_start_matches('/'));
+                    is_known = true;
+                }
+            }
+            if !is_known {
+                return Err(invalid("name only cgroup v1 controllers that this host has"));
+            }
         }
     }
     if let [(directory, _)] = &mut target.directories[..]

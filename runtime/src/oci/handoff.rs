@@ -61,7 +61,9 @@ impl Handoff {
 
     /// Removes the PID file of a process that failed to start.
     pub(super) fn withdraw(&self) {
-        let _missing = self.pid_file.as_ref().map(std::fs::remove_file);
+        if let Some(path) = &self.pid_file {
+            let _missing = std::fs::remove_file(path);
+        }
     }
 }
 

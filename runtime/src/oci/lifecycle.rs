@@ -37,12 +37,16 @@ pub(super) fn start(global: &Global, id: ContainerId) -> Result<()> {
 pub(super) fn kill(container: &Container, signal: &str, all: bool) -> Result<()> {
     let is_alive = container.init.is_some();
     // Signal 0 only asks whether the process exists.
-    let signal = (signal != "0").then(|| Signal::parse(signal)).transpose();
-    match signal.map_err(|error| Error::refused(format!("unknown signal: {error}")))? {
+    let signal = match signal {
+        "0" => None,
+        name => Some(Signal::parse(name).map_err(|error| Error::refused(format!("unknown signal: {error}")))?),
+    };
+    let may_have_processes = is_alive || !container.record.own_pid_namespace;
+    match signal {
         // In a shared PID namespace, other processes can outlive the init process.
         Some(Signal::KILL) if !container.record.own_pid_namespace => return container.kill(),
         Some(Signal::KILL) => container.kill()?,
-        Some(signal) if all && (is_alive || !container.record.own_pid_namespace) => {
+        Some(signal) if all && may_have_processes => {
             cgroup::signal_all(&container.record.cgroup, signal);
         }
         Some(signal) if is_alive => container.signal(signal)?,
@@ -60,7 +64,8 @@ pub(super) fn pause(global: &Global, id: ContainerId) -> Result<()> {
     if !matches!(container.status(), Status::Created | Status::Running) {
         return Err(Error::NotRunning);
     }
-    let (location, deadline) = (&container.record.cgroup, Instant::now() + FREEZE_TIMEOUT);
+    let location = &container.record.cgroup;
+    let deadline = Instant::now() + FREEZE_TIMEOUT;
     while !cgroup::freeze(location).context("freeze the cgroup")? {
         if Instant::now() > deadline {
             cgroup::thaw(location).context("thaw the cgroup")?;

@@ -46,21 +46,8 @@ fn describe(container: &Container) -> Value {
 }
 
 pub(super) fn list(global: &Global, format: Format, quiet: bool) -> Result<()> {
-    let mut ids: Vec<ContainerId> = match fs::read_dir(&global.root) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-        entries => {
-            let entries = entries
-                .context(format_args!("read {}", global.root.display()))?
-                .flatten();
-            let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-            directories
-                .filter_map(|entry| ContainerId::new(entry.file_name().to_str()?).ok())
-                .collect()
-        }
-    };
-    ids.sort();
     let mut states = Vec::new();
-    for id in ids {
+    for id in container_ids(global)? {
         match Container::open(&global.root, id) {
             Ok(container) => states.push(describe(&container)),
             Err(Error::NotFound) => {}
@@ -73,32 +60,48 @@ pub(super) fn list(global: &Global, format: Format, quiet: bool) -> Result<()> {
         Format::Json => print(if states.is_empty() { Value::Null } else { states.into() }),
         Format::Table => {
             let keys = ["id", "pid", "status", "bundle", "created", "owner"];
-            let rows = states.iter().map(|state| keys.map(|key| cell(&state[key])));
-            print_table(
-                &[keys.map(str::to_uppercase)]
-                    .into_iter()
-                    .chain(rows)
-                    .collect::<Vec<_>>(),
-            )
+            let mut rows = vec![keys.map(str::to_uppercase)];
+            for state in &states {
+                rows.push(keys.map(|key| cell(&state[key])));
+            }
+            print_table(&rows)
         }
     }
 }
 
+/// Returns the IDs of the containers under the root, sorted.
+fn container_ids(global: &Global) -> Result<Vec<ContainerId>> {
+    let entries = match fs::read_dir(&global.root) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.context(format_args!("read {}", global.root.display()))?,
+    };
+    let mut ids: Vec<ContainerId> = entries
+        .flatten()
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+        .filter_map(|entry| ContainerId::new(entry.file_name().to_str()?).ok())
+        .collect();
+    ids.sort();
+    Ok(ids)
+}
+
 fn print_table<const N: usize>(rows: &[[String; N]]) -> Result<()> {
-    let widths: [usize; N] = std::array::from_fn(|column| {
-        rows.iter()
-            .map(|row| row[column].chars().count() + 3)
-            .fold(12, usize::max)
-    });
-    rows.iter().try_for_each(|row| {
-        print(
-            row.iter()
-                .zip(widths)
-                .map(|(cell, width)| format!("{cell:width$}"))
-                .collect::<String>()
-                .trim_end(),
-        )
-    })
+    const WIDTH_MIN: usize = 12;
+    const PADDING: usize = 3;
+    let mut widths = [WIDTH_MIN; N];
+    for row in rows {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = (*width).max(cell.chars().count() + PADDING);
+        }
+    }
+    for row in rows {
+        let line: String = row
+            .iter()
+            .zip(widths)
+            .map(|(cell, width)| format!("{cell:width$}"))
+            .collect();
+        print(line.trim_end())?;
+    }
+    Ok(())
 }
 
 /// Prints the host PIDs of the container's processes, or their lines in the output of ps(1).
@@ -126,11 +129,11 @@ pub(super) fn processes(global: &Global, format: Format, words: &[String]) -> Re
         "couldn't find PID field in ps output: select a PID column",
     ))?;
     let pid = |line: &str| line.split_whitespace().nth(column)?.parse::<u32>().ok();
-    let own = text
-        .lines()
-        .filter(|line| pid(line).is_some_and(|pid| pids.contains(&pid)));
-    [header]
-        .into_iter()
-        .chain(own)
-        .try_for_each(|line| print(printable(line)))
+    print(printable(header))?;
+    for line in text.lines() {
+        if pid(line).is_some_and(|pid| pids.contains(&pid)) {
+            print(printable(line))?;
+        }
+    }
+    Ok(())
 }

@@ -79,7 +79,8 @@ impl ProcessIdentity {
 /// Returns whether the process has exited within `timeout`.
 pub(super) fn wait_for_exit(pidfd: &OwnedFd, timeout: Duration) -> io::Result<bool> {
     let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;
-    Ok(rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(pidfd, PollFlags::IN)], Some(&timeout)))? > 0)
+    let ready = rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(pidfd, PollFlags::IN)], Some(&timeout)))?;
+    Ok(ready > 0)
 }
 
 #[cfg(test)]

@@ -137,9 +137,9 @@ impl StateDirectory {
             )));
         }
         // A file that remains makes the last step fail.
-        names
-            .iter()
-            .for_each(|name| drop(fs::remove_file(self.path.join(name))));
+        for name in names {
+            let _removed = fs::remove_file(self.path.join(name));
+        }
         fs::remove_dir(&self.path).context(what)
     }
 

@@ -75,10 +75,8 @@ impl Relay {
     pub(super) fn transfer(&mut self) {
         self.copy_output();
         // Standard input is shared with the caller, so it cannot be made non-blocking.
-        if self
-            .input()
-            .is_some_and(|input| poll(&mut [input], Some(&Timespec::default())) == Ok(1))
-        {
+        let is_readable = |input| poll(&mut [input], Some(&Timespec::default())) == Ok(1);
+        if self.input().is_some_and(is_readable) {
             let mut buffer = [0; BUFFER_BYTES];
             match read(stdin(), &mut buffer) {
                 Ok(count @ 1..) => self.pending.extend(&buffer[..count]),
@@ -87,16 +85,22 @@ impl Relay {
             }
         }
         if !self.pending.is_empty() {
-            self.pending.drain(..write(&self.master, &self.pending).unwrap_or(0));
+            let written = write(&self.master, &self.pending).unwrap_or(0);
+            self.pending.drain(..written);
         }
     }
 
     /// Copies the output that an exited process has left.
     pub(super) fn drain(&mut self) {
-        let _more = (0..TERMINAL_DRAIN_READS_MAX).all(|_| self.copy_output());
+        for _ in 0..TERMINAL_DRAIN_READS_MAX {
+            let had_output = self.copy_output();
+            if !had_output {
+                break;
+            }
+        }
     }
 
-    /// Returns whether there was any.
+    /// Copies one read of the process's output. Returns whether there was any.
     fn copy_output(&mut self) -> bool {
         let mut buffer = [0; BUFFER_BYTES];
         let outcome = read(&self.master, &mut buffer);
@@ -107,7 +111,9 @@ impl Relay {
         while !rest.is_empty() {
             match write(stdout(), rest) {
                 Ok(written) => rest = &rest[written..],
-                Err(Errno::AGAIN) => drop(poll(&mut [PollFd::new(&stdout(), PollFlags::OUT)], None)),
+                Err(Errno::AGAIN) => {
+                    let _writable = poll(&mut [PollFd::new(&stdout(), PollFlags::OUT)], None);
+                }
                 // Without a reader the output is discarded, so that the process is not blocked.
                 Err(_) => break,
             }

@@ -13,25 +13,24 @@ use crate::oci::{bundle, systemd};
 pub(super) fn update(global: &Global, options: &Update) -> Result<()> {
     let resources = requested(options)?;
     let container = Container::lock(&global.root, options.target.id.clone())?;
-    container.init.as_ref().ok_or(Error::NotRunning)?;
+    if container.init.is_none() {
+        return Err(Error::NotRunning);
+    }
     if let Some(devices) = resources.devices().as_ref().filter(|devices| !devices.is_empty()) {
         // Some engines send the whole of linux.resources again.
         let config = container.config()?;
-        if config
+        let configured = config
             .linux()
             .as_ref()
-            .and_then(|linux| linux.resources().as_ref()?.devices().as_ref())
-            != Some(devices)
-        {
+            .and_then(|linux| linux.resources().as_ref()?.devices().as_ref());
+        if configured != Some(devices) {
             return Err(Error::refused(
                 "linux.resources.devices cannot be updated; create a new container",
             ));
         }
     }
-    let (host, location) = (
-        Hierarchy::of_host().context("detect the cgroup hierarchy")?,
-        &container.record.cgroup,
-    );
+    let host = Hierarchy::of_host().context("detect the cgroup hierarchy")?;
+    let location = &container.record.cgroup;
     let settings = cgroup::oci_limits(&host, location, &resources, Some(cgroup::current_limits(location)))?;
     let steps = settings.iter().map(|setting| &setting.step);
     let apply = || cgroup::apply_or_revert(steps.clone()).map_err(|error| in_field(&settings, error));

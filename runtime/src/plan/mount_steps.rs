@@ -189,7 +189,12 @@ pub(super) fn plan_devices(
 
 /// Returns whether the last mount at or above `path` is a bind mount.
 pub(super) fn is_in_bind(path: &Path, mounts: &[PlannedMount]) -> bool {
-    let is_remount = |mount: &PlannedMount| matches!(&mount.kind, PlannedKind::Filesystem(filesystem) if filesystem.flags & libc::MS_REMOUNT != 0);
+    let is_remount = |mount: &PlannedMount| {
+        let PlannedKind::Filesystem(filesystem) = &mount.kind else {
+            return false;
+        };
+        filesystem.flags & libc::MS_REMOUNT != 0
+    };
     let top = mounts
         .iter()
         .rfind(|mount| path.starts_with(&mount.target) && !is_remount(mount));
@@ -211,7 +216,9 @@ impl fmt::Display for PlannedMount {
         write!(f, "{}: ", self.target.display())?;
         let mut detached: &[MountAttributes] = &[];
         match &self.kind {
-            PlannedKind::Filesystem(it) => write!(f, "{} {:#x} {:?}", it.kind, it.flags, it.data)?,
+            PlannedKind::Filesystem(PlannedFilesystem { kind, flags, data, .. }) => {
+                write!(f, "{kind} {flags:#x} {data:?}")?
+            }
             PlannedKind::Bind(bind) => {
                 write!(
                     f,

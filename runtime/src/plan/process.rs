@@ -101,16 +101,16 @@ impl ExecPlan {
         } else {
             0
         };
-        let namespaces = always | user | container.entered() & libc::CLONE_NEWTIME;
-        let (initial_cpus, final_cpus) = (Vec::new(), Vec::new());
+        let time = container.entered() & libc::CLONE_NEWTIME;
+        let namespaces = always | user | time;
         Self {
             cgroup,
             process,
             namespaces,
             root_ids: container.root_ids(),
             root_of: None,
-            initial_cpus,
-            final_cpus,
+            initial_cpus: Vec::new(),
+            final_cpus: Vec::new(),
         }
     }
 }

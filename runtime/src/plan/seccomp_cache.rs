@@ -11,7 +11,15 @@ use crate::sys::Instruction;
 /// A least-recently-used cache of compiled programs.
 #[derive(Debug, Default)]
 pub(crate) struct SeccompCache {
-    entries: Vec<(SeccompProfile, FilterTarget, Vec<u64>)>,
+    /// The most recently used comes last.
+    entries: Vec<CachedProgram>,
+}
+
+#[derive(Debug)]
+struct CachedProgram {
+    profile: SeccompProfile,
+    target: FilterTarget,
+    program: Vec<u64>,
 }
 
 impl SeccompCache {
@@ -45,10 +53,10 @@ impl SeccompCache {
         if let Some(at) = self
             .entries
             .iter()
-            .position(|entry| entry.0 == *profile && entry.1 == target)
+            .position(|entry| entry.profile == *profile && entry.target == target)
         {
             let found = self.entries.remove(at);
-            let program = found.2.clone();
+            let program = found.program.clone();
             self.entries.push(found);
             return Ok(Some(program));
         }
@@ -57,7 +65,11 @@ impl SeccompCache {
         if self.entries.len() >= SECCOMP_CACHE_MAX {
             self.entries.remove(0);
         }
-        self.entries.push((profile.clone(), target, program.clone()));
+        self.entries.push(CachedProgram {
+            profile: profile.clone(),
+            target,
+            program: program.clone(),
+        });
         Ok(Some(program))
     }
 }

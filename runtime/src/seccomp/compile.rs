@@ -56,7 +56,8 @@ pub(crate) fn compile(
 /// # Errors
 /// Fails as `compile` does.
 pub(crate) fn compile_oci(profile: &Profile, arch: Arch, has_compat: bool) -> Result<Vec<Instruction>, CompileError> {
-    let (capabilities, kernel) = (CapabilitySet::EMPTY, KernelVersion(0, 0));
+    let capabilities = CapabilitySet::EMPTY;
+    let kernel = KernelVersion(0, 0);
     assemble(
         profile,
         &FilterTarget {
@@ -131,7 +132,8 @@ struct Run {
 
 /// Covers all system call numbers with as few runs as possible.
 fn runs(leaves: &Leaves<'_>, abi: &Abi) -> Vec<Run> {
-    let (by_number, default) = (leaves.of(abi), leaves.default);
+    let by_number = leaves.of(abi);
+    let default = leaves.default;
     let enosys = RET_ERRNO | libc::ENOSYS.unsigned_abs();
     let allows = [Action::Allow, Action::Log]
         .iter()

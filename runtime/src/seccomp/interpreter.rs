@@ -18,7 +18,8 @@ pub(super) fn evaluate(program: &[Instruction], call: &Call) -> u32 {
     for argument in call.arguments {
         data.extend_from_slice(&argument.to_le_bytes());
     }
-    let (mut at, mut value) = (0, 0u32);
+    let mut at = 0;
+    let mut value = 0u32;
     loop {
         let Instruction { code, jt, jf, k } = program[at];
         at += 1;

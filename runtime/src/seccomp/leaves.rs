@@ -91,11 +91,13 @@ impl<'a> Leaves<'a> {
     }
 
     fn find(&self, name: &str) -> Option<&Leaf> {
+        if let Some(leaf) = self.by_name.get(name) {
+            return Some(leaf);
+        }
+        let equivalent = self.by_name.get(native_equivalent(name))?;
         // A native name such as getdents64 is not a variant of another call.
-        let is_native = || self.native.calls.iter().any(|(native, _)| *native == name);
-        self.by_name
-            .get(name)
-            .or_else(|| self.by_name.get(native_equivalent(name)).filter(|_| !is_native()))
+        let is_native = self.native.calls.iter().any(|(native, _)| *native == name);
+        if is_native { None } else { Some(equivalent) }
     }
 
     /// Returns the verdict for a call whose arguments cannot be read: it is allowed only if all arguments would be.

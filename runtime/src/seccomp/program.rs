@@ -127,7 +127,7 @@ pub(super) fn conditions(rules: &[ArgumentRule], on_fail: usize) -> Vec<Instruct
 /// Like `conditions`, but takes the upper half of every argument and value as zero. A 32-bit call ignores that half,
 /// although a 64-bit process that makes such a call can set it.
 pub(super) fn conditions_32_bit(rules: &[ArgumentRule], on_fail: usize) -> Vec<Instruction> {
-    let low = |value: u64| u64::from(halves(value).1);
+    let low = |value: u64| value & u64::from(u32::MAX);
     let narrow = |rule: &ArgumentRule| ArgumentRule {
         value: low(rule.value),
         value_two: low(rule.value_two),
@@ -166,24 +166,17 @@ fn comparison(rule: &ArgumentRule) -> Vec<Step> {
                 JumpTarget::Pass,
                 JumpTarget::Fail,
             );
-            steps.insert(
-                1,
+            // Mask each half right after it is loaded.
+            let mask = |k| {
                 plain(Instruction {
                     code: AND,
                     jt: 0,
                     jf: 0,
-                    k: high,
-                }),
-            );
-            steps.insert(
-                4,
-                plain(Instruction {
-                    code: AND,
-                    jt: 0,
-                    jf: 0,
-                    k: low,
-                }),
-            );
+                    k,
+                })
+            };
+            steps.insert(1, mask(high));
+            steps.insert(4, mask(low));
             steps
         }
     }
@@ -233,6 +226,7 @@ const fn load_high(index: u32) -> Instruction {
     load(ARGUMENTS + 8 * index + 4)
 }
 
+/// Returns the high and the low half.
 const fn halves(value: u64) -> (u32, u32) {
     ((value >> 32) as u32, value as u32)
 }

@@ -22,7 +22,8 @@ pub(crate) fn set_command_line(line: &'static [u8]) -> io::Result<()> {
 /// one. After a failure the process can still run, but its relocated data may have become writable.
 pub(crate) fn switch_program_file(single: &SingleThread, mount: impl AsFd) -> io::Result<()> {
     let file = File::open(shoal_fs::descriptor_path(mount))?;
-    let (new, old) = (file.metadata()?, std::fs::metadata("/proc/self/exe")?);
+    let new = file.metadata()?;
+    let old = std::fs::metadata("/proc/self/exe")?;
     // SAFETY: getauxval has no preconditions.
     let [loader, address, count, page] =
         [libc::AT_BASE, libc::AT_PHDR, libc::AT_PHNUM, libc::AT_PAGESZ].map(|key| unsafe { libc::getauxval(key) });
@@ -48,10 +49,8 @@ pub(crate) fn switch_program_file(single: &SingleThread, mount: impl AsFd) -> io
         } else {
             PROT_READ | libc::PROT_EXEC
         };
-        let (flags, offset) = (
-            MAP_PRIVATE | libc::MAP_FIXED,
-            (segment.p_offset - skipped).cast_signed(),
-        );
+        let flags = MAP_PRIVATE | libc::MAP_FIXED;
+        let offset = (segment.p_offset - skipped).cast_signed();
         // SAFETY: a read-only segment is replaced in one step by the same bytes of the same file.
         mapped(unsafe { libc::mmap(start, length, protection, flags, file.as_raw_fd(), offset) })?;
     }

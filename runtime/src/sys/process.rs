@@ -234,7 +234,8 @@ fn null_terminated(strings: &[impl AsRef<CStr>]) -> Vec<*const libc::c_char> {
 pub(crate) fn default_signals() {
     for number in (1..=64).filter(|number| ![libc::SIGKILL, libc::SIGSTOP, libc::SIGPIPE].contains(number)) {
         // libc refuses to change the two signals that it reserves, although its posix_spawn leaves them ignored.
-        let (default, old) = ([0u64; 4], std::ptr::null_mut::<u64>());
+        let default = [0u64; 4];
+        let old = std::ptr::null_mut::<u64>();
         // SAFETY: the kernel's struct sigaction has at most four words, and all zeros mean SIG_DFL.
         unsafe { libc::syscall(libc::SYS_rt_sigaction, number, default.as_ptr(), old, size_of::<u64>()) };
     }

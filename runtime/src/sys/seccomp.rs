@@ -27,12 +27,12 @@ pub(crate) fn install_filter(program: &[Instruction], flags: u64, listen: bool) 
         length,
         instructions: program.as_ptr(),
     };
-    let flags = flags
-        | if listen {
-            libc::SECCOMP_FILTER_FLAG_NEW_LISTENER
-        } else {
-            0
-        };
+    let listener_flag = if listen {
+        libc::SECCOMP_FILTER_FLAG_NEW_LISTENER
+    } else {
+        0
+    };
+    let flags = flags | listener_flag;
     // SAFETY: the struct matches the kernel's `sock_fprog`. It and the program outlive the call, which copies them.
     let outcome = unsafe {
         libc::syscall(

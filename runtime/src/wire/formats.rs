@@ -42,7 +42,7 @@ fn recorded_frames() {
     assert!(
         requests
             .iter()
-            .any(|it| matches!(it, KeeperRequest::Create { spec, .. } if spec.process.args == ["/app", "3"]))
+            .any(|message| matches!(message, KeeperRequest::Create { spec, .. } if spec.process.args == ["/app", "3"]))
     );
     let responses: Vec<Response> = bodies("response", Kind::Response)
         .iter()
@@ -51,13 +51,13 @@ fn recorded_frames() {
     assert!(
         responses
             .iter()
-            .any(|it| matches!(it, Response::Welcome(welcome) if welcome.version == "0.1.0"))
+            .any(|message| matches!(message, Response::Welcome(welcome) if welcome.version == "0.1.0"))
     );
     let events: Vec<Event> = bodies("event", Kind::Event)
         .iter()
         .map(|body| Json.round_trip(body))
         .collect();
-    assert!(events.iter().any(|it| matches!(it, Event::Exited { .. })));
+    assert!(events.iter().any(|message| matches!(message, Event::Exited { .. })));
     let stored_fds: Vec<StoredFd> = bodies("hold", Kind::StoredFd)
         .iter()
         .map(|body| Json.round_trip(body))

@@ -55,17 +55,19 @@ const MAGIC: [u8; 2] = *b"SH";
 /// # Errors
 /// Fails if the body is too long or there are too many descriptors.
 pub(super) fn encode(kind: Kind, sequence: u32, body: &[u8], descriptors: usize) -> Result<Vec<u8>, FrameError> {
-    let length = u32::try_from(body.len())
-        .ok()
-        .filter(|_| body.len() <= MESSAGE_BYTES_MAX);
-    let length = length.ok_or(FrameError::Length(body.len() as u64))?;
-    let count = u8::try_from(descriptors)
-        .ok()
-        .filter(|_| descriptors <= MESSAGE_DESCRIPTORS_MAX);
-    let count = count.ok_or(FrameError::Descriptors {
-        declared: descriptors,
-        received: 0,
-    })?;
+    let length = match u32::try_from(body.len()) {
+        Ok(length) if body.len() <= MESSAGE_BYTES_MAX => length,
+        _ => return Err(FrameError::Length(body.len() as u64)),
+    };
+    let count = match u8::try_from(descriptors) {
+        Ok(count) if descriptors <= MESSAGE_DESCRIPTORS_MAX => count,
+        _ => {
+            return Err(FrameError::Descriptors {
+                declared: descriptors,
+                received: 0,
+            });
+        }
+    };
     let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
     bytes.extend_from_slice(&MAGIC);
     bytes.extend_from_slice(&[PROTOCOL_VERSION, kind as u8, count, 0, 0, 0]);

@@ -14,7 +14,8 @@ pub fn reencode_frames<'a>(
     pieces: impl Iterator<Item = &'a [u8]>,
     mut descriptors: Vec<OwnedFd>,
 ) -> Vec<Option<Vec<u8>>> {
-    let (mut decoder, mut frames) = (Decoder::default(), Vec::new());
+    let mut decoder = Decoder::default();
+    let mut frames = Vec::new();
     for piece in pieces {
         if decoder.push(piece, std::mem::take(&mut descriptors)).is_err() {
             break;

@@ -117,10 +117,12 @@ impl PausedKeeper {
     /// Runs one system call in the keeper.
     fn call(&mut self, number: i64, arguments: &[u64]) -> io::Result<u64> {
         self.tracee.set_registers(self.idle.with_call(number, arguments))?;
+        // Step to the entry of the call, and then to its exit.
         self.tracee.step()?;
         self.tracee.step()?;
         let result = self.tracee.registers()?.result();
-        if number != libc::SYS_execve || result != 0 {
+        let runs_new_program = number == libc::SYS_execve && result == 0;
+        if !runs_new_program {
             self.tracee.set_registers(self.idle.with_result(0))?;
         }
         u64::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result as i32))
@@ -133,7 +135,8 @@ impl PausedKeeper {
             self.tracee.step()?;
             let call = self.tracee.registers()?;
             let is_idle = matches!(call.number(), libc::SYS_epoll_pwait | libc::SYS_epoll_pwait2);
-            let Some(result) = (if is_idle { Some(0) } else { emulate(&self.memory, &call) }) else {
+            let emulated = if is_idle { Some(0) } else { emulate(&self.memory, &call) };
+            let Some(result) = emulated else {
                 self.tracee.step()?;
                 continue;
             };

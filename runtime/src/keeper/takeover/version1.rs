@@ -39,7 +39,7 @@ pub(super) fn take_over(
         .map_err(KeepError::host("reconstruct the keeper's state"))?;
     let tokens: HashMap<RawFd, u64> = descriptors
         .iter()
-        .filter_map(|one| Some((one.number, one.token?)))
+        .filter_map(|descriptor| Some((descriptor.number, descriptor.token?)))
         .collect();
     let watched = |output: Option<RawFd>| tokens.get_key_value(&output?).map(|(number, token)| (*number, *token));
 
@@ -66,7 +66,9 @@ pub(super) fn take_over(
     // The old program continues, so it needs its partial lines back.
     for container in handover.containers.values() {
         for (output, line) in container.outputs.into_iter().zip(&container.partial_lines) {
-            if let Some(output) = watched(output).filter(|_| !line.is_empty()) {
+            if let Some(output) = watched(output)
+                && !line.is_empty()
+            {
                 keeper
                     .feed(output, line, |_| false)
                     .map_err(KeepError::host("restore a partial log line"))?;
@@ -84,7 +86,7 @@ fn reconstruct(
     terminals: &[(ContainerId, OwnedFd)],
 ) -> io::Result<Handover> {
     let index = Index::new(descriptors);
-    let mut live = records.read_all()?.0;
+    let (mut live, _) = records.read_all()?;
     live.retain(|record| record.start_ticks.is_some() && record.exit.is_none());
     let containers = live
         .iter()
@@ -146,14 +148,20 @@ impl Index {
         {
             index.files.insert((file, token.is_some()), number);
             match (kind, token) {
-                (Kind::Pidfd { pid }, _) => _ = index.pidfds.insert(pid, token),
-                (Kind::ConnectedSocket, Some(token)) => _ = index.sockets.insert(token, number),
+                (Kind::Pidfd { pid }, _) => {
+                    index.pidfds.insert(pid, token);
+                }
+                (Kind::ConnectedSocket, Some(token)) => {
+                    index.sockets.insert(token, number);
+                }
                 (
                     Kind::Terminal {
                         session_leader: Some(pid),
                     },
                     None,
-                ) => _ = index.exec_terminals.insert(pid, number),
+                ) => {
+                    index.exec_terminals.insert(pid, number);
+                }
                 _ => {}
             }
         }
@@ -202,19 +210,23 @@ impl Index {
 /// unlikely to match; only copies of earlier deadlines do, so the latest match is the current deadline. A whole number
 /// of seconds could be any integer, so the earliest match is used, which can never extend the lease.
 fn find_lease(stack: &[u8], now: Duration) -> Option<Duration> {
-    let candidates = stack.windows(12).step_by(8).filter_map(|bytes| {
-        let (seconds, nanos) = (
-            u64::from_ne_bytes(*bytes.first_chunk()?),
-            u32::from_ne_bytes(*bytes.last_chunk()?),
-        );
-        let deadline = (nanos < 1_000_000_000 && nanos % 1_000_000 == 0).then(|| Duration::new(seconds, nanos))?;
-        (now < deadline && deadline - now <= RECOVERED_LEASE_MAX).then_some(deadline)
-    });
-    candidates
-        .clone()
-        .filter(|deadline| deadline.subsec_nanos() != 0)
-        .max()
-        .or_else(|| candidates.min())
+    let is_in_near_future = |deadline: &Duration| now < *deadline && *deadline - now <= RECOVERED_LEASE_MAX;
+    let aligned_windows = stack
+        .windows(size_of::<u64>() + size_of::<u32>())
+        .step_by(size_of::<u64>());
+    let candidates = aligned_windows.filter_map(whole_milliseconds).filter(is_in_near_future);
+    let latest_fractional = candidates.clone().filter(|deadline| deadline.subsec_nanos() != 0).max();
+    latest_fractional.or_else(|| candidates.min())
+}
+
+/// Decodes the bytes of a `Duration`, if they are valid and have no fraction of a millisecond.
+fn whole_milliseconds(bytes: &[u8]) -> Option<Duration> {
+    let seconds = u64::from_ne_bytes(*bytes.first_chunk()?);
+    let nanos = u32::from_ne_bytes(*bytes.last_chunk()?);
+    if nanos >= 1_000_000_000 || nanos % 1_000_000 != 0 {
+        return None;
+    }
+    Some(Duration::new(seconds, nanos))
 }
 
 /// Removes the partial line that the keeper has buffered for an output, and returns it. The keeper is fed the end of the
@@ -227,9 +239,9 @@ fn take_partial_line(keeper: &mut PausedKeeper, output: (RawFd, u64)) -> io::Res
     let mut line = String::new();
     keeper.feed(output, LINE_END, |data| {
         let entries: Result<Vec<Entry>, _> = serde_json::Deserializer::from_slice(data).into_iter().collect();
-        entries
-            .map(|entries| line.extend(entries.into_iter().map(|entry| entry.log)))
-            .is_ok()
+        let Ok(entries) = entries else { return false };
+        line.extend(entries.into_iter().map(|entry| entry.log));
+        true
     })?;
     Ok(without_line_end(&line))
 }
@@ -244,7 +256,8 @@ fn without_line_end(line: &str) -> Vec<u8> {
     while continuations > 0
         && let Some(rest) = line.strip_suffix(char::REPLACEMENT_CHARACTER)
     {
-        (line, continuations) = (rest, continuations - 1);
+        line = rest;
+        continuations -= 1;
     }
     line.as_bytes()[..line.len().saturating_sub(continuations)].to_vec()
 }

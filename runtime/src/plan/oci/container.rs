@@ -25,6 +25,10 @@ use crate::plan::sysctl::check_sysctl;
 use crate::spec::{Hook, HookStage, Hooks, Layers, RootFs};
 use crate::sys::Propagate;
 
+/// The execution domains of personality(2).
+const PER_LINUX: u32 = 0;
+const PER_LINUX32: u32 = 8;
+
 /// Plans the start of a container in `cgroup`.
 ///
 /// # Errors
@@ -116,17 +120,7 @@ pub(crate) fn exec_plan(
 ) -> Result<ExecPlan, Failure> {
     let mut process = process.clone();
     if let Some(main) = spec.process() {
-        let profile = process.apparmor_profile().clone().filter(|name| !name.is_empty());
-        process.set_apparmor_profile(profile.or_else(|| main.apparmor_profile().clone()));
-        process.set_capabilities(process.capabilities().clone().or_else(|| main.capabilities().clone()));
-        process.set_exec_cpu_affinity(
-            process
-                .exec_cpu_affinity()
-                .clone()
-                .or_else(|| main.exec_cpu_affinity().clone()),
-        );
-        process.set_oom_score_adj(process.oom_score_adj().or(main.oom_score_adj()));
-        process.set_rlimits(process.rlimits().clone().or_else(|| main.rlimits().clone()));
+        inherit_unset(&mut process, main);
     }
     let namespaces = plan_namespaces(spec.linux().as_ref())?;
     let mut planned = container_process(spec, &process, options, &namespaces, warnings)?;
@@ -136,10 +130,29 @@ pub(crate) fn exec_plan(
     let affinity = process.exec_cpu_affinity().as_ref();
     Ok(ExecPlan {
         root_of: (namespaces.new & libc::CLONE_NEWNS == 0).then_some(target.pid),
-        initial_cpus: cpu_list(affinity.and_then(|it| it.initial().as_deref()))?,
-        final_cpus: cpu_list(affinity.and_then(|it| it.cpu_affinity_final().as_deref()))?,
+        initial_cpus: cpu_list(affinity.and_then(|cpus| cpus.initial().as_deref()))?,
+        final_cpus: cpu_list(affinity.and_then(|cpus| cpus.cpu_affinity_final().as_deref()))?,
         ..ExecPlan::new(target.cgroup, planned, &namespaces)
     })
+}
+
+/// Gives an exec process the settings of the main process that it does not specify itself.
+fn inherit_unset(process: &mut Process, main: &Process) {
+    if process.apparmor_profile().as_ref().is_none_or(String::is_empty) {
+        process.set_apparmor_profile(main.apparmor_profile().clone());
+    }
+    if process.capabilities().is_none() {
+        process.set_capabilities(main.capabilities().clone());
+    }
+    if process.exec_cpu_affinity().is_none() {
+        process.set_exec_cpu_affinity(main.exec_cpu_affinity().clone());
+    }
+    if process.oom_score_adj().is_none() {
+        process.set_oom_score_adj(main.oom_score_adj());
+    }
+    if process.rlimits().is_none() {
+        process.set_rlimits(main.rlimits().clone());
+    }
 }
 
 /// Returns `None` if the container has no hooks.
@@ -157,45 +170,45 @@ pub(crate) fn hook_plan(spec: &Spec, id: &str, bundle: &Path) -> Result<Option<H
         (HookStage::Poststop, listed.poststop()),
     ];
     let mut hooks = Vec::new();
-    for (stage, hook) in stages
-        .iter()
-        .flat_map(|(stage, hooks)| hooks.iter().flatten().map(|hook| (*stage, hook)))
-    {
-        let timeout_s = match hook.timeout() {
-            None => GRACE_MAX.as_secs(),
-            Some(seconds @ 1..) => seconds.cast_unsigned(),
-            Some(other) => {
-                return Err(Failure::invalid(
-                    "hooks.timeout",
-                    other,
-                    "use a positive number of seconds",
-                ));
-            }
-        };
-        let (args, env) = (
-            hook.args().clone().unwrap_or_default(),
-            hook.env().clone().unwrap_or_default(),
-        );
-        hooks.push(Hook {
-            stage,
-            path: require_absolute("hooks.path", hook.path())?,
-            args,
-            env,
-            timeout_s: Some(timeout_s),
-        });
+    for (stage, of_stage) in stages {
+        for hook in of_stage.iter().flatten() {
+            hooks.push(plan_hook(stage, hook)?);
+        }
     }
-    let hooks = Hooks {
-        bundle: bundle.to_owned(),
-        annotations: annotations(spec),
-        hooks,
-    };
-    let root = spec.root().as_ref().map(|root| bundle.join(root.path()));
-    Ok((!hooks.hooks.is_empty()).then(|| HookPlan {
+    if hooks.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(HookPlan {
         id: id.to_owned(),
-        hooks,
-        root,
+        hooks: Hooks {
+            bundle: bundle.to_owned(),
+            annotations: annotations(spec),
+            hooks,
+        },
+        root: spec.root().as_ref().map(|root| bundle.join(root.path())),
         config: None,
     }))
+}
+
+fn plan_hook(stage: HookStage, hook: &oci_spec::runtime::Hook) -> Result<Hook, Failure> {
+    let timeout_s = match hook.timeout() {
+        None => GRACE_MAX.as_secs(),
+        Some(seconds @ 1..) => seconds.cast_unsigned(),
+        Some(invalid) => {
+            return Err(Failure::invalid(
+                "hooks.timeout",
+                invalid,
+                "use a positive number of seconds",
+            ));
+        }
+    };
+    Ok(Hook {
+        stage,
+        path: require_absolute("hooks.path", hook.path())?,
+        args: hook.args().clone().unwrap_or_default(),
+        env: hook.env().clone().unwrap_or_default(),
+        timeout_s: Some(timeout_s),
+    })
 }
 
 fn check_supported(spec: &Spec) -> Result<(), Failure> {
@@ -222,14 +235,7 @@ fn check_supported(spec: &Spec) -> Result<(), Failure> {
             "linux.mountLabel",
             has(|linux| linux.mount_label().iter().any(|label| !label.is_empty())),
         ),
-        (
-            "linux.personality.flags",
-            has(|it| {
-                it.personality()
-                    .iter()
-                    .any(|it| it.flags().iter().flatten().count() > 0)
-            }),
-        ),
+        ("linux.personality.flags", has(has_personality_flags)),
     ];
     match unsupported.into_iter().find(|(_, is_set)| *is_set) {
         Some((field, _)) => Err(Failure::invalid(
@@ -239,6 +245,14 @@ fn check_supported(spec: &Spec) -> Result<(), Failure> {
         )),
         None => Ok(()),
     }
+}
+
+fn has_personality_flags(linux: &Linux) -> bool {
+    let flags = linux
+        .personality()
+        .as_ref()
+        .and_then(|personality| personality.flags().as_ref());
+    flags.is_some_and(|flags| !flags.is_empty())
 }
 
 fn plan_root(spec: &Spec, options: &Options<'_>) -> Result<(RootFs, RootOptions), Failure> {
@@ -301,8 +315,8 @@ fn container_process(
     }
     let personality = spec.linux().as_ref().and_then(|linux| linux.personality().as_ref());
     plan.options.personality = personality.map(|personality| match personality.domain() {
-        LinuxPersonalityDomain::PerLinux => 0,
-        LinuxPersonalityDomain::PerLinux32 => 8,
+        LinuxPersonalityDomain::PerLinux => PER_LINUX,
+        LinuxPersonalityDomain::PerLinux32 => PER_LINUX32,
     });
     plan.options.keeps_keyring = options.no_new_keyring;
     plan.options.preserved_descriptors = options.preserved_descriptors;

@@ -34,12 +34,20 @@ impl<'a> MountOptions<'a> {
             match word {
                 "idmap" | "ridmap" => options.id_map = Some(word == "ridmap"),
                 "tmpcopyup" => options.copy_up = true,
-                _ if RECURSIVE.contains(&word) => drop(options.recursive.apply(&word[1..])),
-                _ if options.flags.apply(word) => {}
-                _ => match propagation(word) {
-                    Some(change) => options.propagation.push(change),
-                    None => options.data.push(word),
-                },
+                _ if RECURSIVE.contains(&word) => {
+                    // The name is that of a plain flag with an `r` in front.
+                    options.recursive.apply(&word[1..]);
+                }
+                _ => {
+                    let is_flag = options.flags.apply(word);
+                    if is_flag {
+                        continue;
+                    }
+                    match propagation(word) {
+                        Some(change) => options.propagation.push(change),
+                        None => options.data.push(word),
+                    }
+                }
             }
         }
         options
@@ -47,7 +55,7 @@ impl<'a> MountOptions<'a> {
 }
 
 impl Flags {
-    /// Returns whether `word` names a flag.
+    /// Sets or clears the flag that `word` names. Returns `false` if it names none.
     fn apply(&mut self, word: &str) -> bool {
         let Some((_, on, flag)) = FLAGS.iter().find(|(name, ..)| *name == word) else {
             return false;
@@ -55,28 +63,27 @@ impl Flags {
         if *on {
             // The access time modes exclude each other.
             let replaced = if flag & ATIME_MODES == 0 { 0 } else { ATIME_MODES };
-            (self.set, self.clear) = (self.set & !replaced | flag, self.clear & !flag);
+            self.set = (self.set & !replaced) | flag;
+            self.clear &= !flag;
         } else {
-            (self.set, self.clear) = (self.set & !flag, self.clear | flag);
+            self.set &= !flag;
+            self.clear |= flag;
         }
         true
     }
 
     /// Returns the change to an existing mount, whose other flags stay, or `None` if there is nothing to change.
     pub(super) fn attributes(self, recursive: bool) -> Option<MountAttributes> {
-        let convert = |flags: u64| {
-            ATTRIBUTES
-                .iter()
-                .filter(|it| flags & it.0 != 0)
-                .fold(0, |all, it| all | it.1)
-        };
-        let atime = if (self.set | self.clear) & ATIME_MODES == 0 {
-            0
-        } else {
-            sys::ATTR_ATIME_MODE
-        };
-        let (set, clear) = (convert(self.set), convert(self.clear) | atime);
-        (set | clear != 0).then_some(MountAttributes {
+        let set = to_attributes(self.set);
+        let mut clear = to_attributes(self.clear);
+        if (self.set | self.clear) & ATIME_MODES != 0 {
+            // The access time mode is one value, which mount_setattr(2) replaces as a whole.
+            clear |= sys::ATTR_ATIME_MODE;
+        }
+        if set == 0 && clear == 0 {
+            return None;
+        }
+        Some(MountAttributes {
             set,
             clear,
             propagation: None,
@@ -85,10 +92,23 @@ impl Flags {
     }
 }
 
+/// Converts `MS_*` flags to the `MOUNT_ATTR_*` flags that exist for them.
+fn to_attributes(flags: u64) -> u64 {
+    let mut attributes = 0;
+    for (flag, attribute) in ATTRIBUTES {
+        if flags & flag != 0 {
+            attributes |= attribute;
+        }
+    }
+    attributes
+}
+
 /// Returns the names of all options that the runtime interprets.
 pub(crate) fn mount_options() -> impl Iterator<Item = &'static str> {
-    let named = FLAGS.iter().map(|it| it.0).chain(PROPAGATIONS.iter().map(|it| it.0));
-    named
+    let flags = FLAGS.iter().map(|(name, ..)| *name);
+    let propagations = PROPAGATIONS.iter().map(|(name, ..)| *name);
+    flags
+        .chain(propagations)
         .chain(RECURSIVE.iter().copied())
         .chain(["idmap", "ridmap", "tmpcopyup"])
 }

@@ -37,11 +37,15 @@ impl MountContext<'_> {
             )
         })?;
         let options = MountOptions::parse(mount.options().as_deref().unwrap_or_default());
-        let (kind, flags) = (mount.typ().as_deref().unwrap_or_default(), options.flags.set);
+        let kind = mount.typ().as_deref().unwrap_or_default();
+        let flags = options.flags.set;
         let is_remount = flags & libc::MS_REMOUNT != 0;
-        let is_bind = !is_remount && (flags & libc::MS_BIND != 0 || kind == "bind");
+        let names_bind = flags & libc::MS_BIND != 0 || kind == "bind";
+        let is_bind = names_bind && !is_remount;
         // The init process checks that the source of such a bind mount is a procfs.
-        if target != Path::new("/proc") || !(kind == "proc" || is_bind || is_remount) {
+        let may_be_procfs = kind == "proc" || is_bind || is_remount;
+        let is_proc_itself = target == Path::new("/proc") && may_be_procfs;
+        if !is_proc_itself {
             check_proc(&field("destination"), &target)?;
         }
         let id_map = self.id_map(&field("uidMappings"), mount, &options)?;
@@ -52,7 +56,8 @@ impl MountContext<'_> {
                 "only a bind mount can have ID mappings",
             ));
         }
-        if options.copy_up && (is_bind || is_remount || kind != "tmpfs") {
+        let is_new_tmpfs = kind == "tmpfs" && !is_bind && !is_remount;
+        if options.copy_up && !is_new_tmpfs {
             return Err(Failure::invalid(
                 field("options"),
                 "tmpcopyup",
@@ -125,7 +130,7 @@ impl MountContext<'_> {
         let isolation = match self.root_propagation {
             Propagate::Shared => None,
             Propagate::Private if !wants_slave => Some(Propagate::Private.change(true)),
-            _ => Some(Propagate::Slave.change(true)),
+            Propagate::Private | Propagate::Slave | Propagate::Unbindable => Some(Propagate::Slave.change(true)),
         };
         let changes = [
             isolation,
@@ -199,7 +204,7 @@ pub(super) fn plan_device(device: &LinuxDevice) -> Result<PlannedDevice, Failure
     };
     Ok(PlannedDevice {
         path: device.path().clone(),
-        mode: kind | device.file_mode().unwrap_or(0o666) & 0o7777,
+        mode: kind | (device.file_mode().unwrap_or(0o666) & 0o7777),
         major: number("major", device.major(), 12)?,
         minor: number("minor", device.minor(), 20)?,
         uid: Some(device.uid().unwrap_or(0)),

@@ -24,18 +24,18 @@ pub(super) fn plan_namespaces(linux: Option<&Linux>) -> Result<NamespacePlan, Fa
         }
         seen |= flag;
         let path = namespace.path().as_deref().filter(|path| !path.as_os_str().is_empty());
-        match path
+        let path = path
             .map(|path| require_absolute("linux.namespaces.path", path))
-            .transpose()?
-        {
-            path if flag == libc::CLONE_NEWUSER => {
-                plan.user = Some(UserPlan {
-                    path,
-                    mappings: mappings.clone(),
-                })
-            }
-            Some(path) => plan.joins.push((flag, JoinSource::Path(path))),
-            None => plan.new |= flag,
+            .transpose()?;
+        if flag == libc::CLONE_NEWUSER {
+            plan.user = Some(UserPlan {
+                path,
+                mappings: mappings.clone(),
+            });
+        } else if let Some(path) = path {
+            plan.joins.push((flag, JoinSource::Path(path)));
+        } else {
+            plan.new |= flag;
         }
     }
     let has_mappings = mappings != IdMappings::default();
@@ -51,7 +51,8 @@ pub(super) fn plan_namespaces(linux: Option<&Linux>) -> Result<NamespacePlan, Fa
         if plan.new & libc::CLONE_NEWTIME == 0 {
             return Err(missing("linux.timeOffsets", "new time"));
         }
-        let (seconds, nanoseconds) = (offset.secs().unwrap_or(0), offset.nanosecs().unwrap_or(0));
+        let seconds = offset.secs().unwrap_or(0);
+        let nanoseconds = offset.nanosecs().unwrap_or(0);
         if !["monotonic", "boottime"].contains(&clock.as_str()) || nanoseconds >= 1_000_000_000 {
             let remedy = "use the clock monotonic or boottime, and nanosecs below 1000000000";
             return Err(Failure::invalid("linux.timeOffsets", clock, remedy));
@@ -62,10 +63,10 @@ pub(super) fn plan_namespaces(linux: Option<&Linux>) -> Result<NamespacePlan, Fa
 }
 
 pub(super) fn id_mappings(uids: Option<&[LinuxIdMapping]>, gids: Option<&[LinuxIdMapping]>) -> IdMappings {
-    let range = |it: &LinuxIdMapping| IdRange {
-        container: it.container_id(),
-        host: it.host_id(),
-        size: it.size(),
+    let range = |mapping: &LinuxIdMapping| IdRange {
+        container: mapping.container_id(),
+        host: mapping.host_id(),
+        size: mapping.size(),
     };
     let [uids, gids] = [uids, gids].map(|ranges| ranges.unwrap_or_default().iter().map(range).collect());
     IdMappings { uids, gids }

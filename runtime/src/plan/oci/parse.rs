@@ -11,53 +11,56 @@ use crate::capability::CapabilitySet;
 
 /// Parses a `Spec` or a `Process`. Unknown capabilities are dropped with a warning, as the specification asks.
 pub(crate) fn parse<T: DeserializeOwned>(json: &[u8], warnings: &mut Vec<String>) -> serde_json::Result<T> {
-    serde_json::from_slice(json).or_else(|error| {
-        let original: Value = serde_json::from_slice(json)?;
-        let mut document = original.clone();
-        match document.get_mut("process") {
-            Some(process) => adapt(process, warnings),
-            None => adapt(&mut document, warnings),
-        }
+    let first_error = match serde_json::from_slice(json) {
+        Ok(parsed) => return Ok(parsed),
+        Err(error) => error,
+    };
+    let original: Value = serde_json::from_slice(json)?;
+    let mut document = original.clone();
+    match document.get_mut("process") {
+        Some(process) => adapt(process, warnings),
+        None => adapt(&mut document, warnings),
+    }
+    if document == original {
         // Only the first error has a line number.
-        if document == original {
-            Err(error)
-        } else {
-            serde_json::from_value(document)
-        }
-    })
+        return Err(first_error);
+    }
+    serde_json::from_value(document)
 }
 
+/// Rewrites the parts of a process that the specification allows and `oci-spec` rejects.
 fn adapt(process: &mut Value, warnings: &mut Vec<String>) {
-    if let Some(fields) = process.as_object_mut().filter(|fields| fields.contains_key("cwd")) {
+    if let Some(fields) = process.as_object_mut()
+        && fields.contains_key("cwd")
+    {
         fields
             .entry("user")
             .or_insert_with(|| Value::Object(serde_json::Map::new()));
     }
-    let sets = process.get_mut("capabilities").and_then(Value::as_object_mut);
-    for set in sets
-        .into_iter()
-        .flat_map(|sets| sets.values_mut())
-        .filter_map(Value::as_array_mut)
-    {
-        set.retain(|name| {
-            let is_unknown = name.as_str().is_some_and(|name| CapabilitySet::parse(name).is_err());
-            warnings.extend(is_unknown.then(|| format!("ignoring unknown capability {name}")));
-            !is_unknown
-        });
-    }
-    for flag in process
-        .pointer_mut("/scheduler/flags")
-        .and_then(Value::as_array_mut)
-        .into_iter()
-        .flatten()
-    {
-        match flag.as_str() {
-            Some("SCHED_FLAG_RESET_ON_FORK") => *flag = "SCHED_RESET_ON_FORK".into(),
-            Some("SCHED_FLAG_DL_OVERRUN") => *flag = "SCHED_FLAG_D_L_OVERRUN".into(),
-            _ => {}
+    if let Some(Value::Object(sets)) = process.get_mut("capabilities") {
+        for set in sets.values_mut().filter_map(Value::as_array_mut) {
+            drop_unknown_capabilities(set, warnings);
         }
     }
-    if let Some(affinity) = process.get_mut("execCPUAffinity").and_then(Value::as_object_mut) {
+    if let Some(Value::Array(flags)) = process.pointer_mut("/scheduler/flags") {
+        // `oci-spec` spells two flags differently.
+        for flag in flags {
+            match flag.as_str() {
+                Some("SCHED_FLAG_RESET_ON_FORK") => *flag = "SCHED_RESET_ON_FORK".into(),
+                Some("SCHED_FLAG_DL_OVERRUN") => *flag = "SCHED_FLAG_D_L_OVERRUN".into(),
+                _ => {}
+            }
+        }
+    }
+    if let Some(Value::Object(affinity)) = process.get_mut("execCPUAffinity") {
         affinity.retain(|_, cpus| cpus != "");
     }
+}
+
+fn drop_unknown_capabilities(set: &mut Vec<Value>, warnings: &mut Vec<String>) {
+    let is_unknown = |name: &Value| name.as_str().is_some_and(|name| CapabilitySet::parse(name).is_err());
+    for name in set.iter().filter(|name| is_unknown(name)) {
+        warnings.push(format!("ignoring unknown capability {name}"));
+    }
+    set.retain(|name| !is_unknown(name));
 }

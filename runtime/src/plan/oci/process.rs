@@ -25,7 +25,8 @@ pub(super) fn plan_process(
         ));
     }
     let terminal = process.terminal() == Some(true);
-    let size = process.console_size().filter(|_| terminal).map(|size| {
+    let console_size = if terminal { process.console_size() } else { None };
+    let size = console_size.map(|size| {
         let too_large = |_| Failure::invalid("process.consoleSize", format!("{size:?}"), "use at most 65535");
         Ok::<_, Failure>((
             size.height().try_into().map_err(too_large)?,
@@ -86,12 +87,10 @@ pub(super) fn no_process() -> ProcessPlan {
 }
 
 fn user(user: &User) -> Result<PlannedUser, Failure> {
-    let (uid, gid, groups) = (
-        user.uid(),
-        user.gid(),
-        user.additional_gids().clone().unwrap_or_default(),
-    );
-    // The kernel would take it as "unchanged", which is root.
+    let uid = user.uid();
+    let gid = user.gid();
+    let groups = user.additional_gids().clone().unwrap_or_default();
+    // The kernel would take this ID to mean "unchanged", and the process would stay root.
     if [uid, gid].iter().chain(&groups).any(|id| *id == u32::MAX) {
         return Err(Failure::invalid("process.user", u32::MAX, "use IDs below 4294967295"));
     }
@@ -118,7 +117,7 @@ fn capabilities(
         let parsed = listed
             .iter()
             .flatten()
-            .filter_map(|it| CapabilitySet::parse(&it.to_string()).ok());
+            .filter_map(|capability| CapabilitySet::parse(&capability.to_string()).ok());
         let wanted = parsed.fold(CapabilitySet::EMPTY, CapabilitySet::union);
         let refused = wanted.without(CapabilitySet::from_bits(limit));
         if !refused.is_empty() {
@@ -173,6 +172,7 @@ fn rlimits(process: &Process) -> Result<Vec<Rlimit>, Failure> {
 }
 
 fn scheduler(scheduler: &Scheduler) -> Result<sys::Scheduler, Failure> {
+    // The numbers are those of linux/sched.h.
     let policy = match scheduler.policy() {
         Policy::SchedOther => 0,
         Policy::SchedFifo => 1,
@@ -191,8 +191,9 @@ fn scheduler(scheduler: &Scheduler) -> Result<sys::Scheduler, Failure> {
         Flag::SchedFlagUtilClampMin => 0x20,
         Flag::SchedFlagUtilClampMax => 0x40,
     };
-    let (nice, priority) = (scheduler.nice().unwrap_or(0), scheduler.priority().unwrap_or(0));
-    // The kernel would clamp it.
+    let nice = scheduler.nice().unwrap_or(0);
+    let priority = scheduler.priority().unwrap_or(0);
+    // The kernel would silently clamp a nice value outside this range.
     if !(-20..=19).contains(&nice) {
         return Err(Failure::invalid(
             "process.scheduler.nice",
@@ -201,13 +202,18 @@ fn scheduler(scheduler: &Scheduler) -> Result<sys::Scheduler, Failure> {
         ));
     }
     let is_realtime = matches!(scheduler.policy(), Policy::SchedFifo | Policy::SchedRr);
-    if !(if is_realtime { 1..=99 } else { 0..=0 }).contains(&priority) {
+    let priorities = if is_realtime { 1..=99 } else { 0..=0 };
+    if !priorities.contains(&priority) {
         let remedy = "use 1 to 99 with SCHED_FIFO and SCHED_RR, and 0 with other policies";
         return Err(Failure::invalid("process.scheduler.priority", priority, remedy));
     }
     Ok(sys::Scheduler {
         policy,
-        flags: scheduler.flags().iter().flatten().fold(0, |all, it| all | flag(it)),
+        flags: scheduler
+            .flags()
+            .iter()
+            .flatten()
+            .fold(0, |bits, name| bits | flag(name)),
         nice,
         priority: priority.cast_unsigned(),
         runtime: scheduler.runtime().unwrap_or(0),
@@ -217,6 +223,7 @@ fn scheduler(scheduler: &Scheduler) -> Result<sys::Scheduler, Failure> {
     })
 }
 
+/// Returns the class and the level, as ioprio_set(2) numbers them.
 fn io_priority(priority: &LinuxIOPriority) -> Result<(u8, u8), Failure> {
     let class = match priority.class() {
         IOPriorityClass::IoprioClassRt => 1,

@@ -93,9 +93,9 @@ fn rules(syscall: &LinuxSyscall) -> Result<Vec<Rule>, Failure> {
     let repeats = all
         .iter()
         .enumerate()
-        .any(|(at, one)| all[..at].iter().any(|other| other.index == one.index));
+        .any(|(position, condition)| all[..position].iter().any(|earlier| earlier.index == condition.index));
     Ok(if repeats {
-        all.into_iter().map(|one| rule(vec![one])).collect()
+        all.into_iter().map(|condition| rule(vec![condition])).collect()
     } else {
         vec![rule(all)]
     })
