@@ -70,7 +70,8 @@ impl Adoption {
         for id in ids {
             let dir = self.roots.dir(&id);
             let live = live.remove(&id);
-            if live.is_none() && (id.ends_with(ASIDE_SUFFIX) || dir.is_torn()) {
+            let is_abandoned = || id.ends_with(ASIDE_SUFFIX) || dir.is_torn();
+            if live.is_none() && is_abandoned() {
                 self.remove_leftover(&id);
                 continue;
             }
@@ -94,7 +95,7 @@ impl Adoption {
             if state.is_finished() {
                 self.mounts.release_mounts(&id);
             } else {
-                // It may use any volume.
+                // Without its record, the container may be using any volume.
                 self.volumes.hold_all_mounted(&id)?;
             }
             self.containers.unreadable().add(&id, &dir, file, reason, state);

@@ -445,7 +445,12 @@ impl Containers {
     /// Returns when the container has no pending restart.
     pub(crate) async fn await_restart(&self, id: &str) {
         let Ok(mut state) = self.watch(id) else { return };
-        while self.pending_restart(id).is_some() && state.changed().await.is_ok() {}
+        while self.pending_restart(id).is_some() {
+            let is_removed = state.changed().await.is_err();
+            if is_removed {
+                return;
+            }
+        }
     }
 
     pub(crate) fn pending_restart(&self, id: &str) -> Option<ExitInfo> {

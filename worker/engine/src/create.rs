@@ -93,9 +93,9 @@ impl Creator {
         spec.check()?;
         self.mounts.inherit_mounts(&mut spec)?;
         self.planner.pin_namespaces(&mut spec)?;
-        spec.networks
-            .iter()
-            .try_for_each(|attachment| self.networks.check(attachment))?;
+        for attachment in &spec.networks {
+            self.networks.check(attachment)?;
+        }
         let key = spec.owner.unwrap_or_else(|| ContainerKey::from_random(rand::random()));
         let id = container_id(key);
         self.containers.unreadable().check_id(&id)?;
@@ -134,9 +134,12 @@ impl Creator {
     /// Acquires what a start needs from other hosts: overlay addresses and the file systems of volumes. This can take
     /// long, so it is called without the container's lock.
     pub(crate) async fn acquire_remote_resources(&self, id: &str) -> Result<(), ContainerError> {
-        let Some(stored) = self.containers.stored(id).filter(|_| !self.containers.has_process(id)) else {
+        let Some(stored) = self.containers.stored(id) else {
             return Ok(());
         };
+        if self.containers.has_process(id) {
+            return Ok(());
+        }
         let container = ContainerRef {
             id,
             name: &stored.spec.name,
@@ -168,12 +171,12 @@ impl Creator {
             self.threads
                 .run(self, move |this| {
                     let id = &view.record.id;
-                    this.create_process(id, &stored, sandbox.as_ref(), &links)
-                        .or_else(|error| {
-                            delete_process(&this.keeper, id)?;
-                            this.containers.dir(id).save(&view)?;
-                            Err(error)
-                        })
+                    let created = this.create_process(id, &stored, sandbox.as_ref(), &links);
+                    if created.is_err() {
+                        delete_process(&this.keeper, id)?;
+                        this.containers.dir(id).save(&view)?;
+                    }
+                    created
                 })
                 .await
         };
@@ -210,7 +213,13 @@ impl Creator {
             dir.save_spec(&stored)?;
             Ok(record)
         });
-        let record = saved.or_else(|error| self.rootfs.delete_files(id).and(Err(error)))?;
+        let record = match saved {
+            Ok(record) => record,
+            Err(error) => {
+                self.rootfs.delete_files(id)?;
+                return Err(error);
+            }
+        };
         self.containers
             .insert(record, RunState::Created { pid: 0 }, Some(stored));
         self.containers.publish(id, "create", BTreeMap::new());
@@ -247,7 +256,10 @@ impl Creator {
         self.volumes.release(id);
         delete_process(&self.keeper, id)?;
         self.rootfs.delete_files(id)?;
-        volumes.iter().try_for_each(|name| Ok(self.volumes.remove(name)?))
+        for name in volumes {
+            self.volumes.remove(name)?;
+        }
+        Ok(())
     }
 
     fn create_process(
@@ -264,7 +276,9 @@ impl Creator {
         let mut planned = self
             .planner
             .plan(id, stored, sandbox, self.planner.host_resources(&stored.spec)?)?;
-        planned.spec.mounts.iter().try_for_each(check_image_subpath)?;
+        for mount in &planned.spec.mounts {
+            check_image_subpath(mount)?;
+        }
         planned.spec.resources.block_devices = block_devices(&stored.spec, &planned.record);
         write_etc_files(
             &dir.exec,
@@ -292,14 +306,12 @@ impl Creator {
             .containers
             .get(id)
             .is_some_and(|view| view.record.owner != Owner::Client && view.state == RunState::Created { pid: 0 });
-        dir.save_record(
-            &planned.record,
-            if is_first_run {
-                Durability::ContentSynced
-            } else {
-                Durability::Synced
-            },
-        )?;
+        let durability = if is_first_run {
+            Durability::ContentSynced
+        } else {
+            Durability::Synced
+        };
+        dir.save_record(&planned.record, durability)?;
         planned.spec.rootfs.volatile =
             is_disposable(&stored.spec, &planned.record, &dir) && self.keeper.supports_volatile()?;
         let pid = i32::try_from(self.keeper.create(&planned.spec)?.pid).unwrap_or_default();

@@ -44,7 +44,11 @@ impl ContainerDefaults {
 
     /// The user namespace that a container starts in; `None` for the host's.
     pub(crate) fn user_namespace_of(&self, spec: &ContainerSpec) -> Option<&UserNamespace> {
-        self.user_namespace.as_ref().filter(|_| !spec.host_namespaces.user)
+        if spec.host_namespaces.user {
+            None
+        } else {
+            self.user_namespace.as_ref()
+        }
     }
 
     pub(crate) fn id_mappings_of(&self, spec: &ContainerSpec) -> Option<&IdMappings> {

@@ -29,11 +29,14 @@ pub(crate) fn apply(variables: &mut Vec<String>, entries: &[String]) {
     for entry in entries {
         let name = name_of(entry);
         let position = variables.iter().position(|known| name_of(known) == name);
-        match (entry.contains('='), position) {
-            (true, Some(position)) => entry.clone_into(&mut variables[position]),
-            (true, None) => variables.push(entry.clone()),
-            (false, Some(position)) => drop(variables.remove(position)),
-            (false, None) => {}
+        let has_value = entry.contains('=');
+        match position {
+            Some(position) if has_value => entry.clone_into(&mut variables[position]),
+            Some(position) => {
+                variables.remove(position);
+            }
+            None if has_value => variables.push(entry.clone()),
+            None => {}
         }
     }
 }

@@ -172,7 +172,7 @@ impl Execs {
             view: exec,
             run: view.state.clone(),
             keeper_id: None,
-            exited: watch::channel(false).0,
+            exited: watch::Sender::new(false),
         };
         self.lock().execs.insert(id.clone(), exec);
         self.containers.publish_for(&view.record, &action, exec_attributes(&id));
@@ -191,7 +191,8 @@ impl Execs {
         };
         let view = self.containers.inspect(&container)?;
         // As in Docker, an exec belongs to one run of its container.
-        if !self.with(id, |exec| Ok(exec.run == view.state))? {
+        let is_same_run = self.with(id, |exec| Ok(exec.run == view.state))?;
+        if !is_same_run {
             return Err(ContainerError::ExecNotFound(id.to_owned()));
         }
         check_can_exec(&view, &container)?;
@@ -252,7 +253,13 @@ impl Execs {
 
     /// Kills an exec. Succeeds if it has already exited.
     pub(crate) async fn kill(&self, id: &str) -> Result<(), ContainerError> {
-        let keeper_id = self.with(id, |exec| Ok(exec.keeper_id.clone().filter(|_| exec.view.running)))?;
+        let keeper_id = self.with(id, |exec| {
+            Ok(if exec.view.running {
+                exec.keeper_id.clone()
+            } else {
+                None
+            })
+        })?;
         let Some(keeper_id) = keeper_id else { return Ok(()) };
         self.threads
             .run_as(Work::Signal, &self.keeper, move |keeper| {
@@ -395,7 +402,7 @@ impl Execs {
     /// Marks the execs of a container that has exited as killed, and forgets those of removed containers.
     pub(crate) fn finish_execs(&self, container: &str) {
         for id in self.running_in(container) {
-            self.finish_exec(&id, 137);
+            self.finish_exec(&id, 128 + Signal::KILL.number());
         }
         self.lock()
             .execs

@@ -135,7 +135,8 @@ impl Fences {
     /// Takes the container's lock for a change that a move must not miss.
     pub(crate) async fn lock_unfenced(&self, id: &str) -> Result<OwnedMutexGuard<()>, ContainerError> {
         let lock = self.containers.lock(id).await;
-        self.check_unfenced(id).map(|()| lock)
+        self.check_unfenced(id)?;
+        Ok(lock)
     }
 
     pub(crate) fn lift_fence(&self, id: MoveId) {

@@ -57,7 +57,8 @@ impl Frozen {
             let has_new_writer = !running(&base, &is_writer).is_subset(&writers);
             let thawed = set_frozen(&base, &active, None).await;
             drop(locks);
-            if !is_in_time || (thawed.is_err() && began.elapsed() >= limit) {
+            let was_thawed_by_keeper = thawed.is_err() && began.elapsed() >= limit;
+            if !is_in_time || was_thawed_by_keeper {
                 return Err(limit_error(limit));
             }
             if has_new_writer || thawed.is_err() {
@@ -105,10 +106,11 @@ async fn set_frozen(base: &Arc<Base>, ids: &[String], limit: Option<Duration>) -
         for id in &ids {
             base.containers.count_freeze(id);
             let id = runtime_id(id)?;
-            outcome = outcome.and(match limit {
+            let changed = match limit {
                 Some(limit) => base.keeper.freeze(&id, limit),
                 None => base.keeper.thaw(&id),
-            });
+            };
+            outcome = outcome.and(changed);
         }
         Ok(outcome?)
     })

@@ -101,7 +101,11 @@ impl HeldSockets {
                 return Ok(());
             };
             let mut held = this.keeper.held(&runtime_id(&record.id)?)?;
-            let mut take = |wanted| Some(held.swap_remove(held.iter().position(|(name, _)| name == wanted)?).1);
+            let mut take = |wanted| {
+                let index = held.iter().position(|(name, _)| name == wanted)?;
+                let (_, socket) = held.swap_remove(index);
+                Some(socket)
+            };
             if let (Some(udp), Some(tcp)) = (take(DNS_UDP), take(DNS_TCP)) {
                 let inherited = this.networks.dns_sockets().inherit(&record.id, namespace, udp, tcp);
                 inherited.map_err(|error| ContainerError::file("reuse the DNS sockets in", namespace, error))?;

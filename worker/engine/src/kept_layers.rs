@@ -83,19 +83,20 @@ impl KeptLayers {
         };
         let layer = self.directory.join(&wanted.name);
         let previous = self.threads.run(&layer, |layer| read_user(layer)).await?;
-        let other = previous
+        let predecessor = previous
             .as_ref()
             .filter(|user| user.key != stored.key)
             .map(|user| container_id(user.key));
-        let mut _other_lock = None;
-        if let Some(other) = &other {
-            _other_lock = Some(self.containers.lock(other).await);
-            if self.containers.has_process(other) || self.containers.unreadable().live().contains(other) {
+        // The lock keeps the predecessor from starting until it has lost its link.
+        let mut _predecessor_lock = None;
+        if let Some(id) = &predecessor {
+            _predecessor_lock = Some(self.containers.lock(id).await);
+            if self.containers.has_process(id) || self.containers.unreadable().live().contains(id) {
                 return Err(ContainerError::Conflict(format!(
-                    "container {other} still uses the files: stop it first"
+                    "container {id} still uses the files: stop it first"
                 )));
             }
-            self.files.close_files(other).await?;
+            self.files.close_files(id).await?;
         }
         let stored = Arc::clone(stored);
         self.threads
@@ -105,6 +106,7 @@ impl KeptLayers {
             .await
     }
 
+    /// Moves the link from the previous container to this one, and keeps or discards the files in the layer.
     fn change_user(
         &self,
         layer: &Path,
@@ -130,7 +132,9 @@ impl KeptLayers {
         let link = self.link_of(user.key);
         create_link(&link, &layer.join(UPPER)).map_err(|error| ContainerError::file("create", &link, error))?;
         drop(changing);
-        discarded.iter().for_each(|path| delete(path));
+        if let Some(path) = discarded {
+            delete(&path);
+        }
         Ok(())
     }
 
@@ -140,25 +144,30 @@ impl KeptLayers {
         is_needed: impl Fn(&str) -> bool + Send + 'static,
     ) -> Result<(), ContainerError> {
         self.threads
-            .run(self, move |this| {
-                let entries = match fs::read_dir(&this.directory) {
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-                    listed => listed.map_err(|error| ContainerError::file("list", &this.directory, error))?,
-                };
-                for name in entries
-                    .flatten()
-                    .filter_map(|entry| entry.file_name().into_string().ok())
-                {
-                    match this.set_aside_if_unused(&name, &is_needed) {
-                        Ok(unused) => unused.iter().for_each(|path| delete(path)),
-                        Err(error) => tracing::warn!(error = shoal_fs::chain(&error), "keeping a writable layer"),
-                    }
-                }
-                Ok(())
-            })
+            .run(self, move |this| this.remove_unused_now(&is_needed))
             .await
     }
 
+    fn remove_unused_now(&self, is_needed: &dyn Fn(&str) -> bool) -> Result<(), ContainerError> {
+        let entries = match fs::read_dir(&self.directory) {
+            Ok(entries) => entries,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            Err(error) => return Err(ContainerError::file("list", &self.directory, error)),
+        };
+        for entry in entries.flatten() {
+            let Ok(name) = entry.file_name().into_string() else {
+                continue;
+            };
+            match self.set_aside_if_unused(&name, is_needed) {
+                Ok(Some(aside)) => delete(&aside),
+                Ok(None) => {}
+                Err(error) => tracing::warn!(error = shoal_fs::chain(&error), "keeping a writable layer"),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the path that the caller must delete, or `None` if the layer is kept.
     fn set_aside_if_unused(
         &self,
         name: &str,
@@ -204,7 +213,7 @@ fn read_user(layer: &Path) -> Result<Option<LayerUser>, ContainerError> {
     }
 }
 
-/// Also creates the layer if it is missing.
+/// Writes the `user` file, and creates the layer if it is missing.
 fn save_user(layer: &Path, user: &LayerUser) -> io::Result<()> {
     let is_new = !layer.exists();
     DirBuilder::new()
@@ -248,7 +257,7 @@ fn set_aside(layer: &Path) -> Result<Option<PathBuf>, ContainerError> {
     }
 }
 
-/// The next [`KeptLayers::remove_unused`] tries again after a failure.
+/// Deletes a layer that was set aside. The next [`KeptLayers::remove_unused`] tries again after a failure.
 fn delete(aside: &Path) {
     if let Err(error) = shoal_fs::remove_tree(aside) {
         tracing::warn!(path = %aside.display(), %error, "failed to delete a writable layer");

@@ -96,7 +96,8 @@ impl ContainerMeter {
 
 impl NetworkMeter {
     fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<NetworkUsage> {
-        let (mut links, mut packets) = (Vec::new(), 0);
+        let mut links = Vec::new();
+        let mut packets = 0;
         for (name, counters) in interfaces(self.links.read(buffer)?, |_| true) {
             packets += counters.received.packets;
             if name != "lo" {
@@ -105,7 +106,9 @@ impl NetworkMeter {
         }
         // This file is the slowest, because the kernel sums a hundred counters over all CPUs. A new connection needs
         // a packet.
-        if let Some(protocols) = self.protocols.as_mut().filter(|_| packets != self.packets) {
+        if let Some(protocols) = &mut self.protocols
+            && packets != self.packets
+        {
             self.accepted = passive_opens(protocols.read(buffer)?).unwrap_or(self.accepted);
             self.packets = packets;
         }
@@ -122,10 +125,9 @@ fn passive_opens(text: &str) -> Option<u64> {
         .lines()
         .filter(|line| line.starts_with("Tcp:"))
         .map(str::split_ascii_whitespace);
-    let (_, value) = lines
-        .next()?
-        .zip(lines.next()?)
-        .find(|(name, _)| *name == "PassiveOpens")?;
+    let names = lines.next()?;
+    let values = lines.next()?;
+    let (_, value) = names.zip(values).find(|(name, _)| *name == "PassiveOpens")?;
     value.parse().ok()
 }
 

@@ -33,7 +33,11 @@ impl MountPoint {
     /// The volume's name, if this is a volume.
     #[must_use]
     pub fn volume(&self) -> Option<&str> {
-        self.name.as_deref().filter(|_| self.kind == "volume")
+        if self.kind == "volume" {
+            self.name.as_deref()
+        } else {
+            None
+        }
     }
 
     /// Returns whether this is a volume that was created for the container, and is removed with it.
@@ -54,41 +58,46 @@ pub(crate) fn parse_volumes_from(entry: &str) -> Result<(&str, bool), ContainerE
     let has = |wanted: &str| mode.split(',').any(|word| word == wanted);
     // SELinux labels and consistency modes have no effect, as in a bind mount.
     let is_known = |word| matches!(word, "ro" | "rw" | "z" | "Z" | "consistent" | "cached" | "delegated");
-    let problem = if container.is_empty() {
-        "volumes-from specification cannot be an empty string".to_owned()
-    } else if !mode.is_empty() && (!mode.split(',').all(is_known) || has("ro") && has("rw")) {
-        format!("invalid mode: {mode}: use CONTAINER, CONTAINER:ro or CONTAINER:rw")
-    } else {
-        return Ok((container, has("ro")));
-    };
-    Err(ContainerError::InvalidRequest(problem))
+    if container.is_empty() {
+        let problem = "volumes-from specification cannot be an empty string".to_owned();
+        return Err(ContainerError::InvalidRequest(problem));
+    }
+    let has_unknown_word = !mode.is_empty() && !mode.split(',').all(is_known);
+    let is_contradictory = has("ro") && has("rw");
+    if has_unknown_word || is_contradictory {
+        let problem = format!("invalid mode: {mode}: use CONTAINER, CONTAINER:ro or CONTAINER:rw");
+        return Err(ContainerError::InvalidRequest(problem));
+    }
+    Ok((container, has("ro")))
 }
 
 /// The spec's own and inherited mounts. As in Docker, an inherited mount replaces an entry of `Config.Volumes` at the
 /// same target, and any other mount replaces the inherited one.
 pub(crate) fn requested_mounts(spec: &ContainerSpec) -> Vec<Mount> {
-    let is_replaced = |mount: &Mount| {
-        matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty())
-            && spec.volumes.iter().any(|target| is_same_path(target, &mount.target))
+    let mut mounts = Vec::new();
+    for (index, mount) in spec.mounts.iter().enumerate() {
+        let has_same_target = |target: &str| is_same_path(target, &mount.target);
+        let is_anonymous = matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty());
+        let is_from_volumes = is_anonymous && spec.volumes.iter().any(|target| has_same_target(target));
+        if is_from_volumes
             && spec
                 .inherited_mounts
                 .iter()
-                .any(|inherited| is_same_path(&inherited.target, &mount.target))
-    };
-    // The container's volume driver applies to `Binds` and `Volumes`, which cannot name one.
-    let with_driver = |(index, mount): (usize, &Mount)| {
-        let mut mount = mount.clone();
-        if let MountKind::Volume { source, options } = &mut mount.kind {
-            let is_declared =
-                source.is_empty() && spec.volumes.iter().any(|target| is_same_path(target, &mount.target));
-            if options.driver.is_empty() && (index < spec.binds.len() || is_declared) {
-                options.driver.clone_from(&spec.volume_driver);
-            }
+                .any(|inherited| has_same_target(&inherited.target))
+        {
+            continue;
         }
-        mount
-    };
-    let own = spec.mounts.iter().enumerate().filter(|(_, mount)| !is_replaced(mount));
-    let mut mounts: Vec<Mount> = own.map(with_driver).collect();
+        let is_from_binds = index < spec.binds.len();
+        let mut mount = mount.clone();
+        // The container's volume driver applies to `Binds` and `Volumes`, which cannot name one.
+        if (is_from_binds || is_from_volumes)
+            && let MountKind::Volume { options, .. } = &mut mount.kind
+            && options.driver.is_empty()
+        {
+            options.driver.clone_from(&spec.volume_driver);
+        }
+        mounts.push(mount);
+    }
     for inherited in &spec.inherited_mounts {
         if !targets(&mounts, spec).any(|target| is_same_path(target, &inherited.target)) {
             mounts.push(inherited.clone());
@@ -104,8 +113,8 @@ pub(crate) fn targets<'a>(mounts: &'a [Mount], spec: &'a ContainerSpec) -> impl 
         .chain(spec.image_mounts.iter().map(|image| image.target.as_str()))
 }
 
-pub(crate) fn is_same_path(one: &str, other: &str) -> bool {
-    Path::new(one) == Path::new(other)
+pub(crate) fn is_same_path(left: &str, right: &str) -> bool {
+    Path::new(left) == Path::new(right)
 }
 
 /// Validates all mounts, then creates their volumes and missing bind sources.
@@ -302,8 +311,8 @@ pub(crate) fn follow_data_root(mounts: &mut [Mounted], spec: &ContainerSpec, dat
         };
         let is_default =
             bind.propagation == runtime::Propagation::Rprivate && !spec.private_binds.contains(&point.target);
-        if point.is_bind() && is_default && (data_root.starts_with(&bind.source) || bind.source.starts_with(data_root))
-        {
+        let overlaps = data_root.starts_with(&bind.source) || bind.source.starts_with(data_root);
+        if point.is_bind() && is_default && overlaps {
             bind.propagation = runtime::Propagation::Rslave;
             "rslave".clone_into(&mut point.propagation);
         }
@@ -380,7 +389,9 @@ fn plugin_volume(
         .as_ref()
         .map_or_else(|| link.clone(), |inner| link.join(inner));
     let mut bind = runtime::BindMount::new(&source, mount.read_only);
-    if let Some(inner) = options.subpath.as_ref().filter(|_| link.is_symlink()) {
+    if let Some(inner) = &options.subpath
+        && link.is_symlink()
+    {
         let data = link
             .canonicalize()
             .map_err(|error| ContainerError::file("resolve", &link, error))?;
@@ -403,20 +414,23 @@ fn plugin_volume(
 }
 
 fn tmpfs(mount: &Mount, options: &TmpfsOptions) -> Mounted {
-    let flags = [mount.read_only.then_some("ro"), options.exec.then_some("exec")];
-    let owner = [
-        options.uid.map(|uid| format!("uid={uid}")),
-        options.gid.map(|gid| format!("gid={gid}")),
-    ];
+    let mut words = Vec::new();
+    if mount.read_only {
+        words.push("ro".to_owned());
+    }
+    if options.exec {
+        words.push("exec".to_owned());
+    }
+    if let Some(uid) = options.uid {
+        words.push(format!("uid={uid}"));
+    }
+    if let Some(gid) = options.gid {
+        words.push(format!("gid={gid}"));
+    }
     let tmpfs = runtime::TmpfsMount {
         size: (options.size_bytes > 0).then_some(options.size_bytes),
         mode: options.mode,
-        options: flags
-            .into_iter()
-            .flatten()
-            .map(str::to_owned)
-            .chain(owner.into_iter().flatten())
-            .collect(),
+        options: words,
     };
     let point = MountPoint {
         kind: "tmpfs".to_owned(),

@@ -37,7 +37,8 @@ impl Freezer {
     pub(crate) async fn pause(self: &Arc<Self>, reference: &str) -> Result<(), ContainerError> {
         let id = self.containers.resolve(reference)?;
         let _lock = self.containers.lock(&id).await;
-        if self.request_pause(&id, true).await? {
+        let has_paused = self.request_pause(&id, true).await?;
+        if has_paused {
             return Ok(());
         }
         Err(match self.containers.inspect(&id)? {
@@ -94,12 +95,14 @@ impl Freezer {
         {
             return Ok(false);
         }
-        // It needs no sync, because no pause outlasts the host.
+        // The marker needs no sync, because no pause outlasts the host.
         let marker = self.containers.dir(id).exec.join(TEMPORARY_PAUSE_MARKER);
         fs::write(&marker, "").map_err(|error| ContainerError::file("create", &marker, error))?;
-        self.set_paused(id, true)
-            .map(|_| true)
-            .or_else(|error| self.end_temporary_pause(id).and(Err(error)))
+        if let Err(error) = self.set_paused(id, true) {
+            self.end_temporary_pause(id)?;
+            return Err(error);
+        }
+        Ok(true)
     }
 
     /// Does nothing unless the container has a temporary pause.
@@ -122,11 +125,12 @@ impl Freezer {
             return Ok(false);
         }
         let container = runtime_id(id)?;
-        match if paused {
+        let outcome = if paused {
             self.keeper.pause(&container)
         } else {
             self.keeper.unpause(&container)
-        } {
+        };
+        match outcome {
             // The container has just exited.
             Err(KeeperError::Rejected(Failure::WrongStatus { .. })) => return Ok(false),
             outcome => outcome?,

@@ -96,10 +96,11 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
     check_remapped(spec, &container.namespaces)?;
     confine(&mut container, spec, input.defaults)?;
     configure(&mut container, &input)?;
+    let is_shareable_by_default = spec.owner.is_some() && input.defaults.shareable_ipc;
     let options = ContainerOptions {
         shm_size: Some(shm_size(&input)),
         host_cgroup_namespace: container.namespaces.cgroup == runtime::Namespace::Host,
-        shareable_ipc: spec.ipc_mode == IpcMode::Shareable || (spec.owner.is_some() && input.defaults.shareable_ipc),
+        shareable_ipc: spec.ipc_mode == IpcMode::Shareable || is_shareable_by_default,
         id_mappings: input.defaults.id_mappings_of(spec).cloned(),
         ..ContainerOptions::of(spec, container.apparmor.name(host.apparmor))
     };
@@ -144,21 +145,20 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
 }
 
 fn namespaces(input: &PlanInput<'_>, host: HostSupport) -> Result<runtime::Namespaces, ContainerError> {
-    let (spec, shared) = (&input.stored.spec, input.stored.spec.host_namespaces);
+    let spec = &input.stored.spec;
+    let shared = input.stored.spec.host_namespaces;
     let namespace = |of_host, container: Option<&String>| match container {
         Some(id) => runtime_id(id).map(runtime::Namespace::Container),
-        None => Ok(if of_host {
-            runtime::Namespace::Host
-        } else {
-            runtime::Namespace::New
-        }),
+        None if of_host => Ok(runtime::Namespace::Host),
+        None => Ok(runtime::Namespace::New),
     };
     let ipc_container = match &spec.ipc_mode {
         IpcMode::Container(id) => Some(id),
         _ => None,
     };
     // As in Docker, privileged containers default to the host's cgroup namespace on cgroup v1.
-    let defaults_to_host = input.defaults.host_cgroup_namespace || (spec.privileged && host.cgroup_version == 1);
+    let is_privileged_on_v1 = spec.privileged && host.cgroup_version == 1;
+    let defaults_to_host = spec.owner.is_some() && (input.defaults.host_cgroup_namespace || is_privileged_on_v1);
     Ok(runtime::Namespaces {
         network: match (spec.network_container(), input.sandbox) {
             (Some(id), _) => runtime::NetworkNamespace::Container(runtime_id(id)?),
@@ -168,7 +168,7 @@ fn namespaces(input: &PlanInput<'_>, host: HostSupport) -> Result<runtime::Names
         pid: namespace(shared.pid, spec.pid_container.as_ref())?,
         ipc: namespace(shared.ipc, ipc_container)?,
         uts: namespace(shared.uts, None)?,
-        cgroup: namespace(shared.cgroup || (spec.owner.is_some() && defaults_to_host), None)?,
+        cgroup: namespace(shared.cgroup || defaults_to_host, None)?,
         user: input.defaults.user_namespace_of(spec).cloned(),
     })
 }
@@ -206,7 +206,8 @@ fn add_devices(
     spec: &ContainerSpec,
     dir: &ContainerDir,
 ) {
-    (container.devices, container.resources.device_rules) = (edits.nodes, edits.rules);
+    container.devices = edits.nodes;
+    container.resources.device_rules = edits.rules;
     crate::environment::apply(&mut container.process.env, &edits.env);
     container
         .process
@@ -217,7 +218,8 @@ fn add_devices(
         .retain(|mount| !container.mounts.iter().any(|own| own.target == mount.target));
     container.mounts.extend(edits.mounts);
     if !edits.hooks.is_empty() {
-        let (bundle, annotations) = (dir.exec.clone(), spec.annotations.clone());
+        let bundle = dir.exec.clone();
+        let annotations = spec.annotations.clone();
         container.hooks = Some(runtime::Hooks {
             bundle,
             annotations,
@@ -228,9 +230,15 @@ fn add_devices(
 
 /// Applies the mounts and the remaining settings that do not depend on the image.
 fn configure(container: &mut runtime::ContainerSpec, input: &PlanInput<'_>) -> Result<(), ContainerError> {
-    let (spec, defaults) = (&input.stored.spec, input.defaults);
-    let joined = input.host.network.as_ref().filter(|_| !spec.host_namespaces.uts);
-    container.domainname = spec.domainname.clone().or_else(|| joined?.domainname.clone());
+    let spec = &input.stored.spec;
+    let defaults = input.defaults;
+    container.domainname.clone_from(&spec.domainname);
+    if spec.domainname.is_none()
+        && !spec.host_namespaces.uts
+        && let Some(joined) = &input.host.network
+    {
+        container.domainname.clone_from(&joined.domainname);
+    }
     container.init = spec.init.unwrap_or(false);
     container.leased = spec.leased;
     container.sysctls.clone_from(&spec.sysctls);
@@ -260,7 +268,8 @@ fn configure(container: &mut runtime::ContainerSpec, input: &PlanInput<'_>) -> R
 /// The spec's host name. Without one: that of the host or the container whose UTS or network namespace this one shares,
 /// else the short ID.
 fn hostname(input: &PlanInput<'_>) -> Result<String, ContainerError> {
-    let (host, shares_uts) = (input.host_name, input.stored.spec.host_namespaces.uts);
+    let host = input.host_name;
+    let shares_uts = input.stored.spec.host_namespaces.uts;
     let is_on_host_network = input.sandbox.is_none() && input.stored.spec.network_container().is_none();
     match &input.stored.spec.hostname {
         Some(name) if shares_uts && name != host => {
@@ -269,12 +278,10 @@ fn hostname(input: &PlanInput<'_>) -> Result<String, ContainerError> {
         }
         Some(name) => Ok(name.clone()),
         None if (shares_uts || is_on_host_network) && !host.is_empty() => Ok(host.to_owned()),
-        None => Ok(input
-            .host
-            .network
-            .as_ref()
-            .map_or(&input.id[..SHORT_ID], |joined| &joined.hostname)
-            .to_owned()),
+        None => match &input.host.network {
+            Some(joined) => Ok(joined.hostname.clone()),
+            None => Ok(input.id[..SHORT_ID].to_owned()),
+        },
     }
 }
 

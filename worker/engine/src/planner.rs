@@ -53,7 +53,11 @@ impl Planner {
         let named = Reference::parse(name)
             .ok()
             .and_then(|reference| images.resolve_local(&reference));
-        Ok(named.map_or_else(|| images.inspect(name), Ok)?.id.to_string())
+        let image = match named {
+            Some(image) => image,
+            None => images.inspect(name)?,
+        };
+        Ok(image.id.to_string())
     }
 
     /// Creates the volumes and the root file system's directories, and plans the container.
@@ -168,10 +172,8 @@ impl Planner {
             self.check_same_user_namespace("IPC", spec, &other)?;
         }
         // The host's root is privileged over every network namespace, so a container that is not remapped can join any.
-        if let Some(other) = spec
-            .network_container()
-            .filter(|_| self.defaults.user_namespace_of(spec).is_some())
-        {
+        let is_remapped = self.defaults.user_namespace_of(spec).is_some();
+        if is_remapped && let Some(other) = spec.network_container() {
             self.check_same_user_namespace("network", spec, &self.running_to_join("network", other)?)?;
         }
         let network = spec
@@ -198,8 +200,10 @@ impl Planner {
     fn running_to_join(&self, namespace: &str, id: &str) -> Result<ContainerView, ContainerError> {
         let view = self.to_join(namespace, id)?;
         let name = &view.record.name;
+        if view.state.is_running() {
+            return Ok(view);
+        }
         match namespace {
-            _ if view.state.is_running() => Ok(view),
             "network" => Err(ContainerError::Conflict(format!(
                 "cannot join network namespace of a non running container: container {name} is {}; start it first",
                 if view.state.is_finished() { "exited" } else { "created" },

@@ -189,7 +189,9 @@ pub struct ExitInfo {
 impl ExitInfo {
     /// An exit for which the keeper reported no status.
     pub(crate) fn unobserved(error: &str) -> Self {
-        let (started_at, finished_at, error) = (Timestamp::default(), now(), error.to_owned());
+        let started_at = Timestamp::default();
+        let finished_at = now();
+        let error = error.to_owned();
         Self {
             code: 255,
             signal: None,
@@ -242,7 +244,7 @@ impl RunState {
     pub(crate) fn exit_code(&self) -> i32 {
         match self {
             Self::Exited(ExitInfo { code, .. }) | Self::Removed { exit_code: code } => *code,
-            _ => 0,
+            Self::Created { .. } | Self::Running { .. } | Self::Lost => 0,
         }
     }
 }
@@ -332,10 +334,10 @@ impl ContainerDir {
     /// Saves the record and, if the container has exited, its exit status.
     pub(crate) fn save(&self, view: &ContainerView) -> Result<(), ContainerError> {
         self.save_record(&view.record, Durability::Synced)?;
-        match &view.state {
-            RunState::Exited(exit) => self.save_exit(exit),
-            _ => Ok(()),
+        if let RunState::Exited(exit) = &view.state {
+            self.save_exit(exit)?;
         }
+        Ok(())
     }
 
     /// Atomically replaces the record, which also clears the exit status.
@@ -394,13 +396,18 @@ impl ContainerDir {
 
     /// Whether a directory that has no record was left by an interrupted creation or removal.
     pub(crate) fn is_leftover(&self) -> bool {
-        self.file(REMOVED_FILE).exists()
+        if self.file(REMOVED_FILE).exists() {
+            return true;
+        }
+        let upper = self.file("upper");
+        if upper.is_symlink() {
             // Removing the link leaves a kept layer alone.
-            || self.file("upper").is_symlink()
-            || match fs::read_dir(self.file("upper")) {
-                Ok(mut written) => written.next().is_none() && !self.file(SPEC_FILE).exists(),
-                Err(error) => error.kind() == io::ErrorKind::NotFound,
-            }
+            return true;
+        }
+        match fs::read_dir(upper) {
+            Ok(mut written) => written.next().is_none() && !self.file(SPEC_FILE).exists(),
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        }
     }
 
     fn write_line(

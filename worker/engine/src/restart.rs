@@ -156,7 +156,10 @@ impl Restarter {
         let _lock = self.containers.lock(id).await;
         let has_exited = matches!(self.containers.get(id)?.state, RunState::Exited(_));
         let restart = self.containers.with_restart(id, |restart| restart.clone())?;
-        let stored = self.containers.stored(id).filter(|_| !restart.is_suspended())?;
+        let stored = self.containers.stored(id)?;
+        if restart.is_suspended() {
+            return None;
+        }
         let spec = &stored.spec;
         let awaits_reboot =
             self.gate.check_not_shutting_down().is_err() && stored.restart_policy() != RestartPolicy::No;

@@ -36,7 +36,12 @@ pub(crate) fn follow_keeper(follower: &Weak<KeeperEvents>, events: &Events) {
     let mut keeper = follower.upgrade().and_then(|follower| pid_of(&follower));
     while let Some(event) = events.next() {
         let Some(follower) = follower.upgrade() else { return };
-        let current = matches!(event, Event::Lagged).then(|| pid_of(&follower)).flatten();
+        // Events are also lost when the keeper is replaced, and a new keeper holds no sockets.
+        let current = if event == Event::Lagged {
+            pid_of(&follower)
+        } else {
+            None
+        };
         follower.handle_event(event);
         if current.is_some() && current != keeper {
             keeper = current;
@@ -148,7 +153,8 @@ impl KeeperEvents {
             ("execDuration", duration.to_string()),
         ];
         let attributes = attributes.map(|(key, value)| (key.to_owned(), value)).into();
-        let may_restart = || (has_run || view.state.is_running()) && self.gate.check_not_shutting_down().is_ok();
+        let was_started = has_run || view.state.is_running();
+        let may_restart = || was_started && self.gate.check_not_shutting_down().is_ok();
         self.containers.record_exit(id, exit, attributes, may_restart);
         if view.record.owner != Owner::Client {
             // If the supervisor has stopped, the next daemon handles the exit.

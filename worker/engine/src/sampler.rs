@@ -80,8 +80,9 @@ impl Sampler {
                 if meter.is_none() {
                     *meter = ContainerMeter::new(cgroups, &view.record, pid);
                 }
-                match meter.as_mut().map(|meter| meter.read(detail, &mut buffer)) {
-                    Some(Ok((cgroup, network))) => {
+                let Some(open) = meter.as_mut() else { continue };
+                match open.read(detail, &mut buffer) {
+                    Ok((cgroup, network)) => {
                         samples.push(ContainerUsage {
                             record: view.record,
                             started_at,
@@ -90,11 +91,10 @@ impl Sampler {
                             network,
                         });
                     }
-                    Some(Err(error)) => {
+                    Err(error) => {
                         tracing::debug!(container = %view.record.id, %error, "failed to sample a container");
                         *meter = None;
                     }
-                    None => {}
                 }
             }
             match files_left.checked_sub(meter.as_ref().map_or(0, ContainerMeter::open_files)) {

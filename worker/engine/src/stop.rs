@@ -164,7 +164,8 @@ impl Stopper {
         let state = self.containers.watch(id)?;
         // An owner may stop a container whose start the recorded state does not show yet.
         let has_owner = self.containers.stored(id).is_none();
-        if view.state.is_finished() || !(has_owner || view.state.is_running()) {
+        let may_be_running = view.state.is_running() || (has_owner && !view.state.is_finished());
+        if !may_be_running {
             self.networking.release_endpoint(id).await?;
             return Err(ContainerError::Unchanged(id.to_owned()));
         }
@@ -186,7 +187,10 @@ impl Stopper {
         let record = self.containers.get(id).map(|view| view.record);
         // Another request can start the next run before this one sees the exit.
         let run = state.borrow().clone();
-        let has_ended = |state: &RunState| state.is_finished() || (run.is_running() && *state != run);
+        let has_ended = |state: &RunState| {
+            let has_moved_on = run.is_running() && *state != run;
+            state.is_finished() || has_moved_on
+        };
         let request = |signal, grace| {
             let id = id.to_owned();
             self.threads

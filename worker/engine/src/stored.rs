@@ -133,7 +133,8 @@ impl Serialize for StoredSpec {
             }
         }
         spec["options"] = fields;
-        let (image, restart_count) = (self.image_id.clone(), NonZeroU32::new(self.restart_count));
+        let image = self.image_id.clone();
+        let restart_count = NonZeroU32::new(self.restart_count);
         File {
             key: self.key,
             image,

@@ -41,9 +41,15 @@ impl UnreadableContainers {
         let reference = reference.strip_prefix('/').unwrap_or(reference);
         let entries = self.lock();
         let mut matches = entries.iter().filter(|(id, entry)| {
-            entry.name.as_deref() == Some(reference) || (!reference.is_empty() && id.starts_with(reference))
+            let is_name = entry.name.as_deref() == Some(reference);
+            let is_id_prefix = !reference.is_empty() && id.starts_with(reference);
+            is_name || is_id_prefix
         });
-        let (id, entry) = matches.next().filter(|_| matches.next().is_none())?;
+        let (id, entry) = matches.next()?;
+        let is_ambiguous = matches.next().is_some();
+        if is_ambiguous {
+            return None;
+        }
         Some((id.clone(), entry.error()))
     }
 

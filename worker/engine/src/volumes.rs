@@ -87,6 +87,7 @@ impl Mounts {
         Ok(created)
     }
 
+    /// Returns the volume's name if it is a new anonymous one.
     async fn create_plugin_volume(&self, stored: &StoredSpec, mount: &Mount) -> Result<Option<String>, VolumeError> {
         let MountKind::Volume { source, options } = &mount.kind else {
             return Ok(None);
@@ -106,7 +107,8 @@ impl Mounts {
         volumes
             .create_in_plugin(&name, &driver, &labels, &options.driver_options)
             .await?;
-        Ok((source.is_empty() && !is_known).then_some(name))
+        let is_new_anonymous = source.is_empty() && !is_known;
+        Ok(is_new_anonymous.then_some(name))
     }
 
     /// Removes the new anonymous volumes of a container that could not be created.
@@ -196,11 +198,13 @@ impl Mounts {
                 }
             }
             // The spec also says which volumes to populate. That must happen before a file is copied into them.
-            let stored = this
-                .containers
-                .stored(&record.id)
-                .filter(|_| !requests.is_empty() && !has_process);
-            stored.map_or(Ok(requests), |stored| this.volumes_to_mount(&user, &stored))
+            if !requests.is_empty()
+                && !has_process
+                && let Some(stored) = this.containers.stored(&record.id)
+            {
+                return this.volumes_to_mount(&user, &stored);
+            }
+            Ok(requests)
         });
         for request in requests.await? {
             self.volumes.mount(request).await?;
@@ -275,7 +279,8 @@ impl Mounts {
     /// Removes the container's anonymous volumes, except those that another container also mounts.
     pub(crate) fn remove_anonymous_volumes(&self, record: &ContainerRecord) -> Result<(), ContainerError> {
         let is_shared = |name: &str| {
-            let mounts_it = |other: &ContainerView| other.record.mounts.iter().any(|it| it.volume() == Some(name));
+            let mounts_it =
+                |other: &ContainerView| other.record.mounts.iter().any(|mount| mount.volume() == Some(name));
             self.containers
                 .all()
                 .iter()
@@ -454,7 +459,12 @@ impl Mounts {
                 options,
             }));
         };
-        let subpath = Some(text(&self.volume_source(name, &point.source)?.1)).filter(|subpath| !subpath.is_empty());
+        let (_, subpath) = self.volume_source(name, &point.source)?;
+        let subpath = if subpath.as_os_str().is_empty() {
+            None
+        } else {
+            Some(text(&subpath))
+        };
         let options = VolumeOptions {
             no_copy: true,
             subpath,
@@ -480,9 +490,10 @@ impl Mounts {
         {
             Some(MountKind::Bind { options, .. }) => options,
             _ => {
-                let known = PROPAGATIONS
-                    .into_iter()
-                    .find(|known| propagation(*known).1 == point.propagation);
+                let known = PROPAGATIONS.into_iter().find(|known| {
+                    let (_, name) = propagation(*known);
+                    name == point.propagation
+                });
                 BindOptions {
                     propagation: known.unwrap_or_default(),
                     ..BindOptions::default()

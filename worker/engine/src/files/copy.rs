@@ -152,41 +152,44 @@ impl RequestedPath {
         let found = tree
             .symlink_metadata(self.path.as_path())
             .map_err(|error| self.failed(error))?;
-        let target = found
-            .is_symlink()
-            .then(|| tree.resolve(self.path.as_path()))
-            .transpose();
+        let mut link_target = String::new();
+        if found.is_symlink() {
+            let target = tree.resolve(self.path.as_path()).map_err(|error| self.failed(error))?;
+            link_target = target.display().to_string();
+        }
         Ok(PathStat {
             name: self.path.name().to_owned(),
             size: found.size(),
             mode: found.mode(),
             mtime: i128::from(found.mtime()) * 1_000_000_000 + i128::from(found.mtime_nsec()),
-            link_target: target
-                .map_err(|error| self.failed(error))?
-                .unwrap_or_default()
-                .display()
-                .to_string(),
+            link_target,
         })
     }
 
     fn check_destination(&self, tree: &Root) -> Result<(), ContainerError> {
-        let problem = || -> io::Result<Option<&str>> {
-            let path = tree.resolve(self.path.as_path())?;
-            let found = tree.symlink_metadata(&path)?;
-            Ok(if !found.is_dir() {
-                Some("extraction point is not a directory")
-            } else if !tree.is_read_only(&path)? {
-                None
-            } else if found.dev() == tree.symlink_metadata(Path::new("/"))?.dev() {
-                Some("container rootfs is marked read-only")
-            } else {
-                Some("mounted volume is marked read-only")
-            })
-        };
-        let problem = problem().map_err(|error| self.failed(error))?;
-        problem.map_or(Ok(()), |problem| {
-            Err(ContainerError::InvalidRequest(format!("{problem}: {:?}", self.given)))
-        })
+        match self.destination_problem(tree) {
+            Ok(None) => Ok(()),
+            Ok(Some(problem)) => Err(ContainerError::InvalidRequest(format!("{problem}: {:?}", self.given))),
+            Err(error) => Err(self.failed(error)),
+        }
+    }
+
+    /// Returns the reason why nothing can be extracted at the path, if there is one.
+    fn destination_problem(&self, tree: &Root) -> io::Result<Option<&'static str>> {
+        let path = tree.resolve(self.path.as_path())?;
+        let found = tree.symlink_metadata(&path)?;
+        if !found.is_dir() {
+            return Ok(Some("extraction point is not a directory"));
+        }
+        if !tree.is_read_only(&path)? {
+            return Ok(None);
+        }
+        let is_on_rootfs = found.dev() == tree.symlink_metadata(Path::new("/"))?.dev();
+        if is_on_rootfs {
+            Ok(Some("container rootfs is marked read-only"))
+        } else {
+            Ok(Some("mounted volume is marked read-only"))
+        }
     }
 
     fn failed(&self, error: io::Error) -> ContainerError {

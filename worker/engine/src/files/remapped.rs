@@ -44,7 +44,8 @@ pub(super) fn extract(
     mappings: &IdMappings,
 ) -> Result<(), ContainerError> {
     let to_host = |(uid, gid)| host_owner(Some(mappings), uid, gid);
-    let (root, owner) = (to_host((0, 0))?, options.owner.map(to_host).transpose()?);
+    let root = to_host((0, 0))?;
+    let owner = options.owner.map(to_host).transpose()?;
     let (root_uid, _) = root;
     let failed = |error| ContainerError::file("copy files to", destination, error);
     let unreadable = |error: TarError| access.archive_error(error.into());

@@ -35,8 +35,11 @@ pub(super) fn send_archive(
         );
         write_archive(walk, name, access.mappings(), out).map_err(|error| access.archive_error(error))
     });
-    let failure = stream::once(work)
-        .filter_map(|outcome| future::ready(outcome.unwrap_or(Err(ContainerError::Stopped)).err().map(Err)));
+    // After the last chunk, the stream yields the error of the work, if it failed.
+    let failure = stream::once(work).filter_map(|joined| {
+        let outcome = joined.unwrap_or(Err(ContainerError::Stopped));
+        future::ready(outcome.err().map(Err))
+    });
     stream::poll_fn(move |context| received.poll_recv(context))
         .map(Ok)
         .chain(failure)

@@ -85,7 +85,10 @@ impl ViewOpener {
             RunState::Created { pid: pid @ 1.. } | RunState::Running { pid, .. } => Some(pid),
             _ => None,
         };
-        if let Some(pid) = pid.filter(|_| scope == Scope::WithMounts || record.options.id_mappings.is_none()) {
+        let uses_process_view = scope == Scope::WithMounts || record.options.id_mappings.is_none();
+        if let Some(pid) = pid
+            && uses_process_view
+        {
             return self.of_process(record, pid);
         }
         let mut rootfs = self
@@ -120,7 +123,10 @@ impl ViewOpener {
             .into_iter()
             .find(|live| live.id.as_str() == record.id);
         let is_live = live.is_some_and(|live| live.pid == Some(pid.cast_unsigned()));
-        let Some(namespace) = namespace.ok().filter(|_| is_live) else {
+        if !is_live {
+            return Ok(None);
+        }
+        let Ok(namespace) = namespace else {
             return Ok(None);
         };
         let copy = || {

@@ -134,13 +134,15 @@ impl Lifecycle {
         let lock = self.fences.lock_unfenced(id).await?;
         self.containers.with_restart(id, |restart| restart.requests += 1);
         self.containers.cancel_restart(id);
+        // After a failed stop, the request must still be uncounted below before the error is returned.
         let stopped = match self.stopper.stop_locked(id, lock, signal, timeout).await {
             Ok(()) | Err(ContainerError::Unchanged(_)) => Ok(self.creator.acquire_remote_resources(id).await),
             Err(error) => Err(error),
         };
         let _lock = self.containers.lock(id).await;
         self.containers.with_restart(id, |restart| restart.requests -= 1);
-        match self.start_on_request(id, stopped?).await {
+        let acquired = stopped?;
+        match self.start_on_request(id, acquired).await {
             // Another request may have started it.
             Ok(()) | Err(ContainerError::Unchanged(_)) => {
                 self.containers.publish_for(&record, "restart", BTreeMap::new())
@@ -166,25 +168,25 @@ impl Lifecycle {
         }
         let _lock = self.fences.lock_unfenced(&id).await?;
         if let Some(view) = self.containers.get(&id).filter(|view| view.is_active() && !force) {
-            let reason = match (view.paused, view.restarting) {
-                (true, _) => "paused and must be unpaused first",
-                (_, Some(_)) => "restarting: stop the container before removing or force remove",
-                (_, None) => "running: stop the container before removing or force remove",
+            let reason = if view.paused {
+                "paused and must be unpaused first"
+            } else if view.restarting.is_some() {
+                "restarting: stop the container before removing or force remove"
+            } else {
+                "running: stop the container before removing or force remove"
             };
             let message = format!("cannot remove container {reference:?}: container is {reason}");
             return Err(ContainerError::Conflict(message));
         }
-        self.remove_locked(
-            &id,
-            if volumes {
-                Removal::WithVolumes
-            } else {
-                Removal::KeepVolumes
-            },
-        )
-        .await
+        let removal = if volumes {
+            Removal::WithVolumes
+        } else {
+            Removal::KeepVolumes
+        };
+        self.remove_locked(&id, removal).await
     }
 
+    /// Deletes an unreadable container. Returns `false` if the reference names none.
     pub(crate) async fn remove_unreadable(self: &Arc<Self>, reference: &str) -> Result<bool, ContainerError> {
         let Err(ContainerError::NotFound(_)) = self.containers.find(reference) else {
             return Ok(false);
@@ -197,7 +199,8 @@ impl Lifecycle {
             delete_process(&this.keeper, &id)?;
             this.keeper_events.refresh_unreadable()?;
             this.rootfs.delete_files(&id)?;
-            Ok(this.containers.unreadable().remove(&id).then_some(id))
+            let was_standalone = this.containers.unreadable().remove(&id);
+            Ok(was_standalone.then_some(id))
         });
         // An owner removes the endpoint itself.
         if let Some(id) = deleted.await? {
@@ -296,7 +299,11 @@ impl Lifecycle {
             Ok::<_, ContainerError>(())
         };
         if let Err(error) = started.await {
-            if starter == Starter::Policy && self.schedule_retry(id, &error).await {
+            let will_retry = match starter {
+                Starter::Policy => self.schedule_retry(id, &error).await,
+                Starter::Request => false,
+            };
+            if will_retry {
                 self.volumes.release(id);
                 self.networking.release_endpoint(id).await?;
             } else {

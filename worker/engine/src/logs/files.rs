@@ -133,7 +133,9 @@ pub async fn read_log_backwards(path: &Path, visit: &mut (dyn FnMut(LogRecord) -
             buffer: Vec::new(),
         };
         while let Some((_, entry)) = entries.previous(&mut file).await? {
-            if Entry::parse(&entry).is_some_and(|entry| !visit(entry.record)) {
+            let Some(entry) = Entry::parse(&entry) else { continue };
+            let wants_more = visit(entry.record);
+            if !wants_more {
                 return Ok(());
             }
         }

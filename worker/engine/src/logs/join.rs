@@ -82,7 +82,8 @@ impl TailSearch {
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.lines_left == 0 && (!self.is_open.contains(&true) || self.distance > LOG_TAIL_LOOKBACK_BYTES)
+        let may_find_earlier_part = self.is_open.contains(&true) && self.distance <= LOG_TAIL_LOOKBACK_BYTES;
+        self.lines_left == 0 && !may_find_earlier_part
     }
 
     /// Returns whether the entry belongs to a wanted line.
@@ -92,15 +93,19 @@ impl TailSearch {
             return false;
         };
         let is_open = &mut self.is_open[record.stream as usize];
-        if !(partial && *is_open) {
+        let is_part_of_wanted_line = partial && *is_open;
+        if !is_part_of_wanted_line {
             *is_open = self.lines_left > 0;
             if !*is_open {
-                self.unwanted += u64::from(!partial);
+                if !partial {
+                    self.unwanted += 1;
+                }
                 return false;
             }
             self.lines_left -= 1;
         }
-        (self.distance, self.skip) = (0, self.unwanted);
+        self.distance = 0;
+        self.skip = self.unwanted;
         true
     }
 }

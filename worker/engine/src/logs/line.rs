@@ -56,7 +56,9 @@ impl Entry {
             OutputStream::Stdout
         };
         let time = OffsetDateTime::parse(&json.time, &Rfc3339).ok()?.unix_timestamp_nanos();
-        let partial = json.partial || (json.log.len() >= LOG_PART_BYTES && !json.log.ends_with('\n'));
+        // An entry of the full length that lacks a newline is a part even without the mark.
+        let is_unmarked_part = json.log.len() >= LOG_PART_BYTES && !json.log.ends_with('\n');
+        let partial = json.partial || is_unmarked_part;
         let record = LogRecord {
             stream,
             time: Timestamp(i64::try_from(time).ok()?),

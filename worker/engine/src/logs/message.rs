@@ -15,6 +15,8 @@ use crate::plan::{TAG, short};
 
 /// The payload of a GELF chunk, which fits a typical MTU.
 const GELF_CHUNK_BYTES: usize = 1400;
+/// The first bytes of each GELF chunk.
+const GELF_CHUNK_MAGIC: [u8; 2] = [0x1e, 0x0f];
 /// Collectors discard a GELF message that has more chunks.
 const GELF_CHUNKS_MAX: usize = 128;
 
@@ -44,7 +46,8 @@ impl Message<'_> {
     /// Text that is too long for one message in datagrams becomes several messages.
     fn split(&self, text: &str, sink: &(LogFormat, LogAddress)) -> io::Result<Vec<Vec<u8>>> {
         let packets = self.encode(text, sink)?;
-        let fits = match sink.1 {
+        let (_, address) = sink;
+        let fits = match address {
             LogAddress::Tcp(_) | LogAddress::Unix(_) => true,
             LogAddress::Udp(_) | LogAddress::Unixgram(_) => {
                 packets.len() <= GELF_CHUNKS_MAX && packets.iter().all(|packet| packet.len() <= LOG_DATAGRAM_BYTES)
@@ -77,18 +80,19 @@ impl Message<'_> {
         // A newline ends a syslog message. The other formats escape or length-prefix their fields.
         let [host, tag] = [self.origin.host.as_str(), self.tag()].map(|field| field.replace(char::is_control, "_"));
         let at = OffsetDateTime::from_unix_timestamp_nanos(self.record.time.0.into())?;
-        let old = format_description!("[month repr:short] [day padding:space] [hour]:[minute]:[second]");
-        let new = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]Z");
+        let rfc3164 = format_description!("[month repr:short] [day padding:space] [hour]:[minute]:[second]");
+        let rfc5424 = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]Z");
         Ok(match header {
-            SyslogHeader::Local => format!("<{priority}>{} {tag}: {text}\n", at.format(old)?),
-            SyslogHeader::Rfc3164 => format!("<{priority}>{} {host} {tag}: {text}\n", at.format(old)?),
-            SyslogHeader::Rfc5424 => format!("<{priority}>1 {} {host} {tag} - - - {text}\n", at.format(new)?),
+            SyslogHeader::Local => format!("<{priority}>{} {tag}: {text}\n", at.format(rfc3164)?),
+            SyslogHeader::Rfc3164 => format!("<{priority}>{} {host} {tag}: {text}\n", at.format(rfc3164)?),
+            SyslogHeader::Rfc5424 => format!("<{priority}>1 {} {host} {tag} - - - {text}\n", at.format(rfc5424)?),
         })
     }
 
     /// systemd's native protocol. Values are length-prefixed, so that none can inject another field.
     fn journald(&self, text: &str) -> Vec<u8> {
-        let (Origin { id, name, image, .. }, priority) = (self.origin, self.severity().to_string());
+        let Origin { id, name, image, .. } = self.origin;
+        let priority = self.severity().to_string();
         let own = [
             ("MESSAGE", text),
             ("PRIORITY", &priority),
@@ -128,9 +132,9 @@ impl Message<'_> {
             ("container_name", name),
             ("image_name", image),
         ];
-        self.attributes()
-            .chain(own)
-            .for_each(|(key, value)| message[format!("_{key}")] = value.into());
+        for (key, value) in self.attributes().chain(own) {
+            message[format!("_{key}")] = value.into();
+        }
         message.to_string()
     }
 
@@ -180,7 +184,7 @@ impl Message<'_> {
 /// Splits a GELF message into chunks.
 fn chunks(message: Vec<u8>, id: [u8; 8]) -> Vec<Vec<u8>> {
     let count = u8::try_from(message.len().div_ceil(GELF_CHUNK_BYTES)).unwrap_or(u8::MAX);
-    let chunk = |(part, number): (&[u8], u8)| [&[0x1e, 0x0f][..], &id, &[number, count], part].concat();
+    let chunk = |(part, number): (&[u8], u8)| [&GELF_CHUNK_MAGIC[..], &id, &[number, count], part].concat();
     if count == 1 {
         vec![message]
     } else {

@@ -11,6 +11,7 @@ use crate::limits::{LOG_MATCH_LINES, LOG_PATTERN_BYTES_MAX, LOG_PATTERN_COMPILED
 
 pub(super) type Lines = BoxStream<'static, Result<LogRecord, ContainerError>>;
 
+/// A compiled regular expression of bounded size.
 #[derive(Debug, Clone)]
 pub struct LogPattern(Regex);
 
@@ -57,7 +58,10 @@ impl LogPattern {
         let filtered = lines.ready_chunks(LOG_MATCH_LINES).then(move |mut chunk| {
             let pattern = pattern.clone();
             spawn_blocking(move || {
-                chunk.retain(|item| item.as_ref().map_or(true, |record| pattern.matches(&record.line)));
+                chunk.retain(|item| match item {
+                    Ok(record) => pattern.matches(&record.line),
+                    Err(_) => true,
+                });
                 chunk
             })
         });

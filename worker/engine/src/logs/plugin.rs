@@ -34,6 +34,7 @@ pub(super) struct PluginSink {
     file: PathBuf,
     /// The description of the container that `StartLogging` takes.
     info: Value,
+    /// The writing end of the FIFO, and the reference that keeps the plugin in use.
     stream: Option<(pipe::Sender, Reference)>,
 }
 
@@ -90,7 +91,8 @@ impl PluginSink {
 
     /// Starts the stream. Fails if the plugin refuses the options, or does not open the FIFO in time.
     pub(super) async fn start(&mut self, plugin: &Plugin) -> io::Result<()> {
-        let (fifo, name) = (plugin.host_path(&self.file), plugin.name());
+        let fifo = plugin.host_path(&self.file);
+        let name = plugin.name();
         let start = async {
             plugin.check_confined(&fifo)?;
             self.stop(plugin).await?;
@@ -108,7 +110,8 @@ impl PluginSink {
             let started = plugin
                 .call::<IgnoredAny>("LogDriver.StartLogging", &request, LOG_PLUGIN_TIMEOUT)
                 .await;
-            if matches!(&started, Err(error) if error.is_absent() || matches!(error, PluginError::Rejected { .. })) {
+            let is_refusal = |error: &PluginError| error.is_absent() || matches!(error, PluginError::Rejected { .. });
+            if started.as_ref().is_err_and(is_refusal) {
                 fs::remove_file(&fifo)?;
             }
             started.map_err(io::Error::other)?;
@@ -140,7 +143,8 @@ impl PluginSink {
                 return Err(error);
             }
             if attempt == 0 {
-                let (container, error) = (self.info["ContainerName"].as_str(), chain(&error));
+                let container = self.info["ContainerName"].as_str();
+                let error = chain(&error);
                 tracing::warn!(
                     container,
                     plugin = self.driver,
@@ -177,11 +181,7 @@ impl PluginSink {
     /// Ends the stream once the plugin has read it, because `StopLogging` may discard the rest.
     pub(super) async fn finish(&mut self) {
         let drained = async {
-            while self
-                .stream
-                .as_ref()
-                .is_some_and(|it| rustix::io::ioctl_fionread(&it.0).is_ok_and(|left| left > 0))
-            {
+            while self.has_unread_bytes() {
                 sleep(LOG_PLUGIN_POLL).await;
             }
         };
@@ -196,6 +196,11 @@ impl PluginSink {
             );
         }
         self.stream = None;
+    }
+
+    fn has_unread_bytes(&self) -> bool {
+        let Some((writer, _)) = &self.stream else { return false };
+        rustix::io::ioctl_fionread(writer).is_ok_and(|unread| unread > 0)
     }
 
     /// Stops the stream, if there is one. The plugin may not know it, so its answer does not matter.

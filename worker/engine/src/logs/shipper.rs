@@ -62,7 +62,7 @@ impl Shippers {
 
     /// Fails if the spec names a log plugin that this host does not have.
     pub(crate) async fn check_log_driver(&self, spec: &ContainerSpec) -> Result<(), ContainerError> {
-        let Some(LogDriver { name, .. }) = spec.log_driver.as_ref().filter(|it| it.is_plugin()) else {
+        let Some(LogDriver { name, .. }) = spec.log_driver.as_ref().filter(|driver| driver.is_plugin()) else {
             return Ok(());
         };
         // After a boot, an owner creates its containers again while the plugins start.
@@ -136,7 +136,10 @@ impl Shippers {
         let available = self.plugins.drivers().borrow().clone();
         let is_available = |name: &str| available.iter().any(|(_, other)| short_name(other) == short_name(name));
         let is_awaited = |_: &String, running: &mut Running| running.plugin.as_deref().is_some_and(is_available);
-        self.running().extract_if(is_awaited).map(|(_, it)| it.task).collect()
+        self.running()
+            .extract_if(is_awaited)
+            .map(|(_, running)| running.task)
+            .collect()
     }
 
     fn shipper(&self, id: &str) -> Option<Shipper> {
@@ -217,6 +220,16 @@ struct Collector {
 pub(super) struct Cursor(Timestamp, u64);
 
 impl Cursor {
+    /// Returns the position after the next line, which has this timestamp.
+    fn after_line_at(self, time: Timestamp) -> Self {
+        let Self(last_time, lines) = self;
+        if time == last_time {
+            Self(time, lines + 1)
+        } else {
+            Self(time, 1)
+        }
+    }
+
     /// The cursor is saved too often to be synced. A file that a power failure left without data means the start of
     /// the log, so lines are sent twice rather than lost.
     async fn load(path: &Path) -> io::Result<Self> {
@@ -281,9 +294,10 @@ impl Shipper {
                 }
                 None => break,
             };
-            read = Cursor(record.time, if record.time == read.0 { read.1 + 1 } else { 1 });
+            read = read.after_line_at(record.time);
             // After catching up, timestamps are ignored, because the clock may be set back.
-            if sent != before || read > before {
+            let has_caught_up = sent != before || read > before;
+            if has_caught_up {
                 match &mut self.sink {
                     Sink::Collector(collector) => collector.deliver(&record, &self.state).await?,
                     Sink::Plugin(plugin) => plugin.deliver(&record, &self.state).await?,
@@ -316,11 +330,11 @@ impl Collector {
         }
         .packets(&self.sink)?;
         for attempt in 0_u64.. {
-            let Err(error) = timeout(LOG_SINK_TIMEOUT, self.send(&packets))
-                .await
-                .unwrap_or_else(|late| Err(late.into()))
-            else {
-                break;
+            let sent = timeout(LOG_SINK_TIMEOUT, self.send(&packets)).await;
+            let error = match sent {
+                Ok(Ok(())) => break,
+                Ok(Err(error)) => error,
+                Err(timed_out) => timed_out.into(),
             };
             if matches!(*state.borrow(), RunState::Removed { .. }) {
                 return Err(error);
@@ -380,7 +394,9 @@ impl Connection {
 
     /// A TCP socket would accept, and lose, one more line after the collector has closed the connection.
     fn is_open(&self) -> bool {
-        !matches!(self, Self::Tcp(stream) if matches!(stream.try_read(&mut [0]), Ok(0)))
+        let Self::Tcp(stream) = self else { return true };
+        let is_at_end = matches!(stream.try_read(&mut [0]), Ok(0));
+        !is_at_end
     }
 
     async fn send(&mut self, packet: &[u8]) -> io::Result<()> {

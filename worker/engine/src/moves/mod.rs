@@ -173,10 +173,10 @@ impl Moves {
         } else {
             VolumeLock::Reserved
         };
-        record
-            .manifest
-            .copied_volumes()
-            .try_for_each(|name| Ok(self.volumes.lock(id, name, lock)?))
+        for name in record.manifest.copied_volumes() {
+            self.volumes.lock(id, name, lock)?;
+        }
+        Ok(())
     }
 
     fn save_move(&self, id: MoveId, record: &MoveRecord) -> Result<(), ContainerError> {
@@ -202,6 +202,7 @@ impl Moves {
             && let Some(container) = record.manifest.container_id()
             && let Some(moved) = &record.manifest.container
         {
+            // Dropping a new reservation frees the name that `enforce` has kept reserved.
             drop(self.containers.reserve_name(&moved.spec.name, &container));
         }
         Ok(())

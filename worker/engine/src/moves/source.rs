@@ -213,43 +213,18 @@ impl Moves {
             stage: MoveStage::Fenced { was_running },
         };
         let fenced = self.enforce(id, &record).and_then(|()| self.save_move(id, &record));
-        fenced.or_else(|error| self.end_move(id).and(Err(error)))
+        if fenced.is_err() {
+            self.end_move(id)?;
+        }
+        fenced
     }
 
     fn describe(&self, content: &MoveContent) -> Result<MoveManifest, ContainerError> {
         let (container, names) = match content {
             MoveContent::Volumes { names, .. } => (None, names.clone()),
             MoveContent::Container(id) => {
-                self.containers.unreadable().check_id(id)?;
-                self.fences.check_unfenced(id)?;
-                let view = self
-                    .containers
-                    .get(id)
-                    .ok_or_else(|| ContainerError::NotFound(id.clone()))?;
-                let spec = self.checks.movable_spec(&view)?;
-                let networks = spec.networks.iter().map(|config| config.network);
-                let networks = networks
-                    .filter_map(|network| network.id().zip(self.networks.name_of(network)))
-                    .collect();
-                let ContainerRecord {
-                    key,
-                    image_id,
-                    created_at,
-                    mounts,
-                    ..
-                } = Arc::unwrap_or_clone(view.record);
-                let names: BTreeSet<&str> = mounts.iter().filter_map(MountPoint::volume).collect();
-                let names = names.into_iter().map(str::to_owned).collect();
-                (
-                    Some(ContainerDescription {
-                        key,
-                        image_id,
-                        created_at,
-                        spec,
-                        networks,
-                    }),
-                    names,
-                )
+                let (container, names) = self.describe_container(id)?;
+                (Some(container), names)
             }
         };
         let volumes = names
@@ -264,6 +239,37 @@ impl Moves {
         self.check_users(content, &manifest)?;
         self.checks.check_no_mounts(&manifest)?;
         Ok(manifest)
+    }
+
+    /// Returns the description of a container that can move, and the names of its volumes.
+    fn describe_container(&self, id: &str) -> Result<(ContainerDescription, Vec<String>), ContainerError> {
+        self.containers.unreadable().check_id(id)?;
+        self.fences.check_unfenced(id)?;
+        let view = self
+            .containers
+            .get(id)
+            .ok_or_else(|| ContainerError::NotFound(id.to_owned()))?;
+        let spec = self.checks.movable_spec(&view)?;
+        let networks = spec.networks.iter().map(|config| config.network);
+        let networks = networks
+            .filter_map(|network| network.id().zip(self.networks.name_of(network)))
+            .collect();
+        let ContainerRecord {
+            key,
+            image_id,
+            created_at,
+            mounts,
+            ..
+        } = Arc::unwrap_or_clone(view.record);
+        let names: BTreeSet<&str> = mounts.iter().filter_map(MountPoint::volume).collect();
+        let description = ContainerDescription {
+            key,
+            image_id,
+            created_at,
+            spec,
+            networks,
+        };
+        Ok((description, names.into_iter().map(str::to_owned).collect()))
     }
 
     /// Fails if another container uses a volume that is copied. Finished containers that have an owner never run again.
@@ -282,18 +288,13 @@ impl Moves {
                 )));
             }
         }
-        match self
-            .containers
-            .unreadable()
-            .live()
-            .first()
-            .filter(|_| manifest.copied_volumes().next().is_some())
-        {
-            Some(other) => Err(refusal(format!(
+        let copies_volumes = manifest.copied_volumes().next().is_some();
+        if copies_volumes && let Some(other) = self.containers.unreadable().live().first() {
+            return Err(refusal(format!(
                 "unreadable container {other} may use the volumes: remove it first"
-            ))),
-            None => Ok(()),
+            )));
         }
+        Ok(())
     }
 }
 

@@ -82,11 +82,9 @@ impl Moves {
                     awaits_start: state.was_running,
                 };
                 this.volumes.publish_staged(id, &record.manifest.volumes)?;
-                record
-                    .manifest
-                    .container
-                    .as_ref()
-                    .map_or(Ok(()), |container| this.install(id, container, state))?;
+                if let Some(container) = &record.manifest.container {
+                    this.install(id, container, state)?;
+                }
                 this.advance(id, &record, stage)
             })
             .await
@@ -235,10 +233,12 @@ fn rename_staged(container: &str, staging: &Path, directory: &Path) -> io::Resul
         }
     }
     // The overlay's work directory has the same disk quota as the layer.
-    let mut staged = ["work", WRITABLE_LAYER]
-        .into_iter()
-        .filter(|name| staging.join(name).exists());
-    staged.try_for_each(|name| fs::rename(staging.join(name), directory.join(name)))
+    for name in ["work", WRITABLE_LAYER] {
+        if staging.join(name).exists() {
+            fs::rename(staging.join(name), directory.join(name))?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -34,7 +34,8 @@ impl Networking {
         let edit = || -> io::Result<()> {
             let file = OpenOptions::new().read(true).write(true).open(&path)?;
             let mut bytes = Vec::new();
-            if (&file).take(HOSTS_FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > HOSTS_FILE_BYTES_MAX {
+            (&file).take(HOSTS_FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+            if bytes.len() as u64 > HOSTS_FILE_BYTES_MAX {
                 return Err(io::ErrorKind::FileTooLarge.into());
             }
             let text = replace_entries(&String::from_utf8_lossy(&bytes), &is_old, new);

@@ -160,10 +160,8 @@ impl Link {
 /// The ID and the alias of each link.
 fn bridge_links(spec: &ContainerSpec) -> impl Iterator<Item = (&str, &str)> {
     let is_on_bridge = matches!(spec.network_mode.as_str(), "default" | "bridge");
-    spec.links
-        .iter()
-        .filter(move |_| is_on_bridge)
-        .filter_map(|link| link.split_once(':'))
+    let links: &[String] = if is_on_bridge { &spec.links } else { &[] };
+    links.iter().filter_map(|link| link.split_once(':'))
 }
 
 fn bridge_address(interfaces: &[ContainerInterface]) -> Option<IpAddr> {
@@ -199,10 +197,14 @@ fn port_ranges(exposed: &[String]) -> Vec<PortRange> {
     let mut ranges: Vec<PortRange> = Vec::new();
     for (name, protocol) in PROTOCOLS {
         let bounds = |entry: &String| {
-            let (ports, _) = Some(entry.split_once('/').unwrap_or((entry, "tcp")))
-                .filter(|(_, own)| own.eq_ignore_ascii_case(name))?;
+            let (ports, own_protocol) = entry.split_once('/').unwrap_or((entry, "tcp"));
+            if !own_protocol.eq_ignore_ascii_case(name) {
+                return None;
+            }
             let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
-            Some((first.parse().ok()?, last.parse().ok()?)).filter(|(first, last)| first <= last)
+            let first: u16 = first.parse().ok()?;
+            let last: u16 = last.parse().ok()?;
+            (first <= last).then_some((first, last))
         };
         let mut all: Vec<(u16, u16)> = exposed.iter().filter_map(bounds).collect();
         all.sort();
@@ -240,9 +242,11 @@ fn variables(own_name: &str, alias: &str, address: IpAddr, ports: &[PortRange], 
             ];
             variables.extend(parts.map(|part| key(port) + &part));
         }
-        for (bound, port) in [("START", first), ("END", last)].into_iter().filter(|_| first < last) {
-            variables.push(format!("{}_{bound}={}", key(first), url(port)));
-            variables.push(format!("{}_PORT_{bound}={port}", key(first)));
+        if first < last {
+            for (bound, port) in [("START", first), ("END", last)] {
+                variables.push(format!("{}_{bound}={}", key(first), url(port)));
+                variables.push(format!("{}_PORT_{bound}={port}", key(first)));
+            }
         }
     }
     variables.push(format!("NAME=/{own_name}/{alias}"));

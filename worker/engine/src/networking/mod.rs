@@ -192,8 +192,9 @@ impl Networking {
                 let id = &before.id;
                 let own = own_names(&before.hostname, domain.as_deref());
                 let old = own_addresses(&before.network.interfaces, false);
-                let is_old =
-                    |address: &str, names: &str| names == own && address.parse().is_ok_and(|it| old.contains(&it));
+                let is_old = |address: &str, names: &str| {
+                    names == own && address.parse().is_ok_and(|address| old.contains(&address))
+                };
                 if let Err(error) = this.edit_hosts(id, is_old, &entries(&own, &own_addresses(&interfaces, false))) {
                     let error = &error as &dyn std::error::Error;
                     tracing::warn!(

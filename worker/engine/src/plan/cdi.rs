@@ -61,7 +61,10 @@ pub(super) fn inject(
             .map_err(|problem| format!("CDI device injection failed: {problem}"))
     };
     // A file that was skipped is the likely reason why a device is missing.
-    inject().map_err(|error| ContainerError::InvalidRequest([&[error][..], &registry.problems].concat().join("; ")))
+    let Err(error) = inject() else { return Ok(()) };
+    let mut reasons = vec![error];
+    reasons.extend_from_slice(&registry.problems);
+    Err(ContainerError::InvalidRequest(reasons.join("; ")))
 }
 
 /// The specifications of a host.
@@ -105,7 +108,8 @@ impl Registry {
             };
             for device in spec.devices {
                 let name = format!("{}={}", spec.kind, device.name);
-                if seen.insert(name.clone()) {
+                let is_first_in_directory = seen.insert(name.clone());
+                if is_first_in_directory {
                     self.devices.insert(name, (self.files.len(), device.container_edits));
                 } else if let Some((other, _)) = self.devices.remove(&name) {
                     let other = self.files.get(other).map_or(&path, |(other, _)| other);
@@ -126,18 +130,21 @@ impl Registry {
                 missing.join(", ")
             ));
         }
-        let (mut applied_files, mut applied_devices) = (BTreeSet::new(), BTreeSet::new());
-        for (file, own) in names
-            .iter()
-            .filter(|name| applied_devices.insert(*name))
-            .filter_map(|name| self.devices.get(name))
-        {
-            let (path, shared) = &self.files[*file];
-            for edits in applied_files.insert(file).then_some(shared).into_iter().chain([own]) {
-                edits
-                    .apply(all)
-                    .map_err(|problem| format!("{}: {problem}", path.display()))?;
+        let mut applied_files = BTreeSet::new();
+        let mut applied_devices = BTreeSet::new();
+        for name in names {
+            let is_new_device = applied_devices.insert(name);
+            if !is_new_device {
+                continue;
             }
+            let (file, device_edits) = &self.devices[name];
+            let (path, file_edits) = &self.files[*file];
+            let in_file = |problem: String| format!("{}: {problem}", path.display());
+            let is_first_of_file = applied_files.insert(file);
+            if is_first_of_file {
+                file_edits.apply(all).map_err(in_file)?;
+            }
+            device_edits.apply(all).map_err(in_file)?;
         }
         Ok(())
     }
@@ -275,7 +282,8 @@ impl Node {
             Some("b") => Some(runtime::DeviceKind::Block),
             Some(other) => return Err(format!("the device type {other:?} is not supported: use c or b")),
         };
-        let (source, path) = (self.host_path.as_ref().unwrap_or(&self.path), self.path.clone());
+        let source = self.host_path.as_ref().unwrap_or(&self.path);
+        let path = self.path.clone();
         let on_host = fs::metadata(source).map_err(|error| describe(&error));
         let on_host = on_host.and_then(|found| node_like(&found, path.clone()).ok_or("not a device node".to_owned()));
         let mode = self

@@ -14,16 +14,20 @@ use crate::{ContainerError, ContainerSpec, DeviceMapping};
 
 /// Checks the mappings, rules and requests without looking at the host.
 pub(crate) fn check_devices(spec: &ContainerSpec) -> Result<(), ContainerError> {
-    spec.devices
-        .iter()
-        .try_for_each(|mapping| parse_mapping(mapping).map(drop))?;
-    spec.device_requests.iter().try_for_each(check_request)?;
-    parse_rules(spec).map(drop)
+    for mapping in &spec.devices {
+        parse_mapping(mapping)?;
+    }
+    for request in &spec.device_requests {
+        check_request(request)?;
+    }
+    parse_rules(spec)?;
+    Ok(())
 }
 
 /// Returns the nodes and cgroup rules for privileged mode, the mappings and the spec's own rules.
 pub(super) fn host_devices(spec: &ContainerSpec) -> Result<(Vec<DeviceNode>, Vec<DeviceRule>), ContainerError> {
-    let (mut nodes, mut rules) = (Vec::new(), parse_rules(spec)?);
+    let mut nodes = Vec::new();
+    let mut rules = parse_rules(spec)?;
     if spec.privileged {
         let dev = Path::new("/dev");
         nodes = nodes_below(dev, dev, &OWN_DEVICES).map_err(|error| ContainerError::file("list", dev, error))?;
@@ -51,7 +55,9 @@ pub(super) fn node_like(host: &Metadata, path: PathBuf) -> Option<DeviceNode> {
         kind if kind.is_block_device() => DeviceKind::Block,
         _ => return None,
     };
-    let (major, minor, mode) = (major(host.rdev()), minor(host.rdev()), host.mode() & 0o777);
+    let major = major(host.rdev());
+    let minor = minor(host.rdev());
+    let mode = host.mode() & 0o777;
     Some(DeviceNode {
         path,
         kind,
@@ -127,7 +133,9 @@ pub fn mapped_nodes(source: &Path, target: &Path) -> io::Result<Vec<DeviceNode>>
 
 /// Walks `source` without following symlinks. The entries of `source` itself that are named in `skipped` are left out.
 fn nodes_below(source: &Path, target: &Path, skipped: &[&str]) -> io::Result<Vec<DeviceNode>> {
-    let (mut nodes, mut pending, mut examined) = (Vec::new(), vec![PathBuf::new()], 0);
+    let mut nodes = Vec::new();
+    let mut pending = vec![PathBuf::new()];
+    let mut examined = 0;
     while let Some(directory) = pending.pop() {
         // Devices and their directories come and go during the walk.
         let entries = match fs::read_dir(source.join(&directory)) {

@@ -123,19 +123,15 @@ pub fn process_problems(spec: &ContainerSpec) -> Vec<ContainerError> {
         .working_dir
         .as_deref()
         .and_then(|directory| check_directory(directory).err());
-    let others = [
+    let checks = [
         capabilities(spec).err(),
         signal,
         directory,
         seccomp(spec).err(),
         check_command(spec).err(),
+        check_devices(spec).err(),
     ];
-    others
-        .into_iter()
-        .chain([check_devices(spec).err()])
-        .chain(limits)
-        .flatten()
-        .collect()
+    checks.into_iter().chain(limits).flatten().collect()
 }
 
 /// Rejects a health check in the spec that would never run.

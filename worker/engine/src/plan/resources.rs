@@ -39,7 +39,8 @@ pub(super) fn plan_resources(
         runtime::DeviceValue { major, minor, value }
     };
     let rates = |list: &[(String, u64)]| list.iter().map(|(path, rate)| on_device(path, *rate)).collect();
-    let (cpu, blkio) = (&spec.cpu, &spec.blkio);
+    let cpu = &spec.cpu;
+    let blkio = &spec.blkio;
     let has_realtime = cpu.realtime_runtime.is_some();
     let mut resources = runtime::Resources {
         cpu_shares: cpu.shares,
@@ -51,8 +52,16 @@ pub(super) fn plan_resources(
         realtime: runtime::Realtime {
             period: cpu.realtime_period,
             runtime: cpu.realtime_runtime,
-            parent_period: defaults.cpu_realtime_period.filter(|_| has_realtime),
-            parent_runtime: defaults.cpu_realtime_runtime.filter(|_| has_realtime),
+            parent_period: if has_realtime {
+                defaults.cpu_realtime_period
+            } else {
+                None
+            },
+            parent_runtime: if has_realtime {
+                defaults.cpu_realtime_runtime
+            } else {
+                None
+            },
         },
         blkio: runtime::Blkio {
             weight: blkio.weight,
@@ -183,18 +192,28 @@ pub(super) fn cgroup_parent(requested: Option<&str>, default: Option<&str>) -> R
             remedy,
         ));
     }
-    Ok(Some(
-        match parent.strip_suffix(".slice").filter(|_| !parent.contains('/')) {
-            Some("-") => "/".to_owned(),
-            // systemd nests `a-b.slice` in `a.slice`.
-            Some(name) => {
-                let ends = name.match_indices('-').map(|(at, _)| at).chain([name.len()]);
-                ends.flat_map(|end| ["/", &name[..end], ".slice"]).collect()
-            }
-            None if parent.starts_with('/') => parent.to_owned(),
-            None => format!("{}/{parent}", default.unwrap_or(CGROUP_PARENT).trim_end_matches('/')),
-        },
-    ))
+    let path = if !parent.contains('/')
+        && let Some(name) = parent.strip_suffix(".slice")
+    {
+        slice_path(name)
+    } else if parent.starts_with('/') {
+        parent.to_owned()
+    } else {
+        format!("{}/{parent}", default.unwrap_or(CGROUP_PARENT).trim_end_matches('/'))
+    };
+    Ok(Some(path))
+}
+
+/// Returns the cgroup of the systemd slice `NAME.slice`. systemd nests `a-b.slice` in `a.slice`, and `-.slice` is the root.
+fn slice_path(name: &str) -> String {
+    if name == "-" {
+        return "/".to_owned();
+    }
+    let mut path = String::new();
+    for (dash, _) in name.match_indices('-') {
+        path += &format!("/{}.slice", &name[..dash]);
+    }
+    format!("{path}/{name}.slice")
 }
 
 fn refuse<T>(message: String) -> Result<T, ContainerError> {
