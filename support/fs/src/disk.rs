@@ -13,7 +13,9 @@ use std::path::Path;
 /// and files deleted during the walk, are skipped.
 pub fn directory_size(directory: &Path) -> io::Result<u64> {
     let device = fs::symlink_metadata(directory)?.dev();
-    let (mut bytes, mut seen, mut directories) = (0_u64, BTreeSet::new(), vec![directory.to_owned()]);
+    let mut bytes = 0_u64;
+    let mut seen = BTreeSet::new();
+    let mut directories = vec![directory.to_owned()];
     while let Some(directory) = directories.pop() {
         let entries = match fs::read_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,

@@ -94,10 +94,8 @@ impl Options {
 }
 
 fn mount_detached(lower: &[PathBuf], upper: Option<Upper<'_>>) -> Result<OwnedFd, Errno> {
-    let (options, context) = (
-        Options::new(lower, upper)?,
-        fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?,
-    );
+    let options = Options::new(lower, upper)?;
+    let context = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?;
     for layer in &options.lower {
         fsconfig_set_string(&context, "lowerdir+", layer)?;
     }
@@ -114,7 +112,8 @@ fn mount_detached(lower: &[PathBuf], upper: Option<Upper<'_>>) -> Result<OwnedFd
 
 /// mount(2) needs a mount point, so this covers the top layer for a moment. It must run in a private namespace.
 fn mount_and_detach(lower: &[PathBuf], upper: Option<Upper<'_>>) -> io::Result<OwnedFd> {
-    let (options, target) = (Options::new(lower, upper)?, lower.first().ok_or(Errno::INVAL)?);
+    let options = Options::new(lower, upper)?;
+    let target = lower.first().ok_or(Errno::INVAL)?;
     // The options must fit in one page, which holds 500 layers only if they have relative names.
     rustix::process::chdir("/proc/self/fd")?;
     let numbers: Vec<&str> = options
@@ -124,7 +123,8 @@ fn mount_and_detach(lower: &[PathBuf], upper: Option<Upper<'_>>) -> io::Result<O
         .collect();
     let mut text = format!("lowerdir={}", numbers.join(":"));
     for (key, value) in &options.others {
-        text.extend([",", key, if value.is_empty() { "" } else { "=" }, value]);
+        let separator = if value.is_empty() { "" } else { "=" };
+        text.extend([",", key, separator, value]);
     }
     rustix::mount::mount(
         "overlay",

@@ -33,7 +33,10 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
     let mut open = Vec::from_iter(unlink_or_open(top.as_fd(), name)?);
     while let Some((mut directory, name)) = open.pop() {
         let Some(entry) = directory.read().transpose()? else {
-            let parent = open.last().map_or(Ok(top.as_fd()), |(parent, _)| parent.fd())?;
+            let parent = match open.last() {
+                Some((parent, _)) => parent.fd()?,
+                None => top.as_fd(),
+            };
             match unlinkat(parent, &name, AtFlags::REMOVEDIR) {
                 Ok(()) | Err(Errno::NOENT) => continue,
                 Err(error) => return Err(describe(error, parent, &name)),

@@ -25,10 +25,14 @@ pub fn replace(path: &Path, bytes: &[u8], durability: Durability) -> io::Result<
 /// Like a synced [`replace`], but on a full disk even a new file comes from the reserve. It is for the few files that
 /// the daemon needs in order to free space.
 pub fn replace_essential(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    match replace(path, bytes, Durability::Synced) {
-        Err(error) if reserve::is_full(&error) && reserve::write(path, bytes) => Ok(()),
-        replaced => replaced,
+    let Err(error) = replace(path, bytes, Durability::Synced) else {
+        return Ok(());
+    };
+    if !reserve::is_full(&error) {
+        return Err(error);
     }
+    let is_written = reserve::write(path, bytes);
+    if is_written { Ok(()) } else { Err(error) }
 }
 
 /// Like [`replace`], for directories that must never contain a temporary file. Both paths must be on one file system.
@@ -64,8 +68,11 @@ pub fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let append = || {
         let mut file = File::options().append(true).open(path)?;
         let length = file.metadata()?.len();
-        file.write_all(bytes)
-            .or_else(|error| file.set_len(length).and(Err(error)))
+        let written = file.write_all(bytes);
+        if written.is_err() {
+            file.set_len(length)?;
+        }
+        written
     };
     with_directory_lock(path, append).map(drop)
 }

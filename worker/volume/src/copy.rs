@@ -93,7 +93,8 @@ fn copy_directory(source: &Path, target: &Path, depth: usize) -> Result<(), Volu
     let entries = fs::read_dir(source).map_err(|error| VolumeError::file("read", source, error))?;
     for entry in entries {
         let entry = entry.map_err(|error| VolumeError::file("read", source, error))?;
-        let (from, to) = (entry.path(), target.join(entry.file_name()));
+        let from = entry.path();
+        let to = target.join(entry.file_name());
         let metadata = entry
             .metadata()
             .map_err(|error| VolumeError::file("read", &from, error))?;

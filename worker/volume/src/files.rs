@@ -67,6 +67,8 @@ impl Volumes {
         })
     }
 
+    /// Returns the error for a volume that does not exist locally.
+    ///
     /// A client takes a missing volume for one that has yet to be filled, so lost data must not look the same.
     fn explain_absence(&self, name: &str, recorded: RecordedVolume) -> FilesError {
         if matches!(self.shared.records.get(name), Ok(Some(_))) {
@@ -105,7 +107,9 @@ impl VolumeFiles {
     /// # Errors
     /// Fails if a path is invalid, or if there are too many files or they take too long to read.
     pub fn describe(&self, paths: &[String], depth: Depth) -> Result<BTreeMap<String, FileState>, FilesError> {
-        paths.iter().try_for_each(|path| state::check_path(path))?;
+        for path in paths {
+            state::check_path(path)?;
+        }
         self.tree.describe_all(paths, depth)
     }
 

@@ -32,7 +32,8 @@ impl Volumes {
         let _create_guard = self.lock_names();
         match self.inspect(name) {
             Err(VolumeError::NotFound(_)) => self.check_unclaimed(name)?,
-            found => return found.map(drop),
+            Err(error) => return Err(error),
+            Ok(_) => return Ok(()),
         }
         let volume = VolumeDefinition {
             name: name.to_owned(),

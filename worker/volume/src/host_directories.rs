@@ -63,15 +63,16 @@ impl Volumes {
         let name = shoal_syntax::hex::encode(Sha256::digest(path.as_os_str().as_encoded_bytes()));
         let file = self.root().join(KNOWN_DIRECTORIES).join(name);
         let known = read(&file).map_err(|error| VolumeError::file("read", &file, error))?;
-        match known.filter(|known| known.born == found.born) {
-            Some(known) if found.is_across_mount_from(known) => return Ok(DataIdentity(found.born.0 + 1)),
-            Some(_) => {}
-            None => {
-                // A full disk must not keep a task from starting. The next examination tries again.
-                if let Err(error) = self.remember(&file, found) {
-                    tracing::warn!(path = %path.display(), %error, "failed to record which directory is at the path");
-                }
+        if let Some(known) = known
+            && known.born == found.born
+        {
+            if found.is_across_mount_from(known) {
+                // Another directory with the same birth time needs an identity of its own.
+                return Ok(DataIdentity(found.born.0 + 1));
             }
+        } else if let Err(error) = self.remember(&file, found) {
+            // A full disk must not keep a task from starting. The next examination tries again.
+            tracing::warn!(path = %path.display(), %error, "failed to record which directory is at the path");
         }
         Ok(found.born)
     }

@@ -53,15 +53,15 @@ impl Volumes {
     /// more likely to block.
     pub fn identify_all(&self) {
         for storage in [VolumeStorage::DataRoot, VolumeStorage::Host] {
-            let mut volumes = self.shared.report.borrow().volumes.clone();
-            volumes.retain(|_, its| *its == storage);
-            let read = |name: String| {
-                self.read_identity(&name)
-                    .ok()
-                    .flatten()
-                    .map(|identity| (name, identity))
-            };
-            let found: DataIdentities = volumes.into_keys().filter_map(read).collect();
+            let volumes = self.shared.report.borrow().volumes.clone();
+            let mut found = DataIdentities::default();
+            for (name, volume_storage) in volumes {
+                if volume_storage == storage
+                    && let Ok(Some(identity)) = self.read_identity(&name)
+                {
+                    found.insert(name, identity);
+                }
+            }
             self.shared
                 .report
                 .send_if_modified(|report| add_unknown(report, &found));
@@ -130,7 +130,7 @@ impl Volumes {
     }
 }
 
-/// An identity that is already in the report is newer.
+/// Adds the identities that the report lacks, and returns whether it has changed. One that is already there is newer.
 fn add_unknown(report: &mut VolumeReport, found: &DataIdentities) -> bool {
     let mut has_changed = false;
     for (name, identity) in found {

@@ -56,7 +56,8 @@ impl Volumes {
     }
 
     async fn mount_within(&self, limit: Duration, spec: MountSpec) -> Result<(), VolumeError> {
-        let (volume, container) = (spec.volume.clone(), spec.container.clone());
+        let volume = spec.volume.clone();
+        let container = spec.container.clone();
         let lock = {
             let mut users = self.mount_users();
             let usage = users.entry(volume.clone()).or_default();
@@ -80,21 +81,23 @@ impl Volumes {
     /// Releases a container's volumes. Those with no other users are unmounted in the background.
     pub fn release(&self, container: &str) {
         self.release_plugin_mounts(container);
-        let released: Vec<String> = {
-            let mut users = self.mount_users();
-            let used = users
-                .iter_mut()
-                .filter_map(|(volume, usage)| usage.containers.remove(container).then_some(volume));
-            used.cloned().collect()
-        };
-        released.into_iter().for_each(|volume| self.unmount_on_thread(volume));
+        let mut released = Vec::new();
+        for (volume, usage) in self.mount_users().iter_mut() {
+            let was_user = usage.containers.remove(container);
+            if was_user {
+                released.push(volume.clone());
+            }
+        }
+        for volume in released {
+            self.unmount_on_thread(volume);
+        }
     }
 
     /// Recovers the mounts of a previous daemon. `used` lists the (volume, container) pairs of surviving containers.
     pub fn adopt(&self, used: impl Iterator<Item = (String, String)>) -> Result<(), VolumeError> {
         let mounted = self.mounted_by_daemon()?;
         let used: BTreeSet<_> = used.collect();
-        self.keep_plugin_mounts(|mount| used.contains(mount));
+        self.keep_plugin_mounts(|key| used.contains(&(key.volume.clone(), key.container.clone())));
         self.release_unused_plugin_mounts();
         for (volume, container) in used.into_iter().filter(|(volume, _)| mounted.contains(volume)) {
             self.mount_users()
@@ -104,13 +107,15 @@ impl Volumes {
                 .insert(container);
         }
         // Unmount before any new use: a killed daemon may have bind-mounted a volume without making it read-only yet.
-        mounted.iter().for_each(|volume| self.unmount_unneeded(volume));
+        for volume in &mounted {
+            self.unmount_unneeded(volume);
+        }
         Ok(())
     }
 
     /// Keeps every mounted volume mounted until `container` is released. Call it before [`Self::adopt`].
     pub fn hold_all_mounted(&self, container: &str) -> Result<(), VolumeError> {
-        self.keep_plugin_mounts(|(_, user)| user == container);
+        self.keep_plugin_mounts(|key| key.container == container);
         for volume in self.mounted_by_daemon()? {
             self.mount_users()
                 .entry(volume)
@@ -137,7 +142,8 @@ impl Volumes {
 
     async fn mount_on_thread(&self, spec: MountSpec, lock: OwnedMutexGuard<()>) -> Result<(), VolumeError> {
         let (reply, outcome) = oneshot::channel();
-        let (volumes, volume) = (self.clone(), spec.volume.clone());
+        let volumes = self.clone();
+        let volume = spec.volume.clone();
         let work = move || {
             let outcome = volumes.mount_now(&spec);
             drop(lock);
@@ -153,7 +159,8 @@ impl Volumes {
 
     fn mount_now(&self, spec: &MountSpec) -> Result<(), VolumeError> {
         let volume = self.inspect(&spec.volume)?;
-        let (data, file_system) = (&volume.mountpoint, volume.options.file_system());
+        let data = &volume.mountpoint;
+        let file_system = volume.options.file_system();
         if !self.mounted()?.contains(&spec.volume) {
             file_system
                 .mount(data)

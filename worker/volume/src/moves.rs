@@ -58,9 +58,14 @@ pub(super) struct VolumeLocks(Mutex<BTreeMap<String, (MoveId, VolumeLock)>>);
 impl VolumeLocks {
     /// Fails if the volume must not be created or mounted.
     pub(super) fn check_use(&self, name: &str, exists: bool) -> Result<(), VolumeError> {
-        match self.all().get(name) {
-            Some((_, lock)) if !(exists && *lock == VolumeLock::Reserved) => Err(VolumeError::Moving(name.to_owned())),
-            _ => Ok(()),
+        let is_allowed = match self.all().get(name) {
+            None => true,
+            Some((_, lock)) => exists && *lock == VolumeLock::Reserved,
+        };
+        if is_allowed {
+            Ok(())
+        } else {
+            Err(VolumeError::Moving(name.to_owned()))
         }
     }
 
@@ -77,7 +82,8 @@ impl Volumes {
     /// Describes a local volume or a plugin's.
     pub fn definition(&self, name: &str) -> Result<VolumeDefinition, VolumeError> {
         if let Some(volume) = self.plugin_volume(name)? {
-            let (plugin, options) = (Some(volume.driver), DriverOptions::unchecked(volume.options));
+            let plugin = Some(volume.driver);
+            let options = DriverOptions::unchecked(volume.options);
             return Ok(VolumeDefinition {
                 name: volume.name,
                 plugin,
@@ -139,19 +145,24 @@ impl Volumes {
                 return Err(VolumeError::option("device", &device, "the path does not exist"));
             }
         }
-        match self.definition(&volume.name) {
-            Err(VolumeError::NotFound(_)) => Ok(()),
-            Err(error) => Err(error),
-            Ok(own) if !own.has_local_data() && (&own.plugin, &own.options) == (&volume.plugin, &volume.options) => {
-                Ok(())
-            }
-            Ok(_) => Err(VolumeError::NameTaken(volume.name.clone())),
+        let existing = match self.definition(&volume.name) {
+            Ok(existing) => existing,
+            Err(VolumeError::NotFound(_)) => return Ok(()),
+            Err(error) => return Err(error),
+        };
+        let is_same_storage =
+            !existing.has_local_data() && existing.plugin == volume.plugin && existing.options == volume.options;
+        if is_same_storage {
+            Ok(())
+        } else {
+            Err(VolumeError::NameTaken(volume.name.clone()))
         }
     }
 
     /// Creates the local volumes out of sight. Returns the data directories of those that have local data.
     pub fn stage(&self, id: MoveId, volumes: &[VolumeDefinition]) -> Result<Vec<PathBuf>, VolumeError> {
-        let (staging, mut directories) = (self.staging(id), Vec::new());
+        let staging = self.staging(id);
+        let mut directories = Vec::new();
         let failed = |error| VolumeError::file("create", &staging, error);
         DirBuilder::new().mode(0o700).create(&staging).map_err(failed)?;
         for volume in volumes.iter().filter(|volume| volume.plugin.is_none()) {
@@ -174,7 +185,9 @@ impl Volumes {
                 data_directory: None,
             };
             create_volume_directory(&directory, &metadata).map_err(failed)?;
-            directories.extend(volume.has_local_data().then(|| directory.join(DATA)));
+            if volume.has_local_data() {
+                directories.push(directory.join(DATA));
+            }
         }
         sync_directory(self.root()).map_err(failed)?;
         Ok(directories)
@@ -184,8 +197,14 @@ impl Volumes {
     pub fn publish_staged(&self, id: MoveId, volumes: &[VolumeDefinition]) -> Result<(), VolumeError> {
         let create_guard = self.lock_names();
         for volume in volumes.iter().filter(|volume| volume.plugin.is_none()) {
-            let (directory, staged) = (self.directory(&volume.name)?, self.staging(id).join(&volume.name));
-            if staged.exists() && (volume.has_local_data() || !directory.exists()) {
+            let directory = self.directory(&volume.name)?;
+            let staged = self.staging(id).join(&volume.name);
+            if !staged.exists() {
+                continue;
+            }
+            // This host may already have a volume that refers to the same external storage.
+            let is_known_here = !volume.has_local_data() && directory.exists();
+            if !is_known_here {
                 fs::rename(&staged, &directory)
                     .map_err(|error| VolumeError::file("create volume", &directory, error))?;
                 self.notify(&volume.name, "create");

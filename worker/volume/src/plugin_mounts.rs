@@ -28,8 +28,13 @@ use crate::limits::{
     PLUGIN_ATTACH_TIMEOUT, PLUGIN_DETACH_TIMEOUT, PLUGIN_UNMOUNT_RETRY, STATFS_TIMEOUT, VOLUME_MOUNT_TIMEOUT,
 };
 
-/// A volume's name and a container's ID.
-type MountKey = (String, String);
+/// Identifies the mount of one volume for one container.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct MountKey {
+    pub(super) volume: String,
+    /// The container's ID.
+    pub(super) container: String,
+}
 
 /// The mounts that have users.
 #[derive(Debug, Default)]
@@ -49,11 +54,17 @@ struct Mounted {
 }
 
 /// Releases a user unless its mount succeeds, also if the caller stops waiting.
-struct Attempt<'a>(&'a Volumes, Option<String>);
+struct Attempt<'a> {
+    volumes: &'a Volumes,
+    user: String,
+    has_succeeded: bool,
+}
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
-        self.1.iter().for_each(|user| self.0.release(user));
+        if !self.has_succeeded {
+            self.volumes.release(&self.user);
+        }
     }
 }
 
@@ -73,14 +84,22 @@ impl Volumes {
 
     pub(super) async fn mount_in_plugin(&self, volume: PluginVolume, spec: MountSpec) -> Result<(), VolumeError> {
         let container = spec.container.split('/').next().unwrap_or_default();
-        let (key, driver) = ((volume.name.clone(), container.to_owned()), volume.driver.clone());
-        let link = self.plugin_link(&key.0, &key.1);
+        let key = MountKey {
+            volume: volume.name.clone(),
+            container: container.to_owned(),
+        };
+        let driver = volume.driver.clone();
+        let link = self.plugin_link(&key.volume, &key.container);
         self.plugin_mounts()
             .entry(key.clone())
             .or_default()
             .users
             .insert(spec.container.clone());
-        let mut attempt = Attempt(self, Some(spec.container.clone()));
+        let mut attempt = Attempt {
+            volumes: self,
+            user: spec.container.clone(),
+            has_succeeded: false,
+        };
         // A task of its own sees the call through, so that an `Unmount` does not overtake it.
         let volumes = self.clone();
         let mounting = shoal_spawn::spawn(async move { volumes.mount_once(&volume, &key).await });
@@ -89,16 +108,17 @@ impl Volumes {
                 .await
                 .map_err(|error| VolumeError::file("mount", &link, error.into()))?
         };
-        if within(PLUGIN_ATTACH_TIMEOUT, &driver, MOUNT, mounted).await? || spec.content.is_some() {
+        let is_new_mount = within(PLUGIN_ATTACH_TIMEOUT, &driver, MOUNT, mounted).await?;
+        if is_new_mount || spec.content.is_some() {
             self.read_and_populate(link, spec).await?;
         }
-        attempt.1 = None;
+        attempt.has_succeeded = true;
         Ok(())
     }
 
-    /// Returns whether it sent `Mount`.
+    /// Sends `Mount`, unless the volume is mounted or has lost its users meanwhile. Returns whether it was sent.
     async fn mount_once(&self, volume: &PluginVolume, key: &MountKey) -> Result<bool, VolumeError> {
-        let link = self.plugin_link(&key.0, &key.1);
+        let link = self.plugin_link(&key.volume, &key.container);
         let _lock = self.shared.records.lock(link.clone()).await;
         if self.plugin_mounts().get(key).is_none_or(|usage| usage.is_mounted) {
             return Ok(false);
@@ -111,11 +131,16 @@ impl Volumes {
         set_link(&link, None).await?;
         let failed = |source| VolumeError::plugin("error while mounting volume", &volume.name, source);
         match plugin
-            .call::<Mounted>(MOUNT, &json!({ "Name": key.0, "ID": key.1 }), PLUGIN_ATTACH_TIMEOUT)
+            .call::<Mounted>(
+                MOUNT,
+                &json!({ "Name": key.volume, "ID": key.container }),
+                PLUGIN_ATTACH_TIMEOUT,
+            )
             .await
         {
             Ok(Mounted { mountpoint }) if mountpoint.is_absolute() => {
-                set_link(&link, Some(checked_host_path(plugin, &mountpoint, &key.0).await?)).await?;
+                let target = checked_host_path(plugin, &mountpoint, &key.volume).await?;
+                set_link(&link, Some(target)).await?;
                 self.plugin_mounts()
                     .entry(key.clone())
                     .and_modify(|usage| usage.is_mounted = true);
@@ -136,9 +161,11 @@ impl Volumes {
 
     /// The thread keeps the lock, so a volume that hangs costs one thread however often it is tried.
     async fn read_and_populate(&self, link: PathBuf, spec: MountSpec) -> Result<(), VolumeError> {
-        let (records, name) = (&self.shared.records, spec.volume.clone());
+        let records = &self.shared.records;
+        let name = spec.volume.clone();
         let read = async {
-            let (lock, data) = (records.lock(records.mounts(&name)).await, link.clone());
+            let lock = records.lock(records.mounts(&name)).await;
+            let data = link.clone();
             let work = move || {
                 let _lock = lock;
                 populate_mounted(&data, &spec, false)
@@ -155,10 +182,15 @@ impl Volumes {
         let mut unused = Vec::new();
         self.plugin_mounts().retain(|key, usage| {
             usage.users.remove(user);
-            unused.extend(usage.users.is_empty().then(|| key.clone()));
-            !usage.users.is_empty()
+            let is_unused = usage.users.is_empty();
+            if is_unused {
+                unused.push(key.clone());
+            }
+            !is_unused
         });
-        unused.into_iter().for_each(|key| self.unmount_in_background(key));
+        for key in unused {
+            self.unmount_in_background(key);
+        }
     }
 
     /// Keeps the mounts that a previous daemon made for a container, if `is_used` accepts their volume and container.
@@ -167,7 +199,7 @@ impl Volumes {
             self.plugin_mounts().insert(
                 key.clone(),
                 Usage {
-                    users: [key.1].into(),
+                    users: [key.container].into(),
                     is_mounted: true,
                 },
             );
@@ -176,7 +208,9 @@ impl Volumes {
 
     /// Unmounts the plugin volumes of containers that exited while no daemon was running.
     pub(super) fn release_unused_plugin_mounts(&self) {
-        self.links().into_iter().for_each(|key| self.unmount_in_background(key));
+        for key in self.links() {
+            self.unmount_in_background(key);
+        }
     }
 
     /// Makes one attempt to unmount each volume of a plugin that no container uses, and waits for it.
@@ -186,9 +220,10 @@ impl Volumes {
 
     /// Retries until the plugin has answered, or the volume is used again or removed.
     fn unmount_in_background(&self, key: MountKey) {
-        let (volumes, Some(runtime)) = (self.clone(), &self.shared.runtime) else {
+        let Some(runtime) = &self.shared.runtime else {
             return;
         };
+        let volumes = self.clone();
         runtime.spawn(boxed(async move {
             for attempt in 0_u64.. {
                 let Err(error) = volumes.unmount_if_unused(&key).await else {
@@ -196,7 +231,7 @@ impl Volumes {
                 };
                 if attempt == 0 {
                     tracing::warn!(
-                        volume = key.0,
+                        volume = key.volume,
                         error = chain(&error),
                         "failed to unmount a volume; retrying"
                     );
@@ -208,12 +243,14 @@ impl Volumes {
 
     /// Returns false if the mount has a user.
     pub(super) async fn unmount_if_unused(&self, key: &MountKey) -> Result<bool, VolumeError> {
-        let link = self.plugin_link(&key.0, &key.1);
+        let link = self.plugin_link(&key.volume, &key.container);
         let _lock = self.shared.records.lock(link.clone()).await;
         if self.plugin_mounts().contains_key(key) {
             return Ok(false);
         }
-        if let Some(volume) = self.plugin_volume(&key.0)?.filter(|_| link.is_symlink()) {
+        if let Some(volume) = self.plugin_volume(&key.volume)?
+            && link.is_symlink()
+        {
             unmount(&self.lookup(&volume.driver).await?, key, &link).await?;
         }
         Ok(true)
@@ -225,42 +262,50 @@ impl Volumes {
         let keys: Vec<MountKey> = self
             .plugin_mounts()
             .keys()
-            .filter(|key| key.1 == container)
+            .filter(|key| key.container == container)
             .cloned()
             .collect();
-        let abort = |key: MountKey| async move {
-            let Ok(mountpoint) = fs::read_link(self.plugin_link(&key.0, &key.1)) else {
-                return;
-            };
-            let probed = mountpoint.clone();
-            if timeout(STATFS_TIMEOUT, on_thread(move || rustix::fs::statfs(probed).is_ok()))
-                .await
-                .is_err()
-            {
-                tracing::warn!(
-                    volume = key.0,
-                    container,
-                    "a volume does not respond; forcing it to unmount"
-                );
-                if let Ok(Ok(Err(error))) = timeout(STATFS_TIMEOUT, on_thread(move || force_unmount(&mountpoint))).await
-                {
-                    tracing::warn!(volume = key.0, %error, "the volume stays mounted");
-                }
-            }
-        };
-        join_all(keys.into_iter().map(abort)).await;
+        join_all(keys.iter().map(|key| self.abort_if_hung(key))).await;
     }
 
+    async fn abort_if_hung(&self, key: &MountKey) {
+        let Ok(mountpoint) = fs::read_link(self.plugin_link(&key.volume, &key.container)) else {
+            return;
+        };
+        let probed = mountpoint.clone();
+        let probe = on_thread(move || rustix::fs::statfs(probed).is_ok());
+        let responds = timeout(STATFS_TIMEOUT, probe).await.is_ok();
+        if responds {
+            return;
+        }
+        tracing::warn!(
+            volume = key.volume,
+            container = key.container,
+            "a volume does not respond; forcing it to unmount"
+        );
+        let unmount = on_thread(move || force_unmount(&mountpoint));
+        // Nothing is known about an attempt that has timed out or whose thread has failed.
+        let Ok(Ok(outcome)) = timeout(STATFS_TIMEOUT, unmount).await else {
+            return;
+        };
+        if let Err(error) = outcome {
+            tracing::warn!(volume = key.volume, %error, "the volume stays mounted");
+        }
+    }
+
+    /// Lists the mounts that have a link on disk. Unreadable records are skipped.
     fn links(&self) -> Vec<MountKey> {
         let records = &self.shared.records;
-        let links = |volume: PluginVolume| {
-            records
-                .containers(&volume.name)
-                .into_iter()
-                .flatten()
-                .map(move |container| (volume.name.clone(), container))
-        };
-        records.all().into_iter().flatten().flat_map(links).collect()
+        let mut keys = Vec::new();
+        for volume in records.all().into_iter().flatten() {
+            for container in records.containers(&volume.name).unwrap_or_default() {
+                keys.push(MountKey {
+                    volume: volume.name.clone(),
+                    container,
+                });
+            }
+        }
+        keys
     }
 
     fn plugin_mounts(&self) -> MutexGuard<'_, BTreeMap<MountKey, Usage>> {
@@ -285,7 +330,8 @@ async fn checked_host_path(plugin: Plugin, mountpoint: &Path, volume: &str) -> R
 
 /// An error from the plugin is final. It usually means that the plugin has restarted and does not know the ID. Many
 /// plugins count the calls and ignore the ID, so a retry could unmount the volume under another container.
-async fn unmount(plugin: &Plugin, (volume, container): &MountKey, link: &Path) -> Result<(), VolumeError> {
+async fn unmount(plugin: &Plugin, key: &MountKey, link: &Path) -> Result<(), VolumeError> {
+    let MountKey { volume, container } = key;
     let request = json!({ "Name": volume, "ID": container });
     match plugin
         .call::<IgnoredAny>("VolumeDriver.Unmount", &request, PLUGIN_DETACH_TIMEOUT)

@@ -61,11 +61,9 @@ impl PluginRecords {
             references: Mutex::default(),
             locks: Mutex::default(),
         };
-        records
-            .all()
-            .into_iter()
-            .flatten()
-            .for_each(|volume| records.count(&volume));
+        for volume in records.all().into_iter().flatten() {
+            records.hold_plugin(&volume);
+        }
         records
     }
 
@@ -94,7 +92,7 @@ impl PluginRecords {
             self.root.ancestors().take(2).try_for_each(sync_directory)
         };
         write().map_err(|error| VolumeError::file("create volume", &directory, error))?;
-        self.count(volume);
+        self.hold_plugin(volume);
         Ok(())
     }
 
@@ -142,10 +140,12 @@ impl PluginRecords {
             entries => entries.map_err(|error| VolumeError::file("list", &directory, error))?,
         };
         let names = entries.iter().filter_map(|entry| entry.file_name().into_string().ok());
+        // A name with a dot is the temporary link of `write_link`.
         Ok(names.filter(|name| !name.contains('.')).collect())
     }
 
-    fn count(&self, volume: &PluginVolume) {
+    /// Marks the volume's plugin as in use until the record is deleted.
+    fn hold_plugin(&self, volume: &PluginVolume) {
         let reference = self.plugins.acquire(&volume.driver);
         self.references
             .lock()
@@ -163,14 +163,12 @@ pub(super) fn write_link(link: &Path, target: Option<&Path>) -> io::Result<()> {
     sync_directory(link.parent().unwrap_or(link))
 }
 
+/// Treats the removal of a file that does not exist as a success.
 pub(super) fn if_present(removed: io::Result<()>) -> io::Result<()> {
-    removed.or_else(|error| {
-        if error.kind() == io::ErrorKind::NotFound {
-            Ok(())
-        } else {
-            Err(error)
-        }
-    })
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        outcome => outcome,
+    }
 }
 
 fn read(directory: &Path) -> Result<Option<PluginVolume>, VolumeError> {

@@ -21,6 +21,7 @@ use shoal_proto::model::Labels;
 use shoal_spawn::{boxed, spawn_blocking};
 use tokio::time::timeout;
 
+use super::plugin_mounts::MountKey;
 use super::store::{ANONYMOUS_LABEL, now, random_name};
 use super::{PluginVolume, VolumeError, Volumes};
 use crate::limits::{
@@ -121,7 +122,8 @@ impl Volumes {
         labels: &Labels,
         options: &Labels,
     ) -> Result<PluginVolumeView, VolumeError> {
-        let (labels, options) = (labels.clone(), options.clone());
+        let labels = labels.clone();
+        let options = options.clone();
         let mut wanted = PluginVolume {
             name: name.to_owned(),
             driver: driver.to_owned(),
@@ -232,11 +234,13 @@ impl Volumes {
                 }
             }
         };
-        let (views, warnings): (Vec<_>, Vec<_>) = join_all(drivers.into_iter().map(ask)).await.into_iter().unzip();
-        (
-            views.into_iter().flatten().collect(),
-            warnings.into_iter().flatten().collect(),
-        )
+        let mut all_views = Vec::new();
+        let mut warnings = Vec::new();
+        for (views, warning) in join_all(drivers.into_iter().map(ask)).await {
+            all_views.extend(views);
+            warnings.extend(warning);
+        }
+        (all_views, warnings)
     }
 
     async fn list_one(
@@ -247,7 +251,8 @@ impl Volumes {
     ) -> Result<Vec<PluginVolumeView>, VolumeError> {
         let plugin = self.lookup(driver).await?;
         let listed = list(&plugin).await?;
-        let mut missing: BTreeMap<&str, &PluginVolume> = recorded.iter().map(|it| (it.name.as_str(), it)).collect();
+        let mut missing: BTreeMap<&str, &PluginVolume> =
+            recorded.iter().map(|volume| (volume.name.as_str(), volume)).collect();
         let mut views = Vec::new();
         let is_global = self.is_global(&plugin).await;
         for found in listed.into_iter().filter(|found| is_valid_name(&found.name)) {
@@ -292,7 +297,11 @@ impl Volumes {
 
     async fn remove_now(&self, name: &str, driver: &str, force: bool) -> Result<(), VolumeError> {
         for container in self.shared.records.containers(name)? {
-            if !self.unmount_if_unused(&(name.to_owned(), container)).await? {
+            let key = MountKey {
+                volume: name.to_owned(),
+                container,
+            };
+            if !self.unmount_if_unused(&key).await? {
                 return Err(VolumeError::InUse(name.to_owned()));
             }
         }
@@ -319,7 +328,9 @@ impl Volumes {
         let (Ok(Some(volume)), Some(runtime)) = (self.plugin_volume(name), &self.shared.runtime) else {
             return;
         };
-        let (volumes, (done, finished)) = (self.clone(), mpsc::sync_channel::<()>(0));
+        let volumes = self.clone();
+        // Nothing is sent: the channel closes when the removal has ended.
+        let (done, finished) = mpsc::sync_channel::<()>(0);
         runtime.spawn(boxed(async move {
             if let Err(error) = volumes.remove_from_plugin(&volume.name, &volume.driver, false).await {
                 tracing::warn!(
@@ -334,7 +345,8 @@ impl Volumes {
     }
 
     async fn record(&self, volume: PluginVolume) -> Result<(), VolumeError> {
-        let (volumes, directory) = (self.clone(), self.shared.records.directory(&volume.name));
+        let volumes = self.clone();
+        let directory = self.shared.records.directory(&volume.name);
         let saved = spawn_blocking(move || {
             let _names = volumes.lock_names();
             volumes.check_not_local(&volume.name)?;

@@ -130,7 +130,8 @@ impl Volumes {
         let root = data_root.join("volumes");
         let created = DirBuilder::new().recursive(true).mode(0o701).create(&root);
         created.map_err(|error| VolumeError::file("create", &root, error))?;
-        let (mount_users, listener) = (MountUsers::default(), OnceLock::new());
+        let mount_users = MountUsers::default();
+        let listener = OnceLock::new();
         let volumes = Self {
             shared: Arc::new(VolumeStore {
                 root,
@@ -149,10 +150,9 @@ impl Volumes {
         };
         volumes.finish_removals()?;
         volumes.load_report(&volumes.names()?);
-        volumes
-            .unreadable()
-            .iter()
-            .for_each(|message| tracing::error!("{message}"));
+        for message in volumes.unreadable() {
+            tracing::error!("{message}");
+        }
         Ok(volumes)
     }
 
@@ -184,7 +184,7 @@ impl Volumes {
             .iter()
             .filter_map(|name| self.inspect(name).ok())
             .collect();
-        volumes.sort_by(|one, other| one.name.cmp(&other.name));
+        volumes.sort_by(|left, right| left.name.cmp(&right.name));
         Ok(volumes)
     }
 
@@ -297,13 +297,11 @@ impl Volumes {
             });
         }
         // A volume with options is populated when it is mounted.
-        let content = request.content.filter(|_| options.is_empty());
-        populate(&directory, content.filter(|content| content.subpath.is_none()), is_new)?;
-        if let Some(
-            content @ ImageContent {
-                subpath: Some(subpath), ..
-            },
-        ) = content
+        let content = if options.is_empty() { request.content } else { None };
+        let root_content = content.filter(|content| content.subpath.is_none());
+        populate(&directory, root_content, is_new)?;
+        if let Some(content) = content
+            && let Some(subpath) = content.subpath
         {
             populate_subpath(&directory, subpath, content)?;
         }
@@ -327,10 +325,10 @@ impl Volumes {
     /// filesystem.
     #[must_use]
     pub fn size(&self, volume: &Volume) -> Option<u64> {
-        volume
-            .options
-            .is_empty()
-            .then(|| directory_size(&volume.mountpoint).ok())?
+        if !volume.options.is_empty() {
+            return None;
+        }
+        directory_size(&volume.mountpoint).ok()
     }
 
     /// The registry in which volume drivers are found.
@@ -348,10 +346,11 @@ impl Volumes {
         &self.shared.root
     }
 
+    /// Returns the directory for a volume's name. Fails if the name is invalid.
     pub(super) fn directory(&self, name: &str) -> Result<PathBuf, VolumeError> {
         let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
-        let begins = name.bytes().next().is_some_and(|byte| byte.is_ascii_alphanumeric());
-        if !begins || name.len() > 255 || !name.bytes().all(is_valid) {
+        let begins_alphanumeric = name.bytes().next().is_some_and(|byte| byte.is_ascii_alphanumeric());
+        if !begins_alphanumeric || name.len() > 255 || !name.bytes().all(is_valid) {
             return Err(VolumeError::Name(name.to_owned()));
         }
         Ok(self.shared.root.join(name))
@@ -433,7 +432,8 @@ fn volume_exists(directory: &Path) -> Result<bool, VolumeError> {
 
 /// Populates an empty volume, or finishes doing so after a crash.
 fn populate(directory: &Path, content: Option<ImageContent<'_>>, is_new: bool) -> Result<(), VolumeError> {
-    let (data, ready) = (directory.join(DATA), directory.join(READY));
+    let data = directory.join(DATA);
+    let ready = directory.join(READY);
     let failed = |error| VolumeError::file("populate", &data, error);
     if let Some(content) = content
         && !ready.exists()

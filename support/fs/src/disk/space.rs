@@ -21,7 +21,7 @@ const LOCAL_FILE_SYSTEMS: [&str; 5] = ["ext4", "xfs", "btrfs", "f2fs", "zfs"];
 /// The capacity of one file system. As in `df`, the blocks that are reserved for root are left out.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Disk {
-    /// A directory on it.
+    /// A directory on the file system.
     pub path: PathBuf,
     pub bytes: u64,
     pub available_bytes: u64,
@@ -57,7 +57,9 @@ impl Disk {
     /// Returns whether the disk has a fifth more room than a full one, so that it is not about to be full again.
     #[must_use]
     pub fn has_recovered(&self) -> bool {
-        self.available_bytes >= self.bytes_wanted() / 5 * 6 && self.available_inodes >= self.inodes_wanted() / 5 * 6
+        let with_margin = |wanted: u64| wanted / 5 * 6;
+        self.available_bytes >= with_margin(self.bytes_wanted())
+            && self.available_inodes >= with_margin(self.inodes_wanted())
     }
 
     fn bytes_wanted(&self) -> u64 {
@@ -75,9 +77,11 @@ pub fn disks_of(directory: &Path) -> io::Result<Vec<Disk>> {
     let mut disks = vec![Disk::measure(directory)?];
     let mut devices = BTreeSet::from([directory.metadata()?.dev()]);
     for point in local_disks(mount_table::read()?, &directory.canonicalize()?) {
-        // It may have been unmounted since.
-        if point.metadata().is_ok_and(|found| devices.insert(found.dev())) {
-            disks.extend(Disk::measure(&point).ok());
+        // The disk may have been unmounted since the table was read.
+        let Ok(metadata) = point.metadata() else { continue };
+        let is_new_device = devices.insert(metadata.dev());
+        if is_new_device && let Ok(disk) = Disk::measure(&point) {
+            disks.push(disk);
         }
     }
     Ok(disks)

@@ -29,6 +29,7 @@ pub(crate) struct EditTurns {
     finished: Condvar,
 }
 
+/// The right to edit one volume, until it is dropped.
 struct Turn<'a> {
     turns: &'a EditTurns,
     volume: &'a str,
@@ -69,24 +70,31 @@ impl VolumeFiles {
         if edits.len() > FILES_MAX {
             return Err(FilesError::TooManyFiles);
         }
-        edits.iter().try_for_each(FileEdit::check)?;
+        for edit in edits {
+            edit.check()?;
+        }
         let _turn = self.volumes.shared.edit_turns.wait(&self.volume.name)?;
         self.check_current()?;
         let staging = Staging::create(&self.tree, &self.volume.mountpoint, self.volumes.temporary_path())?;
         staging.receive(edits, contents)?;
         let plan = Plan::new(&self.tree, edits)?;
-        plan.parents.clone().try_for_each(|number| staging.add_parent(number))?;
+        for number in plan.parents.clone() {
+            staging.add_parent(number)?;
+        }
 
         let names_guard = self.volumes.lock_names();
         self.check_current()?;
         plan.check_unchanged(&self.tree)?;
-        plan.steps.iter().try_for_each(|step| prepare(&self.tree, step))?;
+        for step in &plan.steps {
+            prepare(&self.tree, step)?;
+        }
         let applied = plan
             .steps
             .iter()
             .try_for_each(|step| apply(&self.tree, &staging.tree, step));
         drop(names_guard);
 
+        // Sync even after a failure, because the earlier steps have changed the volume.
         let synced = sync(&self.tree, &plan.steps);
         applied
             .and(synced)
@@ -178,7 +186,9 @@ fn sync(volume: &Tree, steps: &[Step<'_>]) -> Result<(), FilesError> {
     for step in steps {
         match step.action {
             Action::Overwrite { .. } => files.push(step.path),
-            Action::SetAttributes { .. } => directories.extend([step.path]),
+            Action::SetAttributes { .. } => {
+                directories.insert(step.path);
+            }
             Action::Create { .. } | Action::Replace { .. } | Action::Unlink | Action::RemoveDirectory => {
                 let (parent, _) = split(step.path);
                 directories.insert(parent);

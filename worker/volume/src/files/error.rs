@@ -48,7 +48,7 @@ pub enum FilesError {
         path: String,
         source: io::Error,
     },
-    /// It happened after the first change.
+    /// The inner error occurred after the volume had begun to change.
     #[error("only some of the edits may have been applied")]
     Partial(#[source] Box<FilesError>),
 }

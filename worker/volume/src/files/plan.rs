@@ -111,6 +111,7 @@ struct Planner<'a, 't> {
 }
 
 impl<'a> Planner<'a, '_> {
+    /// Plans an edit that creates or replaces a path.
     fn put(&mut self, staged: usize, edit: &'a FileEdit, new: &'a FileState) -> Result<(), FilesError> {
         let path = edit.path.as_str();
         let may_overwrite = edit.in_place && !self.planned.contains_key(path);
@@ -190,6 +191,7 @@ impl<'a> Planner<'a, '_> {
         }
     }
 
+    /// Adds a step, after which the path holds `result`.
     fn push(&mut self, path: &'a str, action: Action<'a>, result: Option<FileKind>) {
         self.steps.push(Step { path, action });
         self.planned.insert(path.to_owned(), result);
@@ -202,26 +204,23 @@ impl<'a> Planner<'a, '_> {
         }
     }
 
+    /// Returns whether a directory will be empty after the steps so far.
     fn is_empty(&self, directory: &str) -> Result<bool, FilesError> {
         let prefix = format!("{directory}/");
-        let mut below = self
+        let mut planned_below = self
             .planned
             .range(prefix.clone()..)
             .take_while(|(path, _)| path.starts_with(&prefix));
-        if below.any(|(_, kind)| kind.is_some()) {
+        if planned_below.any(|(_, kind)| kind.is_some()) {
             return Ok(false);
         }
-        let Some(stored) = self
-            .tree
-            .find(directory)?
-            .filter(|entry| entry.kind() == FileKind::Directory)
-        else {
+        let on_disk = self.tree.find(directory)?;
+        let Some(on_disk) = on_disk.filter(|entry| entry.kind() == FileKind::Directory) else {
             return Ok(true);
         };
+        // No step has created anything below, so a planned path there is a removed one.
         let is_removed = |name: &str| self.planned.contains_key(&join(directory, name));
-        Ok(stored
-            .list(directory)?
-            .iter()
-            .all(|name| name.to_str().is_some_and(is_removed)))
+        let names = on_disk.list(directory)?;
+        Ok(names.iter().all(|name| name.to_str().is_some_and(is_removed)))
     }
 }

@@ -22,7 +22,7 @@ use crate::limits::SEPARATE_SYNCS_MAX;
 /// The name of the directory if it is inside the volume. The next edit deletes what a crash has left.
 const INNER_NAME: &str = ".shoal-staging";
 
-/// Dropping it deletes what is still staged.
+/// The staging directory of one request. Dropping it deletes what is still staged.
 #[derive(Debug)]
 pub(super) struct Staging {
     path: PathBuf,

@@ -22,6 +22,7 @@ use super::error::FilesError;
 use super::state::{Depth, FileKind, FileState, PERMISSIONS, join, split};
 use crate::limits::{FILE_CHUNK_BYTES, FILES_MAX, READ_FILES_TIMEOUT};
 
+/// An open directory. Paths are relative to it, and the empty path is the directory itself.
 #[derive(Debug)]
 pub(super) struct Tree(OwnedFd);
 
@@ -37,7 +38,15 @@ pub(super) struct Entry {
 pub(super) struct Stamp {
     inode: u64,
     /// Not for a directory, whose entries are not part of its state.
-    written: Option<(i64, i64, u64)>,
+    written: Option<LastWrite>,
+}
+
+/// The change time and size of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct LastWrite {
+    seconds: i64,
+    nanoseconds: i64,
+    size: u64,
 }
 
 impl From<OwnedFd> for Tree {
@@ -92,20 +101,20 @@ impl Tree {
     ) -> Result<BTreeMap<String, FileState>, FilesError> {
         let deadline = Instant::now() + READ_FILES_TIMEOUT;
         let mut files = BTreeMap::new();
-        let mut open = paths.to_vec();
-        while let Some(path) = open.pop() {
+        let mut pending = paths.to_vec();
+        while let Some(path) = pending.pop() {
             if files.contains_key(&path) {
                 continue;
             }
             let Some(entry) = self.find(&path)? else { continue };
             if depth == Depth::Recursive && entry.kind() == FileKind::Directory {
                 for name in entry.list(&path)? {
-                    open.push(child_path(&path, name)?);
+                    pending.push(child_path(&path, name)?);
                 }
             }
             let state = entry.describe(&path, deadline)?;
             files.insert(path, state);
-            if files.len() + open.len() > FILES_MAX {
+            if files.len() + pending.len() > FILES_MAX {
                 return Err(FilesError::TooManyFiles);
             }
         }
@@ -145,7 +154,11 @@ impl Entry {
 
     pub(super) fn stamp(&self) -> Stamp {
         let metadata = &self.metadata;
-        let written = (metadata.ctime(), metadata.ctime_nsec(), metadata.size());
+        let written = LastWrite {
+            seconds: metadata.ctime(),
+            nanoseconds: metadata.ctime_nsec(),
+            size: metadata.size(),
+        };
         Stamp {
             inode: metadata.ino(),
             written: if metadata.is_dir() { None } else { Some(written) },
