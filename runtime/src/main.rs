@@ -20,19 +20,18 @@ fn main() -> ExitCode {
             Err(error) => usage(&error.to_string()),
         },
         Some("take-over") => match TakeoverOptions::parse(arguments) {
-            Ok(options) => exit_code(take_over(&options).map(|replaced| {
-                println!(
-                    "{}",
-                    if replaced {
-                        Takeover::DONE_MESSAGE
-                    } else {
-                        "the keeper already runs this program"
-                    }
-                );
-            })),
+            Ok(options) => exit_code(take_over(&options).map(print_takeover)),
             Err(error) => usage(&error.to_string()),
         },
         _ => shoal_runtime::oci::main(),
+    }
+}
+
+fn print_takeover(was_replaced: bool) {
+    if was_replaced {
+        println!("{}", Takeover::DONE_MESSAGE);
+    } else {
+        println!("the keeper already runs this program");
     }
 }
 

@@ -72,11 +72,9 @@ impl Hierarchy {
             }
         }
         v1.sort_by(|a, b| a.names.cmp(&b.names));
-        if v1.iter().any(|tree| {
-            tree.names
-                .iter()
-                .any(|name| name == "memory" || name == "pids" || name == "cpu")
-        }) {
+        let mut v1_controllers = v1.iter().flat_map(|tree| &tree.names);
+        let limits_with_v1 = v1_controllers.any(|name| name == "memory" || name == "pids" || name == "cpu");
+        if limits_with_v1 {
             return Ok(Self::V1(v1));
         }
         let mount = v2.ok_or(NoHierarchy)?;
@@ -114,10 +112,11 @@ impl Hierarchy {
                     .flatten()
                     .map(|entry| entry.path());
                 let sample = children.find(|child| child.join("memory.max").exists());
-                self.has("memory")
-                    && sample
-                        .map_or_else(|| PathBuf::from("/proc/swaps"), |child| child.join("memory.swap.max"))
-                        .exists()
+                let evidence = match sample {
+                    Some(child) => child.join("memory.swap.max"),
+                    None => PathBuf::from("/proc/swaps"),
+                };
+                self.has("memory") && evidence.exists()
             }
         }
     }

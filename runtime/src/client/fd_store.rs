@@ -26,7 +26,8 @@ impl FdStore {
     pub(super) fn insert(&self, stored: StoredFd, descriptor: OwnedFd) {
         let key = (stored.id, stored.what);
         let mut held = self.lock();
-        if !matches!(held.get(&key), Some(None)) {
+        let is_closed = held.get(&key).is_some_and(Option::is_none);
+        if !is_closed {
             held.insert(key, Some(descriptor));
         }
     }

@@ -8,7 +8,9 @@ use crate::seccomp::{Action, ArgumentRule, Comparison, Conditions, Profile, Rule
 /// way only if AppArmor checks the family instead.
 pub fn seccomp_profile(apparmor_filters_sockets: bool) -> Profile {
     let mut syscalls = vec![allow(ALWAYS)];
-    syscalls.extend(apparmor_filters_sockets.then(|| allow(&["socketcall"])));
+    if apparmor_filters_sockets {
+        syscalls.push(allow(&["socketcall"]));
+    }
     syscalls.extend(
         SOCKET_FAMILIES
             .iter()

@@ -95,12 +95,12 @@ fn seccomp() -> Finding {
 fn overlayfs() -> Finding {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let release = read("/proc/sys/kernel/osrelease");
-    // The first mount loads the module.
-    if read("/proc/filesystems")
+    let is_loaded = read("/proc/filesystems")
         .split_whitespace()
-        .any(|name| name == "overlay")
-        || read(&format!("/lib/modules/{}/modules.dep", release.trim())).contains("/overlay.ko")
-    {
+        .any(|name| name == "overlay");
+    // The first mount loads the module.
+    let has_module = || read(&format!("/lib/modules/{}/modules.dep", release.trim())).contains("/overlay.ko");
+    if is_loaded || has_module() {
         return Finding::ok("overlayfs", "available");
     }
     let fix = "install the running kernel's modules, or reboot if the kernel was upgraded";

@@ -41,7 +41,8 @@ pub(super) fn prepare(process: &ProcessPlan, has_helpers: bool) -> Result<Option
             profile: profile.clone(),
         }));
     }
-    request(&attribute, "exec", profile).map(|()| None)
+    request(&attribute, "exec", profile)?;
+    Ok(None)
 }
 
 fn request(mut attribute: &File, command: &str, profile: &str) -> Result<(), StartFailure> {

@@ -44,9 +44,9 @@ pub(super) fn new_mount(kind: &str, options: &[(&str, &str)], attributes: u64) -
     let fs = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
     // Without a source, `mount` and `df` show "none".
     fsconfig_set_string(&fs, "source", kind)?;
-    options
-        .iter()
-        .try_for_each(|(name, value)| fsconfig_set_string(&fs, *name, *value))?;
+    for (name, value) in options {
+        fsconfig_set_string(&fs, *name, *value)?;
+    }
     fsconfig_create(&fs)?;
     Ok(fsmount(
         &fs,

@@ -44,10 +44,10 @@ pub(super) fn mask(root: &Root, paths: &[PathBuf]) -> Result<(), StartFailure> {
                 None => new_mount("tmpfs", &[("nr_inodes", "1"), ("size", "0")], EMPTY).at(Stage::Mask, detail)?,
             }
         } else {
-            if null.is_none() {
-                null = Some(host_null()?);
-            }
-            let Some(null) = &null else { continue };
+            let null = match &null {
+                Some(opened) => opened,
+                None => &*null.insert(host_null()?),
+            };
             let mount = clone_mount(null, false).at(Stage::Mask, detail)?;
             // The device still accepts writes, but the container cannot change the mode or owner of the host's node.
             sys::make_read_only(&mount).at(Stage::Mask, detail)?;

@@ -122,7 +122,7 @@ pub(super) fn plan_device(node: &DeviceNode) -> PlannedDevice {
     };
     PlannedDevice {
         path,
-        mode: kind | mode & 0o777,
+        mode: kind | (mode & 0o777),
         major,
         minor,
         uid,
@@ -136,9 +136,10 @@ pub(super) fn check_layers(field: &str, lower: &[PathBuf]) -> Result<(), Failure
     if lower.is_empty() {
         return Err(Failure::invalid(field, "[]", "specify at least one layer"));
     }
-    lower
-        .iter()
-        .try_for_each(|path| require_absolute(field, path).map(drop))
+    for path in lower {
+        require_absolute(field, path)?;
+    }
+    Ok(())
 }
 
 fn plan_mount(mount: &Mount, has_user_namespace: bool) -> Result<PlannedMount, Failure> {
@@ -190,9 +191,12 @@ fn plan_bind(bind: &BindMount, has_user_namespace: bool) -> PlannedKind {
         (nodev, sys::ATTR_NODEV),
         (noexec, sys::ATTR_NOEXEC),
     ];
-    let set = flags
-        .iter()
-        .fold(0, |set, (on, flag)| if *on { set | flag } else { set });
+    let mut set = 0;
+    for (is_on, flag) in flags {
+        if is_on {
+            set |= flag;
+        }
+    }
     if set != 0 {
         changes.push(MountAttributes {
             set,

@@ -69,19 +69,18 @@ impl NamespacePlan {
                 Namespace::Container(id) => plan.joins.push((flag, JoinSource::Container(id.clone()))),
             }
         }
-        // The container's root could not mount the /proc, /dev/mqueue or /sys of these.
+        // The root of a user namespace could not mount /proc, /dev/mqueue or /sys for the host's namespaces of these kinds.
         let needed = [libc::CLONE_NEWPID, libc::CLONE_NEWIPC, libc::CLONE_NEWNET];
-        match needed
-            .into_iter()
-            .find(|flag| plan.user.is_some() && plan.entered() & flag == 0)
+        if plan.user.is_some()
+            && let Some(shared) = needed.into_iter().find(|flag| plan.entered() & flag == 0)
         {
-            Some(flag) => Err(Failure::invalid(
-                format!("namespaces.{}", namespace_name(flag)),
+            return Err(Failure::invalid(
+                format!("namespaces.{}", namespace_name(shared)),
                 "host",
                 "a container in a user namespace cannot share it; use --userns=host",
-            )),
-            None => Ok(plan),
+            ));
         }
+        Ok(plan)
     }
 
     /// Returns the namespaces that are new or joined, except for the user namespace.
@@ -97,10 +96,10 @@ impl NamespacePlan {
 
     /// Returns the PID namespace to clone the child in.
     pub(crate) fn clone_in(&self) -> Option<&JoinSource> {
-        let found = self
-            .joins
-            .iter()
-            .find(|(flag, _)| *flag == libc::CLONE_NEWPID && self.user.is_none());
+        if self.user.is_some() {
+            return None;
+        }
+        let found = self.joins.iter().find(|(flag, _)| *flag == libc::CLONE_NEWPID);
         found.map(|(_, source)| source)
     }
 
@@ -179,9 +178,10 @@ impl fmt::Display for NamespacePlan {
         for (_, name) in NAMES.iter().filter(|(flag, _)| self.new & flag != 0) {
             writeln!(f, "namespace {name} new")?;
         }
-        self.joins
-            .iter()
-            .try_for_each(|(flag, source)| writeln!(f, "namespace {} {source:?}", namespace_name(*flag)))
+        for (flag, source) in &self.joins {
+            writeln!(f, "namespace {} {source:?}", namespace_name(*flag))?;
+        }
+        Ok(())
     }
 }
 

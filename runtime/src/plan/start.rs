@@ -78,8 +78,10 @@ impl StartPlan {
         let namespaces = NamespacePlan::of(&spec.namespaces)?;
         let mut sysctls = Vec::new();
         for (name, value) in &spec.sysctls {
-            let own = namespaces.new | namespaces.entered() & libc::CLONE_NEWNET;
-            sysctls.push((check_sysctl(name, value, own)?.0, value.clone()));
+            // Of the joined namespaces, only a network namespace may be configured.
+            let configurable = namespaces.new | (namespaces.entered() & libc::CLONE_NEWNET);
+            let (path, _) = check_sysctl(name, value, configurable)?;
+            sysctls.push((path, value.clone()));
         }
         let masked = spec
             .masked_paths
@@ -133,7 +135,9 @@ impl StartPlan {
 
 fn check_rootfs(rootfs: &RootFs) -> Result<RootFs, Failure> {
     match &rootfs.layers {
-        Layers::Directory(path) => drop(require_absolute("rootfs.layers.directory", path)?),
+        Layers::Directory(path) => {
+            require_absolute("rootfs.layers.directory", path)?;
+        }
         Layers::Overlay { lower, upper, work } => {
             check_layers("rootfs.layers.overlay.lower", lower)?;
             require_absolute("rootfs.layers.overlay.upper", upper)?;

@@ -32,7 +32,9 @@ pub(super) fn rule_applies(rule: &Rule, target: &FilterTarget) -> bool {
 }
 
 fn includes(conditions: &Conditions, target: &FilterTarget) -> bool {
-    (conditions.arches.is_empty() || conditions.arches.iter().any(|arch| arch == target.arch.go_name()))
+    let includes_arch =
+        conditions.arches.is_empty() || conditions.arches.iter().any(|arch| arch == target.arch.go_name());
+    includes_arch
         && conditions.caps.iter().all(|name| has_capability(name, target))
         && conditions
             .min_kernel

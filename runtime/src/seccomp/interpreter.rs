@@ -2,6 +2,16 @@
 
 use crate::sys::Instruction;
 
+// The opcodes are repeated here, so that a wrong one in the compiler fails the tests.
+const LOAD_WORD: u16 = 0x20;
+const LOAD_IMMEDIATE: u16 = 0x00;
+const AND: u16 = 0x54;
+const JUMP: u16 = 0x05;
+const JUMP_EQUAL: u16 = 0x15;
+const JUMP_GREATER: u16 = 0x25;
+const JUMP_GREATER_OR_EQUAL: u16 = 0x35;
+const RETURN: u16 = 0x06;
+
 /// The system call that a filter is evaluated on.
 pub(super) struct Call {
     pub(super) arch: u32,
@@ -25,25 +35,25 @@ pub(super) fn evaluate(program: &[Instruction], call: &Call) -> u32 {
         at += 1;
         let branch = |yes: bool| at + usize::from(if yes { jt } else { jf });
         at = match code {
-            0x20 => {
+            LOAD_WORD => {
                 let offset = k as usize;
                 assert_eq!(offset % 4, 0, "unaligned load");
                 value = u32::from_le_bytes(data[offset..offset + 4].try_into().unwrap());
                 at
             }
-            0x00 => {
+            LOAD_IMMEDIATE => {
                 value = k;
                 at
             }
-            0x54 => {
+            AND => {
                 value &= k;
                 at
             }
-            0x05 => at + k as usize,
-            0x15 => branch(value == k),
-            0x25 => branch(value > k),
-            0x35 => branch(value >= k),
-            0x06 => return k,
+            JUMP => at + k as usize,
+            JUMP_EQUAL => branch(value == k),
+            JUMP_GREATER => branch(value > k),
+            JUMP_GREATER_OR_EQUAL => branch(value >= k),
+            RETURN => return k,
             other => panic!("unknown instruction {other:#x}"),
         };
     }

@@ -32,7 +32,10 @@ pub fn directory_size(directory: &Path) -> io::Result<u64> {
             }
             if found.is_dir() {
                 directories.push(entry.path());
-            } else if found.nlink() == 1 || seen.insert(found.ino()) {
+                continue;
+            }
+            let is_first_link = found.nlink() == 1 || seen.insert(found.ino());
+            if is_first_link {
                 bytes += found.len();
             }
         }

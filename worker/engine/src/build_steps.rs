@@ -37,6 +37,7 @@ use crate::stored::StoredSpec;
 use crate::threads::Threads;
 use crate::{ContainerDefaults, ContainerError, ContainerSpec, OutputStream, Sandbox};
 
+/// One `RUN` instruction, ready to run.
 #[derive(Debug)]
 pub struct BuildStep {
     /// The complete command and environment, the limits and the in-memory files. There is no image to fall back to.
@@ -52,6 +53,13 @@ pub struct StepNetwork {
     id: String,
     /// `None` for the host's network.
     sandbox: Option<Sandbox>,
+}
+
+/// What a step is doing after one of its output streams has ended.
+enum StepState {
+    /// The step still runs, and this is a new attachment to it.
+    Running(Attachment),
+    Exited(ExitStatus),
 }
 
 /// Runs the steps of all builds.
@@ -142,10 +150,8 @@ impl BuildSteps {
             }
         };
         let exit = run.await;
-        self.threads
-            .run(self, move |this| this.remove_step(&id))
-            .await
-            .and(exit)
+        self.threads.run(self, move |this| this.remove_step(&id)).await?;
+        exit
     }
 
     /// Forwards one stream until the step exits.
@@ -170,9 +176,9 @@ impl BuildSteps {
             }
             let step_id = id.to_owned();
             source = match self.threads.run(self, move |this| this.follow_step(&step_id)).await? {
-                Err(exit) => return Ok(exit),
-                Ok(attachment) if stream == OutputStream::Stdout => Some(attachment.stdout),
-                Ok(attachment) => attachment.stderr,
+                StepState::Exited(exit) => return Ok(exit),
+                StepState::Running(attachment) if stream == OutputStream::Stdout => Some(attachment.stdout),
+                StepState::Running(attachment) => attachment.stderr,
             };
             let _unheard = output.send((stream, Bytes::from_static(OUTPUT_DROPPED))).await;
         }
@@ -185,7 +191,10 @@ impl BuildSteps {
             .filter_map(|entry| entry.file_name().into_string().ok())
             .collect();
         ids.extend(live.extract_if(|id, _| id.starts_with(PREFIX)).map(|(id, _)| id));
-        ids.iter().try_for_each(|id| self.remove_step(id))
+        for id in &ids {
+            self.remove_step(id)?;
+        }
+        Ok(())
     }
 
     fn start_step(
@@ -240,20 +249,15 @@ impl BuildSteps {
     }
 
     /// Attaches to a step that is still running, or else returns how it exited.
-    fn follow_step(&self, id: &str) -> Result<Result<Attachment, ExitStatus>, ContainerError> {
+    fn follow_step(&self, id: &str) -> Result<StepState, ContainerError> {
         let id = runtime_id(id)?;
         let refusal = match self.keeper.attach(&id, false) {
             Err(error @ KeeperError::Rejected(Failure::WrongStatus { .. })) => error,
-            attachment => return Ok(Ok(attachment?)),
+            attachment => return Ok(StepState::Running(attachment?)),
         };
-        match self
-            .keeper
-            .list()?
-            .into_iter()
-            .find(|state| state.id == id)
-            .map(|state| state.status)
-        {
-            Some(ContainerStatus::Exited(exit)) => Ok(Err(exit)),
+        let listed = self.keeper.list()?.into_iter().find(|state| state.id == id);
+        match listed.map(|state| state.status) {
+            Some(ContainerStatus::Exited(exit)) => Ok(StepState::Exited(exit)),
             _ => Err(refusal.into()),
         }
     }

@@ -83,16 +83,16 @@ impl Check {
             "CMD-SHELL" => [&shell[..], args].concat(),
             _ => return None,
         };
-        let or = |nanos: i64, default: Duration| match u64::try_from(nanos) {
+        let or_default = |nanos: i64, default: Duration| match u64::try_from(nanos) {
             Ok(0) | Err(_) => default,
             Ok(nanos) => Duration::from_nanos(nanos),
         };
         Some(Self {
             args,
-            interval: or(requested.interval, DEFAULT_INTERVAL),
-            timeout: or(requested.timeout, DEFAULT_INTERVAL),
-            start_period: or(requested.start_period, Duration::ZERO),
-            start_interval: or(requested.start_interval, DEFAULT_START_INTERVAL),
+            interval: or_default(requested.interval, DEFAULT_INTERVAL),
+            timeout: or_default(requested.timeout, DEFAULT_INTERVAL),
+            start_period: or_default(requested.start_period, Duration::ZERO),
+            start_interval: or_default(requested.start_interval, DEFAULT_START_INTERVAL),
             retries: u32::try_from(requested.retries)
                 .ok()
                 .filter(|retries| *retries > 0)
@@ -201,15 +201,15 @@ impl Monitor {
             let freezes = checks.containers.freezes(&self.record.id);
             let result = self.probe(&checks.execs).await;
             if result.exit_code != 0 {
-                // A pause in progress makes the check fail before it is recorded.
+                // A pause that is in progress fails the check before the pause is recorded, so wait for it.
                 drop(checks.containers.lock(&self.record.id).await);
             }
             if self.state.borrow().is_finished() {
                 return;
             }
             // A snapshot's freeze can make a check time out. If that excused every failure, frequent snapshots would hide a hang.
-            was_excused =
-                !was_excused && result.exit_code != 0 && checks.containers.freezes(&self.record.id) != freezes;
+            let failed_during_freeze = result.exit_code != 0 && checks.containers.freezes(&self.record.id) != freezes;
+            was_excused = failed_during_freeze && !was_excused;
             if is_paused() || was_excused {
                 continue;
             }
@@ -253,12 +253,13 @@ impl Monitor {
             HealthStatus::None | HealthStatus::Starting => return,
         };
         let marker = checks.containers.dir(&self.record.id).file(HEALTHY_MARKER);
-        let marked = match self.health.status {
-            HealthStatus::Healthy => File::create(&marker).map(|_file| ()),
-            _ => fs::remove_file(&marker).or_else(|error| match error.kind() {
-                std::io::ErrorKind::NotFound => Ok(()),
-                _ => Err(error),
-            }),
+        let marked = if self.health.status == HealthStatus::Healthy {
+            File::create(&marker).map(drop)
+        } else {
+            match fs::remove_file(&marker) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+                outcome => outcome,
+            }
         };
         if let Err(error) = marked {
             tracing::warn!(container = %self.record.id, %error, "failed to save the health status");
@@ -285,10 +286,11 @@ impl Monitor {
 impl Health {
     /// One success makes the container healthy. Failures during the start period do not count until then.
     fn record(&mut self, result: HealthResult, retries: u32, in_start_period: bool) {
+        let is_starting_up = in_start_period && self.status == HealthStatus::Starting;
         if result.exit_code == 0 {
             self.failing_streak = 0;
             self.status = HealthStatus::Healthy;
-        } else if !(in_start_period && self.status == HealthStatus::Starting) {
+        } else if !is_starting_up {
             self.failing_streak = self.failing_streak.saturating_add(1);
             if self.failing_streak >= retries {
                 self.status = HealthStatus::Unhealthy;
@@ -355,11 +357,13 @@ pub(crate) async fn run_command(
         tokio::join!(read_prefix(stdout, &mut output), read_prefix(stderr, &mut errors));
         streams.finished.await
     };
-    let completed = tokio::time::timeout(timeout, completion)
-        .await
-        .ok()
-        .transpose()?
-        .is_some();
+    let completed = match tokio::time::timeout(timeout, completion).await {
+        Ok(finished) => {
+            finished?;
+            true
+        }
+        Err(_elapsed) => false,
+    };
     let output = String::from_utf8_lossy(&[output, errors].concat()).into_owned();
     if completed {
         return Ok((execs.inspect(id)?.exit_code.unwrap_or(-1), output));

@@ -30,7 +30,8 @@ impl HostCpu {
                         .take(8)
                         .map(|word| word.parse::<u64>().unwrap_or(0) * NANOS_PER_TICK);
                     cpu.total = times.clone().sum();
-                    cpu.busy = cpu.total - times.skip(3).take(2).sum::<u64>();
+                    let idle_and_iowait: u64 = times.skip(3).take(2).sum();
+                    cpu.busy = cpu.total - idle_and_iowait;
                 }
                 Some(word) if word.starts_with("cpu") => cpu.online_cpus += 1,
                 _ => {}
@@ -98,27 +99,27 @@ pub(crate) fn interfaces(
     is_wanted: impl Fn(&str) -> bool,
 ) -> impl Iterator<Item = (&str, InterfaceCounters)> {
     text.lines().filter_map(move |line| {
-        let (name, numbers) = line
-            .trim_ascii_start()
-            .split_once(':')
-            .filter(|(name, _)| is_wanted(name))?;
+        let (name, numbers) = line.trim_ascii_start().split_once(':')?;
+        if !is_wanted(name) {
+            return None;
+        }
         let mut numbers = numbers.split_ascii_whitespace();
-        let mut traffic = |skipped: usize| {
-            let mut next = |skipped: usize| numbers.nth(skipped)?.parse().ok();
-            Some(TrafficCounters {
-                bytes: next(skipped)?,
-                packets: next(0)?,
-                errors: next(0)?,
-                dropped: next(0)?,
-            })
-        };
-        Some((
-            name,
-            InterfaceCounters {
-                received: traffic(0)?,
-                sent: traffic(4)?,
-            },
-        ))
+        let received = next_traffic(&mut numbers)?;
+        // Skip the other four receive counters.
+        numbers.nth(3)?;
+        let sent = next_traffic(&mut numbers)?;
+        Some((name, InterfaceCounters { received, sent }))
+    })
+}
+
+/// Parses the next four counters.
+fn next_traffic<'a>(numbers: &mut impl Iterator<Item = &'a str>) -> Option<TrafficCounters> {
+    let mut next = || numbers.next()?.parse().ok();
+    Some(TrafficCounters {
+        bytes: next()?,
+        packets: next()?,
+        errors: next()?,
+        dropped: next()?,
     })
 }
 

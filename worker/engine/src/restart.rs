@@ -74,6 +74,7 @@ impl Supervisor {
         // Releases the overlay addresses of all other containers.
         restarter.networks.finish_restore(&active);
         while let Some(id) = exits.recv().await {
+            // Free the handlers that have finished.
             while handlers.try_join_next().is_some() {}
             let restarter = restarter.clone();
             handlers.spawn(boxed(async move {
@@ -127,8 +128,9 @@ impl Restarter {
             if view.state.has_process() && spec.has_endpoint() {
                 live.push((id, spec.name.clone(), endpoints(&spec)));
             } else if let RunState::Exited(exit) = view.state {
-                // Its first start failed, so no restart policy applies to it yet.
-                if view.record.owner == (Owner::User { prepared: false }) && !self.containers.may_run(&id) {
+                // No restart policy applies to a container whose first start has failed.
+                let was_never_prepared = view.record.owner == Owner::User { prepared: false };
+                if was_never_prepared && !self.containers.may_run(&id) {
                     continue;
                 }
                 if spec.restart_policy == RestartPolicy::Always {

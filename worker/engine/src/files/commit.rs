@@ -57,11 +57,12 @@ impl Files {
         let id = record.id.as_str();
         let parent = images.inspect(&record.image_id)?.id.clone();
         let layer = self.commit_layer(id, &base);
-        let chain = if pause {
+        let committed = if pause {
             self.freezer.while_paused(id, layer).await?
         } else {
             layer.await
-        }?;
+        };
+        let chain = committed?;
         config.created = Some(timestamp_now());
         config.history.push(HistoryEntry {
             created: config.created.clone(),

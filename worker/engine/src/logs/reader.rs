@@ -36,6 +36,7 @@ pub struct LogQuery {
     pub grep: Option<LogPattern>,
 }
 
+/// Returns whether the container has a terminal, and the lines of its log.
 pub(crate) async fn read_log(
     containers: &Containers,
     name: &str,
@@ -53,12 +54,8 @@ pub async fn read_log_file(
     path: PathBuf,
     query: LogQuery,
 ) -> Result<BoxStream<'static, Result<LogRecord, ContainerError>>, ContainerError> {
-    open_lines(
-        path,
-        LogQuery { follow: false, ..query },
-        watch::channel(RunState::Lost).1,
-    )
-    .await
+    let (_, finished) = watch::channel(RunState::Lost);
+    open_lines(path, LogQuery { follow: false, ..query }, finished).await
 }
 
 /// Returns at once. A search runs while the stream is polled.
@@ -199,7 +196,10 @@ impl LogReader {
                 return None;
             }
             let item = match reader.next().await {
-                Ok(None) if std::mem::take(&mut reader.has_gap) => Err(ContainerError::Failed(GAP.to_owned())),
+                Ok(None) if reader.has_gap => {
+                    reader.has_gap = false;
+                    Err(ContainerError::Failed(GAP.to_owned()))
+                }
                 Ok(None) => return None,
                 Ok(Some(record)) => Ok(record),
                 Err(error) => {
@@ -244,11 +244,11 @@ impl LogReader {
     }
 
     fn wants(&self, record: &LogRecord) -> bool {
-        let stream = match record.stream {
+        let wants_stream = match record.stream {
             OutputStream::Stdout => self.query.stdout,
             OutputStream::Stderr => self.query.stderr,
         };
-        stream && self.query.since.is_none_or(|since| record.time >= since)
+        wants_stream && self.query.since.is_none_or(|since| record.time >= since)
     }
 
     /// Consumes entries from the buffer until one ends a line.
@@ -295,10 +295,8 @@ impl LogReader {
             // Nothing is written to a file after its rotation, but its remainder must be read first.
             return Ok(self.files.len() > before);
         }
-        self.has_gap = self
-            .files
-            .pop_front()
-            .is_some_and(|read| read.has_gap_before(self.files.front()));
+        let finished = self.files.pop_front();
+        self.has_gap = finished.is_some_and(|file| file.has_gap_before(self.files.front()));
         // An incomplete entry does not continue in the next file.
         self.buffer.clear();
         self.taken = 0;

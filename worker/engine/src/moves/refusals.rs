@@ -99,9 +99,10 @@ impl MoveChecks {
             let layer = self.containers.dir(&container).file(WRITABLE_LAYER);
             check_unmounted(&layer).map_err(|error| refusal(format!("cannot copy the writable layer: {error}")))?;
         }
-        Ok(manifest
-            .copied_volumes()
-            .try_for_each(|name| self.volumes.check_no_mounts(name))?)
+        for name in manifest.copied_volumes() {
+            self.volumes.check_no_mounts(name)?;
+        }
+        Ok(())
     }
 
     /// Replaces the source's local networks by those of this host that have the same names.
@@ -125,10 +126,9 @@ impl MoveChecks {
 
     /// Validates a localized manifest like a create request, as far as that is possible without the image.
     pub(super) fn check_host(&self, manifest: &MoveManifest) -> Result<(), ContainerError> {
-        manifest
-            .volumes
-            .iter()
-            .try_for_each(|volume| self.volumes.check_arrival(volume))?;
+        for volume in &manifest.volumes {
+            self.volumes.check_arrival(volume)?;
+        }
         let Some(ContainerDescription { spec, networks, .. }) = &manifest.container else {
             return Ok(());
         };
@@ -151,11 +151,10 @@ impl MoveChecks {
         let mounts = requested_mounts(spec);
         // Unlike a create request, a move never creates a bind source: the container expects its files there.
         for mount in &mounts {
-            match &mount.kind {
-                MountKind::Bind { source, .. } if !Path::new(source).exists() => {
-                    return Err(ContainerError::BindSourceMissing(source.into()));
-                }
-                _ => {}
+            if let MountKind::Bind { source, .. } = &mount.kind
+                && !Path::new(source).exists()
+            {
+                return Err(ContainerError::BindSourceMissing(source.into()));
             }
         }
         check(&mounts, spec)?;
@@ -171,14 +170,14 @@ impl MoveChecks {
             .into_iter()
             .flatten()
         {
-            let has_it = |member: &LocalMember| {
+            let has_address = |member: &LocalMember| {
                 member
                     .ipv6
                     .iter()
                     .chain([&member.address])
                     .any(|own| own.address == address)
             };
-            if network.members.values().any(has_it) {
+            if network.members.values().any(has_address) {
                 return Err(refusal(format!(
                     "Address already in use: {address} on network {}",
                     network.record.spec.name

@@ -59,8 +59,11 @@ pub(super) fn device_names(request: &DeviceRequest, known: &[&str]) -> Result<Ve
     }
     let is_selected = |vendor: &&Vendor| {
         let has_all = |wanted: &Vec<String>| wanted.iter().all(|name| vendor.capabilities.contains(&name.as_str()));
-        vendor.drivers.contains(&request.driver.as_str())
-            || (request.driver.is_empty() && request.capabilities.iter().any(has_all))
+        if request.driver.is_empty() {
+            request.capabilities.iter().any(has_all)
+        } else {
+            vendor.drivers.contains(&request.driver.as_str())
+        }
     };
     let of_kind = |kind: &str| -> Vec<String> {
         let is_of_kind = |name: &&&str| name.split_once('=').is_some_and(|(found, _)| found == kind);
@@ -86,6 +89,7 @@ pub(super) fn device_names(request: &DeviceRequest, known: &[&str]) -> Result<Ve
         Ok(count) => (0..count.min(gpus.len() + 1))
             .map(|index| qualify(&index.to_string()))
             .collect(),
+        // A negative count asks for all GPUs.
         Err(_) if gpus.contains(&qualify("all")) => vec![qualify("all")],
         Err(_) => gpus,
     })

@@ -26,10 +26,8 @@ pub(crate) fn plan_log(
         max_files: config.files,
         attributes: attributes(&config, record),
     });
-    let (path, attributes) = spec
-        .clone()
-        .map(|spec| (Some(spec.path), spec.attributes))
-        .unwrap_or_default();
+    let path = spec.as_ref().map(|spec| spec.path.clone());
+    let attributes = spec.as_ref().map(|spec| spec.attributes.clone()).unwrap_or_default();
     Ok((
         LogSettings {
             driver: driver.name,
