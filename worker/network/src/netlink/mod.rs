@@ -19,6 +19,7 @@ mod reaper;
 mod reconnect;
 mod route;
 mod sock_diag;
+mod syscalls;
 mod tun;
 mod xfrm;
 

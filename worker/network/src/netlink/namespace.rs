@@ -13,8 +13,8 @@ use std::thread::Thread;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
-use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
 
+use super::syscalls::detached_procfs;
 use super::{Channel, RouteChannel};
 use crate::config::NamespaceSource;
 use crate::limits::{NAMESPACES_PER_PROCFS, SPARE_REFILL_DELAY};
@@ -196,17 +196,6 @@ fn fill(sender: &SyncSender<io::Result<Namespace>>, source: Option<&NamespaceSou
         }
         std::thread::park_timeout(SPARE_REFILL_DELAY);
     }
-}
-
-/// Mounts a new instance of procfs, which disappears with its descriptor.
-fn detached_procfs() -> io::Result<OwnedFd> {
-    let context = fsopen("proc", FsOpenFlags::FSOPEN_CLOEXEC)?;
-    fsconfig_create(&context)?;
-    Ok(fsmount(
-        &context,
-        FsMountFlags::FSMOUNT_CLOEXEC,
-        MountAttrFlags::empty(),
-    )?)
 }
 
 /// Runs `work` on a temporary thread, which may switch namespaces.

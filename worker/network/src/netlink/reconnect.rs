@@ -7,11 +7,13 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::net::{connect, getpeername};
-use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+use nix::sys::socket::{SockaddrStorage, connect, getpeername};
+
+use super::syscalls::duplicate_from_process;
 
 /// Reconnects the sockets with these inodes in a namespace. Returns the inodes of those that no longer point to a
 /// removed address.
@@ -27,21 +29,25 @@ pub(super) fn reconnect(
     };
     let processes = fs::read_dir("/proc")?.flatten().map(|entry| entry.path());
     let (within, others): (Vec<PathBuf>, Vec<PathBuf>) = processes.partition(is_within);
-    let (mut remaining, mut reconnected) = (inodes.clone(), BTreeSet::new());
+    let mut remaining = inodes.clone();
+    let mut reconnected = BTreeSet::new();
     // A process may hold sockets from a namespace that it has since left.
     for process in within.into_iter().chain(others) {
         if remaining.is_empty() {
             break;
         }
-        let Some(pid) = number_of(&process).and_then(Pid::from_raw) else {
+        let Some(pid) = number_of(&process) else {
             continue;
         };
         for file in fs::read_dir(process.join("fd")).into_iter().flatten().flatten() {
-            let Some(inode) = socket_at(&file.path()).filter(|inode| remaining.remove(inode)) else {
+            let path = file.path();
+            let Some(inode) = socket_at(&path) else { continue };
+            let is_wanted = remaining.remove(&inode);
+            if !is_wanted {
                 continue;
-            };
-            let number = number_of(&file.path());
-            if number.is_some_and(|number| connect_again(pid, number, gone).is_ok_and(|done| done)) {
+            }
+            let Some(number) = number_of(&path) else { continue };
+            if connect_again(pid, number, gone).is_ok() {
                 reconnected.insert(inode);
             }
         }
@@ -65,16 +71,20 @@ fn socket_at(path: &Path) -> Option<u32> {
         .ok()
 }
 
-fn connect_again(pid: Pid, number: i32, gone: &BTreeSet<IpAddr>) -> io::Result<bool> {
-    let process = pidfd_open(pid, PidfdFlags::empty())?;
-    let socket = pidfd_getfd(process, number, PidfdGetfdFlags::empty())?;
-    let Some(target) = getpeername(&socket)?.and_then(|peer| SocketAddr::try_from(peer).ok()) else {
-        return Ok(false);
+/// Connects a process's socket to the address that the process asked for, which is what `getpeername` reports.
+fn connect_again(pid: i32, number: i32, gone: &BTreeSet<IpAddr>) -> io::Result<()> {
+    let socket = duplicate_from_process(pid, number)?;
+    let peer: SockaddrStorage = getpeername(socket.as_raw_fd())?;
+    let target = if let Some(ipv4) = peer.as_sockaddr_in() {
+        SocketAddr::from(*ipv4)
+    } else if let Some(ipv6) = peer.as_sockaddr_in6() {
+        SocketAddr::from(*ipv6)
+    } else {
+        return Err(io::ErrorKind::Unsupported.into());
     };
     if gone.contains(&target.ip().to_canonical()) {
         // The program connected directly to this task rather than to a virtual IP.
-        return Ok(false);
+        return Err(io::ErrorKind::HostUnreachable.into());
     }
-    connect(&socket, &target)?;
-    Ok(true)
+    Ok(connect(socket.as_raw_fd(), &peer)?)
 }

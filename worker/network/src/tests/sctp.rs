@@ -4,7 +4,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::net::{AddressFamily, SocketType, ipproto, socket};
+use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 
 use super::fabric::within;
 use super::vip::{VIP, VipFixture, overlay, request, task};
@@ -18,7 +18,13 @@ const TAG: u32 = 7;
 /// Opens a raw SCTP socket, wrapped in a `UdpSocket` because the system calls are the same.
 fn raw_socket(namespace: &Path) -> UdpSocket {
     let raw = within(namespace, || {
-        socket(AddressFamily::INET, SocketType::RAW, Some(ipproto::SCTP)).unwrap()
+        socket(
+            AddressFamily::Inet,
+            SockType::Raw,
+            SockFlag::empty(),
+            SockProtocol::Sctp,
+        )
+        .unwrap()
     });
     let raw = UdpSocket::from(raw);
     raw.set_read_timeout(Some(Duration::from_millis(200))).unwrap();

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::libc;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 use shoal_proto::model::Cidr;
 
 use super::dnat_dump::{address_in, protocol_of};
@@ -53,22 +53,24 @@ struct Layout {
 impl Layout {
     fn fetch(&self) -> io::Result<LegacyFilter> {
         let (family, level) = self.socket;
-        let socket = socket_with(family, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
-        let info = query(&socket, (level, GET_INFO), 0, INFO_BYTES)?;
+        let socket = socket(family, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
+        let info = query(&socket, level, GET_INFO, 0, INFO_BYTES)?;
         let number = |at| array(&info, at).map_or(0, u32::from_ne_bytes);
         let size = number(INFO_BYTES - 4);
-        let entries = query(&socket, (level, GET_ENTRIES), size, ENTRIES_AT + size as usize)?;
+        let entries = query(&socket, level, GET_ENTRIES, size, ENTRIES_AT + size as usize)?;
         let hooks = HOOKS_AT.map(|at| number(at) as usize);
         self.filter(&entries[ENTRIES_AT..], hooks)
             .ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
+    /// Parses the entries. `hooks` has the offsets of the INPUT, FORWARD and OUTPUT chains.
     fn filter(&self, entries: &[u8], hooks @ [input, forward, _]: [usize; 3]) -> Option<LegacyFilter> {
         let mut table = FoundTable {
             input: vec![input.to_string()],
             ..FoundTable::default()
         };
-        let (mut at, mut chain) = (0, 0);
+        let mut at = 0;
+        let mut chain = 0;
         while at < entries.len() {
             let length = short(entries, at + self.offsets_at + 2)?;
             let entry = entries.get(at..at + length)?;
@@ -126,11 +128,14 @@ impl Layout {
         conditions.unsupported = inverted & !(NOT_LINK | NOT_SOURCE) != 0;
         let (addresses, rest) = head.split_at_checked(4 * self.address_bytes)?;
         let parts: Vec<&[u8]> = addresses.chunks(self.address_bytes).collect();
-        match subnet(address_in(parts[0])?, parts[2]) {
+        let [source, destination, source_mask, destination_mask] = parts[..] else {
+            return None;
+        };
+        match subnet(address_in(source)?, source_mask) {
             Some(source) if inverted & NOT_SOURCE != 0 => conditions.path.not_sources.push(source),
             source => conditions.path.sources = source.map(|source| vec![source]),
         }
-        conditions.path.destination = subnet(address_in(parts[1])?, parts[3]);
+        conditions.path.destination = subnet(address_in(destination)?, destination_mask);
         match text(rest.get(..libc::IFNAMSIZ)?) {
             "" => {}
             link if link.ends_with('+') => conditions.interface_set = true,
@@ -138,11 +143,13 @@ impl Layout {
             link => conditions.path.link = Some(link.to_owned()),
         }
         let protocol = u8::try_from(short(rest, 4 * libc::IFNAMSIZ)?).ok()?;
-        conditions.protocols = (protocol != 0).then(|| protocol_of(protocol).into_iter().collect());
+        if protocol != 0 {
+            conditions.protocols = Some(protocol_of(protocol).into_iter().collect());
+        }
         let mut matches = head.get(self.matches_at..)?;
         while !matches.is_empty() {
-            let (one, rest) = matches.split_at_checked(short(matches, 0)?)?;
-            match parse_match(text(one.get(2..DATA_AT)?), &one[DATA_AT..]) {
+            let (entry, rest) = matches.split_at_checked(short(matches, 0)?)?;
+            match parse_match(text(entry.get(2..DATA_AT)?), &entry[DATA_AT..]) {
                 Some(Matched::Always) => {}
                 Some(Matched::Never) => conditions.never = true,
                 Some(Matched::Ports(ports)) if conditions.ports.is_none() => conditions.ports = Some(ports),
@@ -156,12 +163,7 @@ impl Layout {
 
 /// Calls `getsockopt`. Both requests start with the table name and a size, and the kernel writes the reply into the
 /// same buffer.
-fn query(
-    socket: &OwnedFd,
-    (level, option): (libc::c_int, libc::c_int),
-    size: u32,
-    bytes: usize,
-) -> io::Result<Vec<u8>> {
+fn query(socket: &OwnedFd, level: libc::c_int, option: libc::c_int, size: u32, bytes: usize) -> io::Result<Vec<u8>> {
     let mut buffer = vec![0; bytes];
     buffer[..TABLE.len()].copy_from_slice(TABLE.as_bytes());
     buffer[DATA_AT..DATA_AT + 4].copy_from_slice(&size.to_ne_bytes());
@@ -224,7 +226,7 @@ const LAYOUTS: [Layout; 2] = [
     Layout {
         family: IpFamily::V4,
         module: "ip_tables",
-        socket: (AddressFamily::INET, libc::SOL_IP),
+        socket: (AddressFamily::Inet, libc::SOL_IP),
         address_bytes: 4,
         flags_at: 82,
         goto_flag: 2,
@@ -234,7 +236,7 @@ const LAYOUTS: [Layout; 2] = [
     Layout {
         family: IpFamily::V6,
         module: "ip6_tables",
-        socket: (AddressFamily::INET6, libc::SOL_IPV6),
+        socket: (AddressFamily::Inet6, libc::SOL_IPV6),
         address_bytes: 16,
         flags_at: 131,
         goto_flag: 4,
