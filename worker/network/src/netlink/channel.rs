@@ -31,7 +31,7 @@ pub(crate) struct Channel {
 
 /// A message and the errors to ignore for it.
 #[derive(Debug)]
-pub(crate) struct Request<M> {
+pub(crate) struct NetlinkRequest<M> {
     pub(crate) message: M,
     /// Netlink flags besides REQUEST and ACK.
     pub(crate) flags: u16,
@@ -90,14 +90,14 @@ impl Channel {
 
     /// Sends requests in batches and waits for the kernel to process them. The kernel still attempts the requests that
     /// follow a rejected one in the same datagram.
-    pub(crate) fn perform<M>(&mut self, requests: Vec<Request<M>>) -> Result<(), Rejection>
+    pub(crate) fn perform<M>(&mut self, requests: Vec<NetlinkRequest<M>>) -> Result<(), Rejection>
     where
         M: NetlinkSerializable + NetlinkDeserializable,
     {
         let mut done = 0;
         let mut requests = requests.into_iter().peekable();
         while requests.peek().is_some() {
-            let datagram: Vec<Request<M>> = requests.by_ref().take(REQUESTS_PER_DATAGRAM).collect();
+            let datagram: Vec<NetlinkRequest<M>> = requests.by_ref().take(REQUESTS_PER_DATAGRAM).collect();
             let count = datagram.len();
             self.perform_datagram(datagram, done)?;
             done += count;
@@ -105,7 +105,8 @@ impl Channel {
         Ok(())
     }
 
-    fn perform_datagram<M>(&mut self, requests: Vec<Request<M>>, done: usize) -> Result<(), Rejection>
+    /// `done` is the number of requests in earlier datagrams.
+    fn perform_datagram<M>(&mut self, requests: Vec<NetlinkRequest<M>>, done: usize) -> Result<(), Rejection>
     where
         M: NetlinkSerializable + NetlinkDeserializable,
     {
@@ -114,21 +115,24 @@ impl Channel {
         let tolerated: Vec<&[i32]> = requests.iter().map(|request| request.tolerated).collect();
         let mut buffer = Vec::new();
         for (position, request) in requests.into_iter().enumerate() {
-            let last = if position + 1 == count { NLM_F_ACK } else { 0 };
+            let ack = if position + 1 == count { NLM_F_ACK } else { 0 };
             self.append(
                 &mut buffer,
                 NetlinkPayload::InnerMessage(request.message),
-                request.flags | last,
+                request.flags | ack,
             );
         }
         self.socket.send(&buffer, 0)?;
         let mut rejection = None;
         self.read_acks(first, |position, error| {
-            if let Some(error) = error
-                && rejection.is_none()
-                && !error
+            let is_tolerated = |error: &io::Error| {
+                error
                     .raw_os_error()
                     .is_some_and(|code| tolerated[position].contains(&code))
+            };
+            if let Some(error) = error
+                && rejection.is_none()
+                && !is_tolerated(&error)
             {
                 rejection = Some(Rejection {
                     position: Some(done + position),
@@ -150,8 +154,8 @@ impl Channel {
         let mut buffer = Vec::new();
         for (position, (message, flags)) in messages.into_iter().enumerate() {
             // The end marker is never acknowledged, so request an ACK for the message before it.
-            let last = if position + 2 == count { NLM_F_ACK } else { 0 };
-            self.append(&mut buffer, NetlinkPayload::InnerMessage(message), flags | last);
+            let ack = if position + 2 == count { NLM_F_ACK } else { 0 };
+            self.append(&mut buffer, NetlinkPayload::InnerMessage(message), flags | ack);
         }
         self.socket.send(&buffer, 0)?;
         let mut rejection = None;

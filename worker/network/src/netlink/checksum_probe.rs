@@ -55,7 +55,8 @@ impl ChecksumSocket {
     pub fn send(&self, to: SocketAddr, payload: &[u8], with_checksum: bool) -> io::Result<()> {
         set_option(
             &self.socket,
-            (libc::SOL_SOCKET, libc::SO_NO_CHECK),
+            libc::SOL_SOCKET,
+            libc::SO_NO_CHECK,
             i32::from(!with_checksum),
         )?;
         self.socket.send_to(payload, to).map(drop)

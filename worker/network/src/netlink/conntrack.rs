@@ -17,18 +17,19 @@ use netlink_packet_netfilter::{
 use nix::libc::{ENOENT, IPPROTO_UDP};
 
 use super::attribute::{bytes, nest};
-use super::channel::{Channel, Request};
+use super::channel::{Channel, NetlinkRequest};
 
 /// Deletes all entries that were DNATed to one of these addresses. Returns how many there were.
 pub(super) fn flush_conntrack(channel: &mut Channel, gone: &BTreeSet<IpAddr>) -> io::Result<usize> {
     let mut count = 0;
     // Each dump walks the kernel's entire table for all namespaces, so skip unused families. NAT never changes the
     // family.
-    for (family, in_family) in [
-        (NetfilterProtoFamily::IPv4, IpAddr::is_ipv4 as fn(&IpAddr) -> bool),
-        (NetfilterProtoFamily::IPv6, IpAddr::is_ipv6),
-    ] {
-        if gone.iter().any(in_family) {
+    let families = [
+        (NetfilterProtoFamily::IPv4, gone.iter().any(IpAddr::is_ipv4)),
+        (NetfilterProtoFamily::IPv6, gone.iter().any(IpAddr::is_ipv6)),
+    ];
+    for (family, is_used) in families {
+        if is_used {
             // Since Linux 5.15 the kernel filters out entries without DNAT, which on a forwarding host is nearly all.
             let translated = vec![ConntrackAttribute::CtaStatus(Status::DstNat)];
             let query = message(family, ConntrackMessage::Get(translated));
@@ -45,26 +46,40 @@ pub(super) fn flush_untranslated(
     addresses: &BTreeSet<IpAddr>,
     ports: &BTreeSet<u16>,
 ) -> io::Result<usize> {
-    let is_own = |address: &IPTuple| matches!(address, IPTuple::DestinationAddress(to) if to.is_loopback() || addresses.contains(to));
+    let mut count = 0;
+    for family in [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6] {
+        count += flush_family(channel, udp_query(family), |entry| {
+            untranslated_tuple(entry).filter(|tuple| is_udp_to(tuple, addresses, ports))
+        })?;
+    }
+    Ok(count)
+}
+
+/// Returns an entry's original tuple, unless the entry was DNATed.
+fn untranslated_tuple(attributes: Vec<ConntrackAttribute>) -> Option<Vec<Tuple>> {
+    let mut original = None;
+    for attribute in attributes {
+        match attribute {
+            ConntrackAttribute::CtaStatus(status) if status.contains(Status::DstNat) => return None,
+            ConntrackAttribute::CtaTupleOrig(tuple) => original = Some(tuple),
+            _ => {}
+        }
+    }
+    original
+}
+
+/// Returns whether a flow is UDP to one of `ports`, at a loopback address or one of `addresses`.
+fn is_udp_to(tuple: &[Tuple], addresses: &BTreeSet<IpAddr>, ports: &BTreeSet<u16>) -> bool {
+    let is_own = |end: &IPTuple| match end {
+        IPTuple::DestinationAddress(address) => address.is_loopback() || addresses.contains(address),
+        _ => false,
+    };
     let is_published = |part: &ProtoTuple| matches!(part, ProtoTuple::DestinationPort(port) if ports.contains(port));
-    let is_match = |part: &Tuple| match part {
+    tuple.iter().all(|part| match part {
         Tuple::Ip(ends) => ends.iter().any(is_own),
         Tuple::Proto(parts) => parts.contains(&ProtoTuple::Protocol(Protocol::Udp)) && parts.iter().any(is_published),
         _ => true,
-    };
-    let stale = |entry: Vec<ConntrackAttribute>| {
-        let is_dnat = |attribute: &ConntrackAttribute| matches!(attribute, ConntrackAttribute::CtaStatus(status) if status.contains(Status::DstNat));
-        let translated = entry.iter().any(is_dnat);
-        entry.into_iter().find_map(|attribute| match attribute {
-            ConntrackAttribute::CtaTupleOrig(tuple) if !translated && tuple.iter().all(is_match) => Some(tuple),
-            _ => None,
-        })
-    };
-    let families = [NetfilterProtoFamily::IPv4, NetfilterProtoFamily::IPv6];
-    families
-        .into_iter()
-        .map(|family| flush_family(channel, udp_query(family), stale))
-        .sum()
+    })
 }
 
 /// Returns a query for UDP entries. `ConntrackAttribute` cannot mark the filter as nested, which the kernel requires.
@@ -99,13 +114,13 @@ fn flush_family(
 ) -> io::Result<usize> {
     let family = query.header.family;
     let found = channel.dump(query)?;
-    let requests: Vec<Request<NetfilterMessage>> = found
+    let requests: Vec<NetlinkRequest<NetfilterMessage>> = found
         .into_iter()
         .filter_map(|found| match found.inner {
             NetfilterMessageInner::Conntrack(ConntrackMessage::New(attributes)) => select(attributes),
             _ => None,
         })
-        .map(|tuple| Request {
+        .map(|tuple| NetlinkRequest {
             message: message(
                 family,
                 ConntrackMessage::Delete(vec![ConntrackAttribute::CtaTupleOrig(tuple)]),
@@ -123,16 +138,19 @@ fn flush_family(
 /// Returns an entry's original tuple if it was DNATed to one of these addresses.
 fn original_tuple(attributes: Vec<ConntrackAttribute>, gone: &BTreeSet<IpAddr>) -> Option<Vec<Tuple>> {
     let mut original = None;
-    let (mut translated, mut is_gone) = (false, false);
+    let mut translated = false;
+    let mut is_gone = false;
     for attribute in attributes {
         match attribute {
             ConntrackAttribute::CtaTupleOrig(tuple) => original = Some(tuple),
-            ConntrackAttribute::CtaTupleReply(tuple) => is_gone = source(&tuple).is_some_and(|one| gone.contains(&one)),
+            ConntrackAttribute::CtaTupleReply(tuple) => {
+                is_gone = source(&tuple).is_some_and(|address| gone.contains(&address))
+            }
             ConntrackAttribute::CtaStatus(status) => translated = status.contains(Status::DstNat),
             _ => {}
         }
     }
-    original.filter(|_| translated && is_gone)
+    if translated && is_gone { original } else { None }
 }
 
 fn source(tuple: &[Tuple]) -> Option<IpAddr> {

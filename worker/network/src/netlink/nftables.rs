@@ -13,6 +13,7 @@ use super::channel::{Channel, Rejection};
 use crate::firewall::{ChainHook, Change, Element, ElementValue, Family, Hook, IpFamily, Key, SetKind, Transaction};
 use crate::limits::ELEMENTS_PER_MESSAGE;
 
+mod attributes;
 mod dnat_dump;
 mod dump;
 mod expression;
@@ -22,6 +23,7 @@ mod legacy;
 mod query;
 mod xtables;
 
+use attributes::{chain, data, expr, hook, rule, set, set_elem, set_elem_list, table};
 pub(crate) use dnat_dump::{element_counters, host_ports, published, translations};
 pub(crate) use dump::{chains, find_chain, generation, tables};
 pub(crate) use input_rules::input_rules;
@@ -65,31 +67,36 @@ struct Encoder<'a> {
 
 impl Encoder<'_> {
     fn change(&mut self, change: &Change) {
-        let table = text(1, &self.transaction.table);
+        // The first attribute of every message names the table.
+        let table = text(table::NAME, &self.transaction.table);
         match change {
             Change::Table => self.push(NEW_TABLE, NLM_F_CREATE, vec![table]),
             Change::TableRemoved => self.push(DELETE_TABLE, 0, vec![table]),
             Change::Chain { name, hook } => {
-                let mut attributes = vec![table, text(3, name)];
+                let mut attributes = vec![table, text(chain::NAME, name)];
                 if let Some(hook) = hook {
                     attributes.extend(self.base_chain(hook));
                 }
                 self.push(NEW_CHAIN, NLM_F_CREATE, attributes);
             }
-            Change::ChainEmptied { name } => self.push(DELETE_RULE, 0, vec![table, text(2, name)]),
-            Change::ChainRemoved { name } => self.push(DELETE_CHAIN, 0, vec![table, text(3, name)]),
+            Change::ChainEmptied { name } => self.push(DELETE_RULE, 0, vec![table, text(rule::CHAIN, name)]),
+            Change::ChainRemoved { name } => self.push(DELETE_CHAIN, 0, vec![table, text(chain::NAME, name)]),
             Change::Set { name, kind } => {
-                let mut attributes = vec![table, text(2, name)];
+                let mut attributes = vec![table, text(set::NAME, name)];
                 attributes.extend(set_attributes(*kind));
                 self.sets += 1;
-                attributes.push(number(10, self.sets));
+                attributes.push(number(set::ID, self.sets));
                 self.push(NEW_SET, NLM_F_CREATE, attributes);
             }
             Change::Elements { set, elements } => self.elements(NEW_ELEMENTS, NLM_F_CREATE, set, elements),
             Change::ElementsRemoved { set, elements } => self.elements(DELETE_ELEMENTS, 0, set, elements),
             Change::Rule(rule) => {
                 let expressions = self.expressions(rule);
-                let attributes = vec![table, text(2, &rule.chain), nest(4, &expressions)];
+                let attributes = vec![
+                    table,
+                    text(rule::CHAIN, &rule.chain),
+                    nest(rule::EXPRESSIONS, &expressions),
+                ];
                 self.push(NEW_RULE, NLM_F_CREATE | NLM_F_APPEND, attributes);
             }
         }
@@ -105,32 +112,38 @@ impl Encoder<'_> {
             Hook::Ingress(device) => (0, Some(device)),
             Hook::Egress(device) => (1, Some(device)),
         };
-        let mut members = vec![number(1, hook_number), number(2, hook.priority.cast_unsigned())];
-        members.extend(device.map(|device| text(3, device)));
+        let mut members = vec![
+            number(hook::HOOKNUM, hook_number),
+            number(hook::PRIORITY, hook.priority.cast_unsigned()),
+        ];
+        members.extend(device.map(|device| text(hook::DEV, device)));
         let kind = if hook.is_nat { "nat" } else { "filter" };
-        vec![nest(4, &members), text(7, kind), number(5, ACCEPT)]
+        vec![
+            nest(chain::HOOK, &members),
+            text(chain::TYPE, kind),
+            number(chain::POLICY, ACCEPT),
+        ]
     }
 
     fn elements(&mut self, message: u8, flags: u16, set: &str, elements: &[Element]) {
         for part in elements.chunks(ELEMENTS_PER_MESSAGE) {
             let members: Vec<DefaultNla> = part.iter().map(element).collect();
-            let attributes = vec![text(1, &self.transaction.table), text(2, set), nest(3, &members)];
+            let attributes = vec![
+                text(set_elem_list::TABLE, &self.transaction.table),
+                text(set_elem_list::SET, set),
+                nest(set_elem_list::ELEMENTS, &members),
+            ];
             self.push(message, flags, attributes);
         }
     }
 
     fn push(&mut self, message_type: u8, flags: u16, attributes: Vec<DefaultNla>) {
         let header = NetfilterHeader::new(protocol_family(self.transaction.family), 0, 0);
-        self.messages.push((
-            NetfilterMessage::new(
-                header,
-                NfTablesMessage::Other {
-                    message_type,
-                    attributes,
-                },
-            ),
-            flags,
-        ));
+        let message = NfTablesMessage::Other {
+            message_type,
+            attributes,
+        };
+        self.messages.push((NetfilterMessage::new(header, message), flags));
     }
 }
 
@@ -145,6 +158,7 @@ fn protocol_family(family: Family) -> NetfilterProtoFamily {
 }
 
 fn set_attributes(kind: SetKind) -> Vec<DefaultNla> {
+    // Each field of a key takes whole registers of four bytes. `data` is the type and the length of a map's values.
     let (key_type, key_length, data) = match kind {
         SetKind::Ports | SetKind::PortCounters => (TYPE_PORT, 8, None),
         SetKind::PortChains => (TYPE_PORT, 8, Some((DATA_VERDICT, 16))),
@@ -167,12 +181,16 @@ fn set_attributes(kind: SetKind) -> Vec<DefaultNla> {
         (_, Some(_)) => SET_MAP,
         (_, None) => 0,
     };
-    let mut attributes = vec![number(3, flags), number(4, key_type), number(5, key_length)];
+    let mut attributes = vec![
+        number(set::FLAGS, flags),
+        number(set::KEY_TYPE, key_type),
+        number(set::KEY_LEN, key_length),
+    ];
     if let Some((data_type, data_length)) = data {
-        attributes.extend([number(6, data_type), number(7, data_length)]);
+        attributes.extend([number(set::DATA_TYPE, data_type), number(set::DATA_LEN, data_length)]);
     }
     if kind == SetKind::PortCounters {
-        attributes.push(nest(SET_EXPRESSION, &[text(1, "counter")]));
+        attributes.push(nest(SET_EXPRESSION, &[text(expr::NAME, "counter")]));
     }
     attributes
 }
@@ -193,18 +211,26 @@ fn address_type(family: IpFamily) -> (u32, u32) {
 /// Returns the same for an address and a port (`ipv4_addr . inet_service`).
 fn target_type(family: IpFamily) -> (u32, u32) {
     let (address, length) = address_type(family);
-    (address << 6 | 13, length + 4)
+    (address << 6 | TYPE_SERVICE, length + 4)
 }
 
 fn element(element: &Element) -> DefaultNla {
-    let mut members = vec![nest(1, &[bytes(1, &key(element.key))])];
+    let mut members = vec![nest(set_elem::KEY, &[bytes(data::VALUE, &key(element.key))])];
     match &element.value {
         ElementValue::None => {}
-        ElementValue::Chain(chain) => members.push(nest(2, &[expression::verdict(VERDICT_GOTO, Some(chain))])),
-        ElementValue::Address(address) => members.push(nest(2, &[bytes(1, &expression::octets(*address))])),
-        ElementValue::Port(port) => members.push(nest(2, &[bytes(1, &port.to_be_bytes())])),
+        ElementValue::Chain(chain) => {
+            members.push(nest(set_elem::DATA, &[expression::verdict(VERDICT_GOTO, Some(chain))]))
+        }
+        ElementValue::Address(address) => members.push(nest(
+            set_elem::DATA,
+            &[bytes(data::VALUE, &expression::octets(*address))],
+        )),
+        ElementValue::Port(port) => members.push(nest(set_elem::DATA, &[bytes(data::VALUE, &port.to_be_bytes())])),
         ElementValue::Target(address, port) => {
-            members.push(nest(2, &[bytes(1, &expression::target(*address, *port))]));
+            members.push(nest(
+                set_elem::DATA,
+                &[bytes(data::VALUE, &expression::target(*address, *port))],
+            ));
         }
     }
     nest(LIST_ELEMENT, &members)

@@ -15,7 +15,8 @@ use super::tun::{checked, request_for};
 pub(crate) fn offload_checksums(link: &str, is_offloaded: bool) -> io::Result<()> {
     const ETHTOOL_STXCSUM: u32 = 0x17;
     let socket = UdpSocket::bind("0.0.0.0:0")?;
-    let (mut request, mut value) = (request_for(link)?, [ETHTOOL_STXCSUM, u32::from(is_offloaded)]);
+    let mut request = request_for(link)?;
+    let mut value = [ETHTOOL_STXCSUM, u32::from(is_offloaded)];
     request.ifr_ifru.ifru_data = (&raw mut value).cast();
     // SAFETY: the kernel reads one `ifreq` and the `ethtool_value` that it points to; both live through the call.
     checked(unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCETHTOOL as _, &raw mut request) })

@@ -216,11 +216,11 @@ fn disable_fragmentation(socket: &UdpSocket) -> io::Result<()> {
         SocketAddr::V4(_) => (libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_PROBE),
         SocketAddr::V6(_) => (libc::IPPROTO_IPV6, libc::IPV6_MTU_DISCOVER, libc::IPV6_PMTUDISC_PROBE),
     };
-    set_option(socket, (level, option), value)
+    set_option(socket, level, option, value)
 }
 
 /// Sets an integer socket option that no dependency exposes.
-pub(super) fn set_option(socket: &impl AsRawFd, (level, option): (i32, i32), value: i32) -> io::Result<()> {
+pub(super) fn set_option(socket: &impl AsRawFd, level: i32, option: i32, value: i32) -> io::Result<()> {
     let size = size_of_val(&value) as libc::socklen_t;
     // SAFETY: the value is borrowed for the whole call, with its size.
     let set = unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const value).cast(), size) };
@@ -261,32 +261,20 @@ fn too_big(from: SocketAddr, to: SocketAddr, mtu: u16) -> io::Result<Vec<u8>> {
     match (from.ip(), to.ip()) {
         (IpAddr::V4(from), IpAddr::V4(to)) => {
             const DO_NOT_FRAGMENT: u8 = 0x40;
+            /// The type and the code of "fragmentation needed", the checksum, and two unused bytes.
+            const ICMP_HEADER: [u8; 6] = [3, 4, 0, 0, 0, 0];
             let quoted = [&[0x45, 0][..], &length, &[0, 0, DO_NOT_FRAGMENT, 0, HOPS, UDP, 0, 0]].concat();
-            let mut error = [
-                &[3, 4, 0, 0, 0, 0][..],
-                &length,
-                &quoted,
-                &from.octets(),
-                &to.octets(),
-                &udp,
-            ]
-            .concat();
+            let mut error = [&ICMP_HEADER[..], &length, &quoted, &from.octets(), &to.octets(), &udp].concat();
             let sum = Checksum::default().add(&error).complement();
             error[2..4].copy_from_slice(&sum);
             Ok(error)
         }
         // For ICMPv6 the kernel adds the checksum.
         (IpAddr::V6(from), IpAddr::V6(to)) => {
+            /// The type and the code of "packet too big", the checksum, and the upper half of the MTU.
+            const ICMP_HEADER: [u8; 6] = [2, 0, 0, 0, 0, 0];
             let quoted = [&[0x60, 0, 0, 0][..], &length, &[UDP, HOPS]].concat();
-            Ok([
-                &[2, 0, 0, 0, 0, 0][..],
-                &length,
-                &quoted,
-                &from.octets(),
-                &to.octets(),
-                &udp,
-            ]
-            .concat())
+            Ok([&ICMP_HEADER[..], &length, &quoted, &from.octets(), &to.octets(), &udp].concat())
         }
         // The source and the destination must be in the same IP family.
         _ => Err(io::ErrorKind::InvalidInput.into()),
@@ -299,7 +287,8 @@ mod tests {
 
     #[test]
     fn errors_match_the_icmp_format() {
-        let (from, to) = ("10.99.0.1:40000".parse().unwrap(), "10.99.0.2:4789".parse().unwrap());
+        let from = "10.99.0.1:40000".parse().unwrap();
+        let to = "10.99.0.2:4789".parse().unwrap();
         let error = too_big(from, to, 1400).unwrap();
         assert!(Checksum::default().add(&error).is_valid());
         // Destination unreachable, fragmentation needed; then the MTU; then the quoted headers.

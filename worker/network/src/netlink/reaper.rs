@@ -31,10 +31,13 @@ use crate::limits::{CONNTRACK_FLUSH_IDLE_RATIO, CONNTRACK_FLUSH_INTERVAL_MIN, FL
 #[derive(Debug)]
 pub(crate) struct Reaper {
     // One queued wake-up is enough, because it is handled after everything that was retired before it.
-    wakeups: SyncSender<Option<SyncSender<()>>>,
+    wakeups: SyncSender<Wakeup>,
     pending: SharedWork,
     maps: Arc<Mutex<FlowMaps>>,
 }
+
+/// Wakes the thread. A caller that waits for the work includes the channel for the reply.
+type Wakeup = Option<SyncSender<()>>;
 
 type SharedWork = Arc<Mutex<PendingWork>>;
 
@@ -67,8 +70,8 @@ struct FlowMaps {
     mesh: BTreeMap<NetworkScope, MeshFlows>,
 }
 
-fn lock(maps: &Mutex<FlowMaps>) -> MutexGuard<'_, FlowMaps> {
-    maps.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 struct ReaperThread {
@@ -81,7 +84,8 @@ struct ReaperThread {
 impl Reaper {
     /// Starts the thread in the calling thread's network namespace.
     pub(crate) fn start(group: u32) -> io::Result<Self> {
-        let (pending, maps) = (SharedWork::default(), Arc::default());
+        let pending = SharedWork::default();
+        let maps = Arc::default();
         let thread = ReaperThread {
             routes: RouteChannel::open(group)?,
             connections: Channel::open(NETLINK_NETFILTER)?,
@@ -110,7 +114,7 @@ impl Reaper {
         namespaces: Vec<PathBuf>,
         attached_namespaces: Vec<PathBuf>,
     ) -> io::Result<()> {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = lock(&self.pending);
         pending.addresses.extend(addresses);
         pending.attached_namespaces.extend(attached_namespaces);
         pending.namespaces.extend(namespaces);
@@ -126,18 +130,14 @@ impl Reaper {
         if ports.is_empty() {
             return Ok(());
         }
-        self.pending
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .udp_ports
-            .extend(ports);
+        lock(&self.pending).udp_ports.extend(ports);
         self.wake()
     }
 
     /// Schedules reconnection of the UDP sockets in `namespaces` that were waiting for these virtual IPs to get
     /// backends. Does not wait.
     pub(crate) fn reconnect_waiting(&self, vips: Vec<IpAddr>, namespaces: Vec<PathBuf>) -> io::Result<()> {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = lock(&self.pending);
         pending.newly_backed.extend(vips);
         pending.namespaces.extend(namespaces);
         self.wake()
@@ -157,7 +157,9 @@ impl Reaper {
     pub(crate) fn release_flow_maps(&self, scope: NetworkScope) {
         let mut maps = lock(&self.maps);
         maps.mesh.remove(&scope);
-        maps.vips.take_if(|_| scope == NetworkScope::Swarm);
+        if scope == NetworkScope::Swarm {
+            maps.vips = None;
+        }
     }
 
     /// Waits until all work scheduled so far is done.
@@ -171,11 +173,12 @@ impl Reaper {
 impl ReaperThread {
     /// Returns whether a sweep has work to do.
     fn has_pending_work(&self) -> bool {
-        !self.pending.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+        !lock(&self.pending).is_empty()
     }
 
+    /// Does the pending work, if there is any, and then sets `next` to the earliest time of the following sweep.
     fn sweep(&mut self, next: &mut Instant) {
-        let pending = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+        let pending = std::mem::take(&mut *lock(&self.pending));
         if !pending.is_empty() {
             let before = thread_cpu_time();
             if !pending.udp_ports.is_empty() {
@@ -191,9 +194,9 @@ impl ReaperThread {
             if !pending.newly_backed.is_empty() && lock(&self.maps).vips.is_some() {
                 reconnect_all_waiting(&pending);
             }
-            *next = Instant::now()
-                + CONNTRACK_FLUSH_INTERVAL_MIN
-                    .max(thread_cpu_time().saturating_sub(before) * CONNTRACK_FLUSH_IDLE_RATIO);
+            let cost = thread_cpu_time().saturating_sub(before);
+            let pause = CONNTRACK_FLUSH_INTERVAL_MIN.max(cost * CONNTRACK_FLUSH_IDLE_RATIO);
+            *next = Instant::now() + pause;
         }
     }
 
@@ -208,11 +211,13 @@ impl ReaperThread {
                 "failed to flush UDP flows to removed addresses"
             );
         }
-        for error in maps.mesh.values_mut().filter_map(|mesh| mesh.forget(addresses).err()) {
-            tracing::warn!(
-                error = &error as &dyn std::error::Error,
-                "failed to flush eBPF flows to removed addresses"
-            );
+        for flows in maps.mesh.values_mut() {
+            if let Err(error) = flows.forget(addresses) {
+                tracing::warn!(
+                    error = &error as &dyn std::error::Error,
+                    "failed to flush eBPF flows to removed addresses"
+                );
+            }
         }
         let uses_ebpf = maps.vips.is_some();
         drop(maps);
@@ -229,12 +234,12 @@ impl ReaperThread {
             }
         }
         // eBPF translates before a connection exists, so those namespaces have no DNAT entries to flush.
-        for namespace in pending
-            .namespaces
-            .iter()
-            .filter(|_| !uses_ebpf)
-            .chain(&pending.attached_namespaces)
-        {
+        let mut with_dnat = Vec::new();
+        if !uses_ebpf {
+            with_dnat.extend(&pending.namespaces);
+        }
+        with_dnat.extend(&pending.attached_namespaces);
+        for namespace in with_dnat {
             let flushed = Channel::open_inside(namespace, NETLINK_NETFILTER)
                 .and_then(|mut connections| flush_conntrack(&mut connections, addresses));
             if let Err(error) = flushed
@@ -247,12 +252,8 @@ impl ReaperThread {
     }
 
     fn expire_idle_flows(&mut self) {
-        match lock(&self.maps)
-            .mesh
-            .values_mut()
-            .map(MeshFlows::expire)
-            .sum::<Result<usize, _>>()
-        {
+        let expired: Result<usize, _> = lock(&self.maps).mesh.values_mut().map(MeshFlows::expire).sum();
+        match expired {
             Ok(0) => {}
             Ok(count) => tracing::debug!(count, "expired idle flows"),
             Err(error) => {
@@ -261,7 +262,7 @@ impl ReaperThread {
         }
     }
 
-    fn run(mut self, inbox: &Receiver<Option<SyncSender<()>>>) {
+    fn run(mut self, inbox: &Receiver<Wakeup>) {
         let mut next = Instant::now();
         let mut swept_idle = Instant::now();
         loop {

@@ -21,7 +21,7 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::libc::{AF_INET6, EAFNOSUPPORT, EEXIST, EINVAL, ENETDOWN, ENODEV, EOPNOTSUPP, ESRCH};
 
 use super::attribute::{bytes, nest};
-use super::channel::{Channel, Rejection, Request};
+use super::channel::{Channel, NetlinkRequest, Rejection};
 use crate::MacAddress;
 use crate::firewall::{BRIDGE_GROUP, ISOLATED_GROUP, NO_MLD_GROUP};
 use crate::plan::{Port, Route, Step};
@@ -39,7 +39,7 @@ pub(crate) use dump::FoundLink;
 pub(crate) struct RouteChannel {
     channel: Channel,
     indexes: HashMap<String, u32>,
-    queued: Vec<Request<RouteNetlinkMessage>>,
+    queued: Vec<NetlinkRequest<RouteNetlinkMessage>>,
     /// For each queued request, the position of its step in the plan.
     origins: Vec<usize>,
     /// The interface group that is deleted as a batch.
@@ -115,7 +115,7 @@ impl RouteChannel {
         &mut self,
         step: &Step,
         inside: Option<&OwnedFd>,
-    ) -> Result<Vec<Request<RouteNetlinkMessage>>, Rejection> {
+    ) -> Result<Vec<NetlinkRequest<RouteNetlinkMessage>>, Rejection> {
         Ok(match step {
             Step::Bridge { name, mac, mtu } => {
                 self.indexes.remove(name);
@@ -247,7 +247,11 @@ impl RouteChannel {
 }
 
 /// Returns the requests that create a veth pair and then set its bridge port options.
-fn veth_requests(step: &Step, bridge: u32, inside: Option<&OwnedFd>) -> io::Result<Vec<Request<RouteNetlinkMessage>>> {
+fn veth_requests(
+    step: &Step,
+    bridge: u32,
+    inside: Option<&OwnedFd>,
+) -> io::Result<Vec<NetlinkRequest<RouteNetlinkMessage>>> {
     let Step::Veth {
         name,
         port,
@@ -322,7 +326,7 @@ fn port_settings(name: &str, options: Vec<InfoBridgePort>) -> LinkMessage {
     message
 }
 
-fn source_rule(source: IpAddr, table: u8) -> Request<RouteNetlinkMessage> {
+fn source_rule(source: IpAddr, table: u8) -> NetlinkRequest<RouteNetlinkMessage> {
     let mut message = RuleMessage::default();
     message.header.family = family(source);
     message.header.src_len = if source.is_ipv4() { 32 } else { 128 };
@@ -365,7 +369,7 @@ fn random_mac() -> LinkAttribute {
 }
 
 /// Keeps an interface from getting an IPv6 link-local address, whose routes make adding further interfaces slower.
-fn without_link_local(name: &str) -> Request<RouteNetlinkMessage> {
+fn without_link_local(name: &str) -> NetlinkRequest<RouteNetlinkMessage> {
     address_generation(name, GENERATE_NONE)
 }
 
@@ -373,7 +377,7 @@ fn without_link_local(name: &str) -> Request<RouteNetlinkMessage> {
 const GENERATE_EUI64: u8 = 0;
 const GENERATE_NONE: u8 = 1;
 
-fn address_generation(name: &str, mode: u8) -> Request<RouteNetlinkMessage> {
+fn address_generation(name: &str, mode: u8) -> NetlinkRequest<RouteNetlinkMessage> {
     const AF_SPEC: u16 = 26;
     const ADDR_GEN_MODE: u16 = 8;
     let mode = nest(AF_SPEC, &[nest(AF_INET6 as u16, &[bytes(ADDR_GEN_MODE, &[mode])])]);
@@ -392,7 +396,7 @@ fn set_up(mut message: LinkMessage) -> LinkMessage {
 }
 
 /// Creates an interface. Succeeds if one with this name already exists.
-fn create(message: LinkMessage) -> Request<RouteNetlinkMessage> {
+fn create(message: LinkMessage) -> NetlinkRequest<RouteNetlinkMessage> {
     request(
         RouteNetlinkMessage::NewLink(message),
         NLM_F_CREATE | NLM_F_EXCL,
@@ -401,12 +405,12 @@ fn create(message: LinkMessage) -> Request<RouteNetlinkMessage> {
 }
 
 /// Changes an existing interface.
-fn change(message: LinkMessage) -> Request<RouteNetlinkMessage> {
+fn change(message: LinkMessage) -> NetlinkRequest<RouteNetlinkMessage> {
     request(RouteNetlinkMessage::NewLink(message), 0, &[])
 }
 
-fn request(message: RouteNetlinkMessage, flags: u16, tolerated: &'static [i32]) -> Request<RouteNetlinkMessage> {
-    Request {
+fn request(message: RouteNetlinkMessage, flags: u16, tolerated: &'static [i32]) -> NetlinkRequest<RouteNetlinkMessage> {
+    NetlinkRequest {
         message,
         flags,
         tolerated,

@@ -14,7 +14,7 @@ use netlink_packet_core::{DecodeError, NetlinkDeserializable, NetlinkHeader, Net
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 use nix::libc::{self, ENOENT};
 
-use super::channel::{Channel, Request};
+use super::channel::{Channel, NetlinkRequest};
 use super::reconnect::reconnect;
 
 /// Reconnects or destroys the sockets in a namespace that are connected to these addresses. Returns the number
@@ -24,7 +24,8 @@ pub(super) fn close_sockets(namespace: &Path, gone: &BTreeSet<IpAddr>) -> io::Re
     let mut closed = 0;
     for protocol in [libc::IPPROTO_TCP, libc::IPPROTO_UDP] {
         for family in [libc::AF_INET, libc::AF_INET6] {
-            let (family, protocol) = (family as u8, protocol as u8);
+            let family = family as u8;
+            let protocol = protocol as u8;
             let found = channel.dump(SocketMessage::list_request(family, protocol, CONNECTED))?;
             let stale: Vec<&SocketMessage> = found.iter().filter(|socket| socket.is_connected_to(gone)).collect();
             let is_udp = i32::from(protocol) == libc::IPPROTO_UDP;
@@ -33,12 +34,12 @@ pub(super) fn close_sockets(namespace: &Path, gone: &BTreeSet<IpAddr>) -> io::Re
             } else {
                 BTreeSet::new()
             };
-            let requests: Vec<Request<SocketMessage>> = stale
+            let requests: Vec<NetlinkRequest<SocketMessage>> = stale
                 .into_iter()
                 .filter(|socket| !socket.inode().is_some_and(|inode| reconnected.contains(&inode)))
                 .filter_map(|socket| socket.destroy_request(protocol))
                 // The socket has already been closed.
-                .map(|message| Request {
+                .map(|message| NetlinkRequest {
                     message,
                     flags: 0,
                     tolerated: &[ENOENT],
@@ -187,7 +188,8 @@ impl SocketMessage {
     fn is_v6_only(&self) -> bool {
         let mut rest = self.bytes.get(REPLY_HEADER_BYTES..).unwrap_or_default();
         while let [a, b, c, d, ..] = rest {
-            let (length, kind) = (usize::from(u16::from_ne_bytes([*a, *b])), u16::from_ne_bytes([*c, *d]));
+            let length = usize::from(u16::from_ne_bytes([*a, *b]));
+            let kind = u16::from_ne_bytes([*c, *d]);
             if kind == ATTRIBUTE_V6ONLY {
                 return rest.get(4).is_some_and(|value| *value != 0);
             }

@@ -42,10 +42,8 @@ fn counts(body: &[u8]) -> impl Iterator<Item = u32> {
     let number = |bytes: &[u8]| u32::from_ne_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
     // The body starts with flags, followed by the attribute's length and type.
     let is_counts = body.get(6..8) == Some(&SPD_INFO.to_ne_bytes());
-    body.get(8..20)
-        .filter(|_| is_counts)
-        .into_iter()
-        .flat_map(move |counts| counts.chunks_exact(4).map(number))
+    let counts = if is_counts { body.get(8..20) } else { None };
+    counts.unwrap_or_default().chunks_exact(4).map(number)
 }
 
 impl NetlinkSerializable for PolicyMessage {

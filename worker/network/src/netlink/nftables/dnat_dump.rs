@@ -40,34 +40,41 @@ pub(crate) fn translations(channel: &mut Channel) -> io::Result<Vips> {
     let references = references_of_chains(channel, VIP_TABLE)?;
     let mut found = Vips::new();
     for sets in IpFamily::BOTH.map(VipSets::of) {
-        let read_slot = |(key, data): (DataAttribute, Option<DataAttribute>)| {
-            let DataAttribute::Value(bytes) = key else { return None };
-            let (vip, slot) = bytes.split_last_chunk()?;
-            Some(((address_in(vip)?, u32::from_ne_bytes(*slot)), address_of(&data?)?))
-        };
-        let slots: BTreeMap<(IpAddr, u32), IpAddr> = elements(channel, VIP_TABLE, sets.backends)?
-            .into_iter()
-            .filter_map(read_slot)
-            .collect();
-        let read_vip = |(key, data): (DataAttribute, Option<DataAttribute>)| {
-            let vip = address_of(&key)?;
-            let chain = chain_of(data.as_ref()?).filter(|chain| references.contains_key(*chain))?;
-            let count: u32 = chain.rsplit('_').next()?.parse().ok()?;
-            Some((
-                vip,
-                slots.range((vip, 0)..(vip, count)).map(|(_, task)| *task).collect(),
-            ))
-        };
-        found.extend(
-            elements(channel, VIP_TABLE, sets.vips)?
-                .into_iter()
-                .filter_map(read_vip),
-        );
+        let mut slots = BTreeMap::new();
+        for (key, data) in elements(channel, VIP_TABLE, sets.backends)? {
+            if let Some(slot) = slot_of(&key)
+                && let Some(task) = data.as_ref().and_then(address_of)
+            {
+                slots.insert(slot, task);
+            }
+        }
+        for (key, data) in elements(channel, VIP_TABLE, sets.vips)? {
+            if let Some(vip) = address_of(&key)
+                && let Some(chain) = data.as_ref().and_then(chain_of)
+                && references.contains_key(chain)
+                && let Some(count) = backend_count(chain)
+            {
+                let tasks = slots.range((vip, 0)..(vip, count)).map(|(_, task)| *task);
+                found.insert(vip, tasks.collect());
+            }
+        }
         for (key, _) in elements(channel, VIP_TABLE, sets.refused)? {
             found.extend(address_of(&key).map(|vip| (vip, Vec::new())));
         }
     }
     Ok(found)
+}
+
+/// Parses a key of the backend map: a virtual IP and the number of one of its slots.
+fn slot_of(key: &DataAttribute) -> Option<(IpAddr, u32)> {
+    let DataAttribute::Value(bytes) = key else { return None };
+    let (vip, slot) = bytes.split_last_chunk()?;
+    Some((address_in(vip)?, u32::from_ne_bytes(*slot)))
+}
+
+/// The name of a virtual IP's chain ends in the number of backends among which it chooses.
+fn backend_count(chain: &str) -> Option<u32> {
+    chain.rsplit('_').next()?.parse().ok()
 }
 
 /// Returns the sorted targets of each published port. `sets` names one IP family's map of ports with backends and its
@@ -78,24 +85,24 @@ pub(crate) fn published(
     sets: (&str, &str),
     target_ports: &str,
 ) -> io::Result<BTreeMap<PortKey, Vec<Target>>> {
-    let read = |(key, data): (DataAttribute, Option<DataAttribute>)| {
-        let DataAttribute::Value(bytes) = data? else {
-            return None;
-        };
-        Some((port_of(&key)?, u16::from_be_bytes(*bytes.first_chunk()?)))
-    };
-    let ports: BTreeMap<PortKey, u16> = elements(channel, table, target_ports)?
-        .into_iter()
-        .filter_map(read)
-        .collect();
-    let with_port = |(key, backends): (PortKey, Vec<IpAddr>)| {
-        let port = if backends.is_empty() { 0 } else { *ports.get(&key)? };
-        Some((key, backends.into_iter().map(|address| (address, port)).collect()))
-    };
-    Ok(read_backends(channel, table, sets)?
-        .into_iter()
-        .filter_map(with_port)
-        .collect())
+    let mut ports = BTreeMap::new();
+    for (key, data) in elements(channel, table, target_ports)? {
+        if let Some(published) = port_of(&key)
+            && let Some(DataAttribute::Value(bytes)) = &data
+            && let Some(target) = bytes.first_chunk()
+        {
+            ports.insert(published, u16::from_be_bytes(*target));
+        }
+    }
+    let mut targets = BTreeMap::new();
+    for (published, backends) in read_backends(channel, table, sets)? {
+        if backends.is_empty() {
+            targets.insert(published, Vec::new());
+        } else if let Some(&port) = ports.get(&published) {
+            targets.insert(published, backends.into_iter().map(|address| (address, port)).collect());
+        }
+    }
+    Ok(targets)
 }
 
 /// Returns the entries of a map of individual containers' ports, each with its host address if the key includes one.
@@ -193,7 +200,8 @@ fn references_of_chains(channel: &mut Channel, table: &str) -> io::Result<HashMa
 }
 
 fn reference_of_rule(rule: &RuleMessage) -> Option<(String, String)> {
-    let (mut chain, mut map) = (None, None);
+    let mut chain = None;
+    let mut map = None;
     for attribute in &rule.attributes {
         match attribute {
             RuleAttribute::Chain(name) => chain = Some(name.clone()),

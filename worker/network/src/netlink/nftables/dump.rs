@@ -102,7 +102,8 @@ fn with_family(family: u8, chain: FoundChain) -> FoundChain {
     const IPV4: u8 = 2;
     const IPV6: u8 = 10;
     let sees_ipv4 = matches!(family, INET | IPV4);
-    let input = chain.input && (sees_ipv4 || family == IPV6);
+    let sees_ip = sees_ipv4 || family == IPV6;
+    let input = chain.input && sees_ip;
     FoundChain {
         family,
         input,
@@ -115,7 +116,11 @@ fn with_family(family: u8, chain: FoundChain) -> FoundChain {
 fn parse_chain(message: &ChainMessage) -> FoundChain {
     const POLICY_DROP: u32 = 0;
     let mut found = FoundChain::default();
-    let (mut forwarded, mut prerouting, mut input, mut drops, mut is_filter) = (false, false, false, false, false);
+    let mut forwarded = false;
+    let mut prerouting = false;
+    let mut input = false;
+    let mut drops = false;
+    let mut is_filter = false;
     for attribute in &message.attributes {
         match attribute {
             ChainAttribute::Table(name) => found.table.clone_from(name),
@@ -124,9 +129,9 @@ fn parse_chain(message: &ChainMessage) -> FoundChain {
             ChainAttribute::Policy(policy) => drops = *policy == POLICY_DROP,
             ChainAttribute::Type(kind) => is_filter = kind == "filter",
             ChainAttribute::Hook(hook) => {
-                forwarded = hook.iter().any(|one| is_hook_number(one, FORWARD));
-                prerouting = hook.iter().any(|one| is_hook_number(one, PREROUTING));
-                input = hook.iter().any(|one| is_hook_number(one, INPUT));
+                forwarded = hook.iter().any(|part| is_hook_number(part, FORWARD));
+                prerouting = hook.iter().any(|part| is_hook_number(part, PREROUTING));
+                input = hook.iter().any(|part| is_hook_number(part, INPUT));
                 found.priority = hook.iter().find_map(priority_of).unwrap_or_default();
             }
             _ => {}

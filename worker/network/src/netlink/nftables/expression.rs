@@ -9,6 +9,10 @@ use netlink_packet_core::{DefaultNla, NLM_F_CREATE};
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::super::attribute::{bytes, nest, number, text};
+use super::attributes::{
+    bitwise, cmp, ct, data, dup, dynset, expr, fib, fwd, immediate, lookup, meta, nat, numgen, payload, reject, set,
+    set_elem, set_elem_list, verdict,
+};
 use super::{Encoder, LIST_ELEMENT, NEW_ELEMENTS, NEW_SET, SET_MAP, address_type};
 use crate::MacAddress;
 use crate::firewall::{Action, IpFamily, Match, NextHop, Rule};
@@ -36,18 +40,18 @@ impl Encoder<'_> {
     fn balance_map(&mut self, (data_type, length): (u32, u32), data: impl Iterator<Item = Vec<u8>>) -> u32 {
         self.sets += 1;
         let id = self.sets;
-        let table = text(1, &self.transaction.table);
+        let table = text(set::TABLE, &self.transaction.table);
         let attributes = vec![
             table.clone(),
-            text(2, ANONYMOUS_MAP),
-            number(3, SET_ANONYMOUS | SET_CONSTANT | SET_MAP),
-            number(4, TYPE_INTEGER),
-            number(5, 4),
-            number(6, data_type),
-            number(7, length),
-            number(10, id),
+            text(set::NAME, ANONYMOUS_MAP),
+            number(set::FLAGS, SET_ANONYMOUS | SET_CONSTANT | SET_MAP),
+            number(set::KEY_TYPE, TYPE_INTEGER),
+            number(set::KEY_LEN, 4),
+            number(set::DATA_TYPE, data_type),
+            number(set::DATA_LEN, length),
+            number(set::ID, id),
             // User data that tells `nft list` that the keys are in host byte order.
-            bytes(13, &[&[0, 4], &1_u32.to_ne_bytes()[..]].concat()),
+            bytes(set::USERDATA, &[&[0, 4], &1_u32.to_ne_bytes()[..]].concat()),
         ];
         self.push(NEW_SET, NLM_F_CREATE, attributes);
         let numbered: Vec<(u32, Vec<u8>)> = (0..).zip(data).collect();
@@ -55,11 +59,16 @@ impl Encoder<'_> {
             let members: Vec<DefaultNla> = part
                 .iter()
                 .map(|(key, data)| {
-                    let key = nest(1, &[bytes(1, &key.to_ne_bytes())]);
-                    nest(LIST_ELEMENT, &[key, nest(2, &[bytes(1, data)])])
+                    let key = nest(set_elem::KEY, &[bytes(data::VALUE, &key.to_ne_bytes())]);
+                    nest(LIST_ELEMENT, &[key, nest(set_elem::DATA, &[bytes(data::VALUE, data)])])
                 })
                 .collect();
-            let attributes = vec![table.clone(), text(2, ANONYMOUS_MAP), nest(3, &members), number(4, id)];
+            let attributes = vec![
+                table.clone(),
+                text(set_elem_list::SET, ANONYMOUS_MAP),
+                nest(set_elem_list::ELEMENTS, &members),
+                number(set_elem_list::SET_ID, id),
+            ];
             self.push(NEW_ELEMENTS, NLM_F_CREATE, attributes);
         }
         id
@@ -85,7 +94,7 @@ impl Program {
             Match::LinksAmong(set) => {
                 self.load_meta(META_IIF, FIRST);
                 self.load_meta(META_OIF, FIRST + 1);
-                self.add("lookup", vec![text(1, set), number(2, FIRST)]);
+                self.add("lookup", vec![text(lookup::SET, set), number(lookup::SREG, FIRST)]);
             }
             Match::InGroup(group) => self.meta_is(META_IIFGROUP, &group.to_ne_bytes()),
             Match::OutGroup(group) => self.meta_is(META_OIFGROUP, &group.to_ne_bytes()),
@@ -97,46 +106,46 @@ impl Program {
                 self.add(
                     "fib",
                     vec![
-                        number(1, FIRST),
-                        number(2, FIB_ADDRESS_TYPE),
-                        number(3, FIB_DESTINATION),
+                        number(fib::DREG, FIRST),
+                        number(fib::RESULT, FIB_ADDRESS_TYPE),
+                        number(fib::FLAGS, FIB_DESTINATION),
                     ],
                 );
-                self.compare(true, &ROUTE_LOCAL.to_ne_bytes());
+                self.require_equal(&ROUTE_LOCAL.to_ne_bytes());
             }
             Match::Translated => self.connection_has(CONNECTION_STATUS, STATUS_DESTINATION_TRANSLATED),
             Match::New => self.connection_has(CONNECTION_STATE, STATE_NEW),
             Match::Midstream => self.midstream(),
             Match::Reply => {
                 self.load_connection(CONNECTION_DIRECTION);
-                self.compare(true, &[DIRECTION_REPLY]);
+                self.require_equal(&[DIRECTION_REPLY]);
             }
             Match::Transport(protocol) => self.meta_is(META_L4PROTO, &[protocol_number(*protocol)]),
             Match::PortIn(set) => {
                 self.load_port_key(FIRST);
-                self.add("lookup", vec![text(1, set), number(2, FIRST)]);
+                self.add("lookup", vec![text(lookup::SET, set), number(lookup::SREG, FIRST)]);
             }
             Match::OriginalPortIn(set) => self.original_port_in(set),
             Match::DestinationAmong(family, set) => {
                 self.load_address(*family, Side::Destination);
-                self.add("lookup", vec![text(1, set), number(2, FIRST)]);
+                self.add("lookup", vec![text(lookup::SET, set), number(lookup::SREG, FIRST)]);
             }
             Match::DestinationPort(port) => self.payload_is(PAYLOAD_TRANSPORT, 2, *port),
             Match::DestinationPorts(first, last) => self.match_ports(2, *first, *last),
             Match::SourcePorts(first, last) => self.match_ports(0, *first, *last),
             Match::SourceAmong(family, set) => {
                 self.load_address(*family, Side::Source);
-                self.add("lookup", vec![text(1, set), number(2, FIRST)]);
+                self.add("lookup", vec![text(lookup::SET, set), number(lookup::SREG, FIRST)]);
             }
             Match::SourcePortNot(port) => {
                 self.load_payload(PAYLOAD_TRANSPORT, 0, 2, FIRST);
-                self.compare(false, &port.to_be_bytes());
+                self.require_not_equal(&port.to_be_bytes());
             }
             Match::EtherType(ethertype) => self.payload_is(PAYLOAD_LINK, 12, *ethertype),
             Match::FrameStartsWith(ethertype, start) => {
                 self.payload_is(PAYLOAD_LINK, 12, *ethertype);
                 self.load_payload(PAYLOAD_NETWORK, 0, 8, FIRST);
-                self.compare(true, start);
+                self.require_equal(start);
             }
             Match::Marked => self.meta_is_not(META_MARK, &[0; 4]),
             Match::MarkedAs(mark) => self.meta_is(META_MARK, &mark.to_ne_bytes()),
@@ -152,36 +161,64 @@ impl Program {
             Action::Jump(chain) => self.emit_verdict(VERDICT_JUMP, Some(chain)),
             Action::Masquerade => self.add("masq", Vec::new()),
             Action::SourceNat(address) => self.source_nat(*address),
-            Action::Reset => self.add("reject", vec![number(1, REJECT_RESET), bytes(2, &[0])]),
+            Action::Reset => self.add(
+                "reject",
+                vec![number(reject::TYPE, REJECT_RESET), bytes(reject::ICMP_CODE, &[0])],
+            ),
             Action::Unreachable => {
                 self.add(
                     "reject",
-                    vec![number(1, REJECT_ICMPX), bytes(2, &[ICMPX_PORT_UNREACHABLE])],
+                    vec![
+                        number(reject::TYPE, REJECT_ICMPX),
+                        bytes(reject::ICMP_CODE, &[ICMPX_PORT_UNREACHABLE]),
+                    ],
                 );
             }
             Action::GotoChainOf(map) => {
                 self.load_port_key(FIRST);
                 self.add(
                     "lookup",
-                    vec![text(1, map), number(2, FIRST), number(3, REGISTER_VERDICT)],
+                    vec![
+                        text(lookup::SET, map),
+                        number(lookup::SREG, FIRST),
+                        number(lookup::DREG, REGISTER_VERDICT),
+                    ],
                 );
             }
             Action::TranslateTo(family, map) => {
                 self.load_port_key(FIRST);
-                self.add("lookup", vec![text(1, map), number(2, FIRST), number(3, FIRST)]);
+                self.add(
+                    "lookup",
+                    vec![
+                        text(lookup::SET, map),
+                        number(lookup::SREG, FIRST),
+                        number(lookup::DREG, FIRST),
+                    ],
+                );
                 self.translate(*family, true);
             }
             Action::TranslateAddressTo(family, map) => {
                 let after = self.load_address(*family, Side::Destination);
                 self.load_port_key(after);
-                self.add("lookup", vec![text(1, map), number(2, FIRST), number(3, FIRST)]);
+                self.add(
+                    "lookup",
+                    vec![
+                        text(lookup::SET, map),
+                        number(lookup::SREG, FIRST),
+                        number(lookup::DREG, FIRST),
+                    ],
+                );
                 self.translate(*family, true);
             }
             Action::GotoChainOfAddress(family, map) => {
                 self.load_address(*family, Side::Destination);
                 self.add(
                     "lookup",
-                    vec![text(1, map), number(2, FIRST), number(3, REGISTER_VERDICT)],
+                    vec![
+                        text(lookup::SET, map),
+                        number(lookup::SREG, FIRST),
+                        number(lookup::DREG, REGISTER_VERDICT),
+                    ],
                 );
             }
             Action::Balance(addresses, ports) => {
@@ -193,7 +230,10 @@ impl Program {
                 self.load_value(&address.octets());
                 self.add(
                     "immediate",
-                    vec![number(1, FIRST + 1), nest(2, &[bytes(1, &port.to_be_bytes())])],
+                    vec![
+                        number(immediate::DREG, FIRST + 1),
+                        nest(immediate::DATA, &[bytes(data::VALUE, &port.to_be_bytes())]),
+                    ],
                 );
                 self.translate(IpFamily::V4, true);
             }
@@ -203,19 +243,19 @@ impl Program {
                 self.add(
                     "ct",
                     vec![
-                        number(2, CONNECTION_ZONE),
-                        bytes(3, &[DIRECTION_ORIGINAL]),
-                        number(4, FIRST),
+                        number(ct::KEY, CONNECTION_ZONE),
+                        bytes(ct::DIRECTION, &[DIRECTION_ORIGINAL]),
+                        number(ct::SREG, FIRST),
                     ],
                 );
             }
             Action::CtMarkFromSourceMac => {
                 self.load_payload(PAYLOAD_LINK, 8, 4, FIRST);
-                self.add("ct", vec![number(2, CONNECTION_MARK), number(4, FIRST)]);
+                self.add("ct", vec![number(ct::KEY, CONNECTION_MARK), number(ct::SREG, FIRST)]);
             }
             Action::MarkFromCtMark => {
                 self.load_connection(CONNECTION_MARK);
-                self.add("meta", vec![number(2, META_MARK), number(3, FIRST)]);
+                self.add("meta", vec![number(meta::KEY, META_MARK), number(meta::SREG, FIRST)]);
             }
             Action::DestinationMacFromMark => {
                 self.load_meta(META_MARK, FIRST);
@@ -223,7 +263,7 @@ impl Program {
             }
             Action::Mark(mark) => {
                 self.load_value(&mark.to_ne_bytes());
-                self.add("meta", vec![number(2, META_MARK), number(3, FIRST)]);
+                self.add("meta", vec![number(meta::KEY, META_MARK), number(meta::SREG, FIRST)]);
             }
             Action::ForwardToLoopback => self.forward_to_loopback(),
             Action::Reflect { offset, value, from } => self.reflect(*offset, *value, *from),
@@ -240,9 +280,13 @@ impl Program {
         };
         self.add(
             "ct",
-            vec![number(2, key), number(1, FIRST), bytes(3, &[DIRECTION_ORIGINAL])],
+            vec![
+                number(ct::KEY, key),
+                number(ct::DREG, FIRST),
+                bytes(ct::DIRECTION, &[DIRECTION_ORIGINAL]),
+            ],
         );
-        self.compare(true, &octets(address));
+        self.require_equal(&octets(address));
     }
 
     fn midstream(&mut self) {
@@ -251,19 +295,22 @@ impl Program {
         self.connection_has(CONNECTION_STATE, STATE_NEW | STATE_INVALID);
         self.load_payload(PAYLOAD_TRANSPORT, FLAGS_OFFSET, 1, FIRST);
         self.mask(&[SYN]);
-        self.compare(true, &[0]);
+        self.require_equal(&[0]);
     }
 
     fn divert(&mut self, NextHop { address, link }: NextHop) {
         self.load_value(&octets(address));
-        let mut attributes = vec![number(1, FIRST)];
+        let mut attributes = vec![number(dup::SREG_ADDR, FIRST)];
         if let Some(link) = link {
             let register = after_address(IpFamily::of(address));
             self.add(
                 "immediate",
-                vec![number(1, register), nest(2, &[bytes(1, &link.to_ne_bytes())])],
+                vec![
+                    number(immediate::DREG, register),
+                    nest(immediate::DATA, &[bytes(data::VALUE, &link.to_ne_bytes())]),
+                ],
             );
-            attributes.push(number(2, register));
+            attributes.push(number(dup::SREG_DEV, register));
         }
         self.add("dup", attributes);
         self.emit_verdict(VERDICT_DROP, None);
@@ -271,24 +318,14 @@ impl Program {
 
     fn payload_is(&mut self, base: u32, offset: u32, value: u16) {
         self.load_payload(base, offset, 2, FIRST);
-        self.compare(true, &value.to_be_bytes());
+        self.require_equal(&value.to_be_bytes());
     }
 
     /// Matches the port at `offset` in the transport header.
     fn match_ports(&mut self, offset: u32, first: u16, last: u16) {
-        const AT_MOST: u32 = 3;
-        const AT_LEAST: u32 = 5;
         self.load_payload(PAYLOAD_TRANSPORT, offset, 2, FIRST);
-        for (operator, port) in [(AT_LEAST, first), (AT_MOST, last)] {
-            self.add(
-                "cmp",
-                vec![
-                    number(1, FIRST),
-                    number(2, operator),
-                    nest(3, &[bytes(1, &port.to_be_bytes())]),
-                ],
-            );
-        }
+        self.compare(AT_LEAST, &first.to_be_bytes());
+        self.compare(AT_MOST, &last.to_be_bytes());
     }
 
     fn original_port_in(&mut self, set: &str) {
@@ -296,18 +333,25 @@ impl Program {
         self.add(
             "ct",
             vec![
-                number(2, CONNECTION_PORT),
-                number(1, FIRST + 1),
-                bytes(3, &[DIRECTION_ORIGINAL]),
+                number(ct::KEY, CONNECTION_PORT),
+                number(ct::DREG, FIRST + 1),
+                bytes(ct::DIRECTION, &[DIRECTION_ORIGINAL]),
             ],
         );
-        self.add("lookup", vec![text(1, set), number(2, FIRST)]);
+        self.add("lookup", vec![text(lookup::SET, set), number(lookup::SREG, FIRST)]);
     }
 
     fn add_in_link_pair(&mut self, set: &str) {
         self.load_meta(META_IIF, FIRST);
         self.load_meta(META_IIF, FIRST + 1);
-        self.add("dynset", vec![text(1, set), number(3, DYNSET_ADD), number(4, FIRST)]);
+        self.add(
+            "dynset",
+            vec![
+                text(dynset::SET_NAME, set),
+                number(dynset::OP, DYNSET_ADD),
+                number(dynset::SREG_KEY, FIRST),
+            ],
+        );
     }
 
     fn reflect(&mut self, offset: u8, value: u8, from: MacAddress) {
@@ -318,14 +362,21 @@ impl Program {
         self.load_value(&from.0);
         self.write_payload(PAYLOAD_LINK, 6, 6);
         self.load_meta(META_IIF, FIRST);
-        self.add("fwd", vec![number(1, FIRST)]);
+        self.add("fwd", vec![number(fwd::SREG_DEV, FIRST)]);
     }
 
     /// DNATs to the address in the first registers, and to the port that the map `ports` gives.
     fn translate_with_port_of(&mut self, family: IpFamily, ports: &str) {
         let register = after_address(family);
         self.load_port_key(register);
-        self.add("lookup", vec![text(1, ports), number(2, register), number(3, register)]);
+        self.add(
+            "lookup",
+            vec![
+                text(lookup::SET, ports),
+                number(lookup::SREG, register),
+                number(lookup::DREG, register),
+            ],
+        );
         self.translate(family, true);
     }
 
@@ -334,13 +385,20 @@ impl Program {
         self.add(
             "numgen",
             vec![
-                number(1, after),
-                number(2, count),
-                number(3, NUMGEN_RANDOM),
-                number(4, 0),
+                number(numgen::DREG, after),
+                number(numgen::MODULUS, count),
+                number(numgen::TYPE, NUMGEN_RANDOM),
+                number(numgen::OFFSET, 0),
             ],
         );
-        self.add("lookup", vec![text(1, map), number(2, FIRST), number(3, FIRST)]);
+        self.add(
+            "lookup",
+            vec![
+                text(lookup::SET, map),
+                number(lookup::SREG, FIRST),
+                number(lookup::DREG, FIRST),
+            ],
+        );
         self.translate(family, false);
     }
 
@@ -349,28 +407,54 @@ impl Program {
         self.load_value(&[0; 6]);
         self.write_payload(PAYLOAD_LINK, 0, 6);
         self.load_value(&1u32.to_ne_bytes());
-        self.add("fwd", vec![number(1, FIRST)]);
+        self.add("fwd", vec![number(fwd::SREG_DEV, FIRST)]);
     }
 
     fn load_value(&mut self, value: &[u8]) {
-        self.add("immediate", vec![number(1, FIRST), nest(2, &[bytes(1, value)])]);
+        self.add(
+            "immediate",
+            vec![
+                number(immediate::DREG, FIRST),
+                nest(immediate::DATA, &[bytes(data::VALUE, value)]),
+            ],
+        );
     }
 
     /// Writes the registers, starting at the first, into the packet. No checksum is updated.
     fn write_payload(&mut self, base: u32, offset: u32, length: u32) {
-        let location = [number(2, base), number(3, offset), number(4, length)];
-        let no_checksum = [number(6, 0), number(7, 0), number(8, 0)];
-        self.add("payload", [&[number(5, FIRST)][..], &location, &no_checksum].concat());
+        let location = [
+            number(payload::BASE, base),
+            number(payload::OFFSET, offset),
+            number(payload::LEN, length),
+        ];
+        let no_checksum = [
+            number(payload::CSUM_TYPE, 0),
+            number(payload::CSUM_OFFSET, 0),
+            number(payload::CSUM_FLAGS, 0),
+        ];
+        self.add(
+            "payload",
+            [&[number(payload::SREG, FIRST)][..], &location, &no_checksum].concat(),
+        );
     }
 
     fn write_port(&mut self, port: u16) {
         /// `NFT_PAYLOAD_L4CSUM_PSEUDOHDR`: the only checksum mode that preserves a zero UDP checksum.
         const UPDATE_CHECKSUM: u32 = 1;
         self.load_value(&port.to_be_bytes());
-        let location = [number(2, PAYLOAD_TRANSPORT), number(3, 2), number(4, 2)];
+        let location = [
+            number(payload::BASE, PAYLOAD_TRANSPORT),
+            number(payload::OFFSET, 2),
+            number(payload::LEN, 2),
+        ];
         self.add(
             "payload",
-            [&[number(5, FIRST)][..], &location, &[number(8, UPDATE_CHECKSUM)]].concat(),
+            [
+                &[number(payload::SREG, FIRST)][..],
+                &location,
+                &[number(payload::CSUM_FLAGS, UPDATE_CHECKSUM)],
+            ]
+            .concat(),
         );
     }
 
@@ -380,20 +464,20 @@ impl Program {
         self.add(
             "numgen",
             vec![
-                number(1, FIRST),
-                number(2, count),
-                number(3, NUMGEN_INCREMENTAL),
-                number(4, 0),
+                number(numgen::DREG, FIRST),
+                number(numgen::MODULUS, count),
+                number(numgen::TYPE, NUMGEN_INCREMENTAL),
+                number(numgen::OFFSET, 0),
             ],
         );
         self.add(
             "lookup",
             vec![
-                text(1, ANONYMOUS_MAP),
-                number(2, FIRST),
-                number(3, FIRST),
-                number(5, 0),
-                number(4, map),
+                text(lookup::SET, ANONYMOUS_MAP),
+                number(lookup::SREG, FIRST),
+                number(lookup::DREG, FIRST),
+                number(lookup::FLAGS, 0),
+                number(lookup::SET_ID, map),
             ],
         );
     }
@@ -406,9 +490,13 @@ impl Program {
         } else {
             NFPROTO_IPV6
         };
-        let mut attributes = vec![number(1, DESTINATION), number(2, u32::from(protocol)), number(3, FIRST)];
+        let mut attributes = vec![
+            number(nat::TYPE, DESTINATION),
+            number(nat::FAMILY, u32::from(protocol)),
+            number(nat::REG_ADDR_MIN, FIRST),
+        ];
         if with_port {
-            attributes.push(number(5, after_address(family)));
+            attributes.push(number(nat::REG_PROTO_MIN, after_address(family)));
         }
         self.add("nat", attributes);
     }
@@ -419,31 +507,38 @@ impl Program {
         self.load_value(&octets(address));
         self.add(
             "nat",
-            vec![number(1, SOURCE), number(2, u32::from(protocol)), number(3, FIRST)],
+            vec![
+                number(nat::TYPE, SOURCE),
+                number(nat::FAMILY, u32::from(protocol)),
+                number(nat::REG_ADDR_MIN, FIRST),
+            ],
         );
     }
 
     fn emit_verdict(&mut self, code: i32, chain: Option<&str>) {
         self.add(
             "immediate",
-            vec![number(1, REGISTER_VERDICT), nest(2, &[verdict(code, chain)])],
+            vec![
+                number(immediate::DREG, REGISTER_VERDICT),
+                nest(immediate::DATA, &[verdict(code, chain)]),
+            ],
         );
     }
 
     fn meta_is(&mut self, key: u32, value: &[u8]) {
         self.load_meta(key, FIRST);
-        self.compare(true, value);
+        self.require_equal(value);
     }
 
     fn meta_is_not(&mut self, key: u32, value: &[u8]) {
         self.load_meta(key, FIRST);
-        self.compare(false, value);
+        self.require_not_equal(value);
     }
 
     fn connection_has(&mut self, key: u32, bit: u32) {
         self.load_connection(key);
         self.mask(&bit.to_ne_bytes());
-        self.compare(false, &[0; 4]);
+        self.require_not_equal(&[0; 4]);
     }
 
     fn address_in(&mut self, side: Side, subnet: &Cidr) {
@@ -454,7 +549,7 @@ impl Program {
             *byte = (0xff00u16 >> bits) as u8;
         }
         self.mask(&mask);
-        self.compare(true, &octets(subnet.network().address));
+        self.require_equal(&octets(subnet.network().address));
     }
 
     /// Loads a packet's address starting at the first register. Returns the next free register.
@@ -476,55 +571,78 @@ impl Program {
     }
 
     fn load_meta(&mut self, key: u32, register: u32) {
-        self.add("meta", vec![number(2, key), number(1, register)]);
+        self.add("meta", vec![number(meta::KEY, key), number(meta::DREG, register)]);
     }
 
     fn load_connection(&mut self, key: u32) {
-        self.add("ct", vec![number(2, key), number(1, FIRST)]);
+        self.add("ct", vec![number(ct::KEY, key), number(ct::DREG, FIRST)]);
     }
 
     fn load_payload(&mut self, base: u32, offset: u32, length: u32, register: u32) {
         self.add(
             "payload",
             vec![
-                number(1, register),
-                number(2, base),
-                number(3, offset),
-                number(4, length),
+                number(payload::DREG, register),
+                number(payload::BASE, base),
+                number(payload::OFFSET, offset),
+                number(payload::LEN, length),
             ],
         );
     }
 
     fn mask(&mut self, mask: &[u8]) {
-        let operands = [nest(4, &[bytes(1, mask)]), nest(5, &[bytes(1, &vec![0; mask.len()])])];
+        let operands = [
+            nest(bitwise::MASK, &[bytes(data::VALUE, mask)]),
+            nest(bitwise::XOR, &[bytes(data::VALUE, &vec![0; mask.len()])]),
+        ];
         let length = mask.len() as u32;
         self.add(
             "bitwise",
-            [&[number(1, FIRST), number(2, FIRST), number(3, length)][..], &operands].concat(),
+            [
+                &[
+                    number(bitwise::SREG, FIRST),
+                    number(bitwise::DREG, FIRST),
+                    number(bitwise::LEN, length),
+                ][..],
+                &operands,
+            ]
+            .concat(),
         );
     }
 
-    fn compare(&mut self, equal: bool, value: &[u8]) {
+    fn require_equal(&mut self, value: &[u8]) {
+        self.compare(EQUAL, value);
+    }
+
+    fn require_not_equal(&mut self, value: &[u8]) {
+        self.compare(NOT_EQUAL, value);
+    }
+
+    /// Ends the rule unless the first register compares with `value` as `operator` says.
+    fn compare(&mut self, operator: u32, value: &[u8]) {
         self.add(
             "cmp",
             vec![
-                number(1, FIRST),
-                number(2, u32::from(!equal)),
-                nest(3, &[bytes(1, value)]),
+                number(cmp::SREG, FIRST),
+                number(cmp::OP, operator),
+                nest(cmp::DATA, &[bytes(data::VALUE, value)]),
             ],
         );
     }
 
     fn add(&mut self, name: &str, attributes: Vec<DefaultNla>) {
-        self.0.push(nest(LIST_ELEMENT, &[text(1, name), nest(2, &attributes)]));
+        self.0.push(nest(
+            LIST_ELEMENT,
+            &[text(expr::NAME, name), nest(expr::DATA, &attributes)],
+        ));
     }
 }
 
 /// Encodes a verdict as the data of an expression or a set element.
 pub(super) fn verdict(code: i32, chain: Option<&str>) -> DefaultNla {
-    let mut members = vec![number(1, code.cast_unsigned())];
-    members.extend(chain.map(|chain| text(2, chain)));
-    nest(2, &members)
+    let mut members = vec![number(verdict::CODE, code.cast_unsigned())];
+    members.extend(chain.map(|chain| text(verdict::CHAIN, chain)));
+    nest(data::VERDICT, &members)
 }
 
 /// Which of a packet's addresses to load.
@@ -536,7 +654,8 @@ enum Side {
 
 /// Returns the register that follows an address stored in the first registers.
 fn after_address(family: IpFamily) -> u32 {
-    FIRST + address_type(family).1 / 4
+    let (_, address_bytes) = address_type(family);
+    FIRST + address_bytes / 4
 }
 
 /// Returns an address in network byte order.
@@ -569,6 +688,12 @@ fn link_name(name: &str) -> [u8; 16] {
     }
     padded
 }
+
+/// The operators of the `cmp` expression.
+const EQUAL: u32 = 0;
+const NOT_EQUAL: u32 = 1;
+const AT_MOST: u32 = 3;
+const AT_LEAST: u32 = 5;
 
 /// The modes of the `numgen` expression.
 const NUMGEN_INCREMENTAL: u32 = 0;

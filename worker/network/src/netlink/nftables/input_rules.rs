@@ -44,16 +44,18 @@ pub(crate) fn input_rules(channel: &mut Channel, chains: &[FoundChain]) -> io::R
     Ok(tables.into_values().collect())
 }
 
-/// Reads the rules of a table, or of one of its chains. Returns each rule with its chain's name.
+/// Reads the rules of a table, or of one of its chains. `table` is its family's number and its name. Returns each rule
+/// with its chain's name.
 pub(super) fn rules_of(
     channel: &mut Channel,
     table: (u8, &str),
     chain: Option<&str>,
 ) -> io::Result<Vec<(String, FoundRule)>> {
-    let mut attributes = vec![RuleAttribute::Table(table.1.to_owned())];
+    let (family, table_name) = table;
+    let mut attributes = vec![RuleAttribute::Table(table_name.to_owned())];
     attributes.extend(chain.map(|chain| RuleAttribute::Chain(chain.to_owned())));
     let mut message = request_message(NfTablesMessage::GetRule(RuleMessage { attributes }));
-    message.header.family = table.0.into();
+    message.header.family = family.into();
     channel
         .dump(message)?
         .iter()
@@ -70,7 +72,8 @@ fn read_rule(
         return Ok(None);
     };
     let mut chain = None;
-    let mut parser = RuleParser::for_family(table.0);
+    let (family, _) = table;
+    let mut parser = RuleParser::for_family(family);
     for attribute in &message.attributes {
         match attribute {
             RuleAttribute::Chain(name) => chain = Some(name.clone()),
@@ -92,7 +95,8 @@ fn named(expression: &ListAttribute<ExpressionAttribute>) -> Option<(&str, &Expr
     let ListAttribute::Element(attributes) = expression else {
         return None;
     };
-    let (mut name, mut data) = (None, None);
+    let mut name = None;
+    let mut data = None;
     for attribute in attributes {
         match attribute {
             ExpressionAttribute::Name(found) => name = Some(found.as_str()),
@@ -122,6 +126,7 @@ enum Loaded {
     Flags(u8),
 }
 
+/// Builds a rule from its expressions, which alternate between loading a value and comparing it.
 #[derive(Debug, Default)]
 struct RuleParser {
     rule: FoundRule,
@@ -158,7 +163,8 @@ impl RuleParser {
     }
 
     fn compare(&mut self, cmp: &[Cmp]) {
-        let (mut operator, mut bytes) = (None, None);
+        let mut operator = None;
+        let mut bytes = None;
         for part in cmp {
             match part {
                 Cmp::Op(found) => operator = Some(found),
@@ -182,7 +188,8 @@ impl RuleParser {
             (Loaded::Port, Operator::LessThanEqual) => set_ports(conditions, port_in(bytes).map(|port| 0..=port)),
             (Loaded::Family, Operator::Equal) => match bytes.first().copied().and_then(family_from_nfproto) {
                 Some(family) => {
-                    conditions.never |= conditions.family.replace(family).is_some_and(|before| before != family)
+                    conditions.never |= conditions.family.is_some_and(|before| before != family);
+                    conditions.family = Some(family);
                 }
                 None => conditions.never = true,
             },
@@ -219,16 +226,20 @@ impl RuleParser {
     }
 
     fn look_up(&mut self, channel: &mut Channel, table: (u8, &str), lookup: &[Lookup]) -> io::Result<()> {
-        let (mut set, mut plain, mut is_inverted) = (None, true, false);
+        let mut set = None;
+        let mut is_map = false;
+        let mut flags = 0;
         for part in lookup {
             match part {
                 Lookup::Set(name) => set = Some(name.as_str()),
-                // A map lookup or an inverted lookup is not a plain membership test.
-                Lookup::DestinationRegister(_) => (plain, is_inverted) = (false, false),
-                Lookup::Flags(flags) => (plain, is_inverted) = (plain && *flags == 0, plain && *flags == INVERTED),
+                Lookup::DestinationRegister(_) => is_map = true,
+                Lookup::Flags(found) => flags = *found,
                 _ => {}
             }
         }
+        // A map lookup or an inverted lookup is not a plain membership test.
+        let plain = !is_map && flags == 0;
+        let is_inverted = !is_map && flags == INVERTED;
         let conditions = &mut self.rule.conditions;
         match (self.loaded, set) {
             (Loaded::Port, Some(set)) if plain => {
@@ -280,6 +291,7 @@ impl RuleParser {
         };
     }
 
+    /// Reads an expression that the netlink crate does not decode.
     fn other(&mut self, name: &str, attributes: &[DefaultNla]) {
         let conditions = &mut self.rule.conditions;
         match name {
@@ -292,10 +304,8 @@ impl RuleParser {
             "range" if self.loaded == Loaded::Port => set_ports(conditions, range(attributes)),
             "ct" => self.loaded = loaded_connection(attributes),
             "match" => {
-                let (name, info) = (
-                    text(attributes, XT_NAME),
-                    value(attributes, XT_INFO).unwrap_or_default(),
-                );
+                let name = text(attributes, XT_NAME);
+                let info = value(attributes, XT_INFO).unwrap_or_default();
                 match parse_match(name.as_deref().unwrap_or_default(), &info) {
                     Some(Matched::Always) => {}
                     Some(Matched::Ports(ports)) => set_ports(conditions, Some(ports)),
@@ -356,10 +366,13 @@ fn family_from_nfproto(number: u8) -> Option<IpFamily> {
     }
 }
 
+/// Returns which header field a `payload` expression loads, by its offset and length in bytes.
 fn loaded_payload(payload: &[Payload], family: Option<IpFamily>) -> Loaded {
     const NETWORK: u32 = 1;
     const TRANSPORT: u32 = 2;
-    let (mut base, mut offset, mut length) = (0, 0, 0);
+    let mut base = 0;
+    let mut offset = 0;
+    let mut length = 0;
     for part in payload {
         match part {
             Payload::Base(found) => base = *found,
@@ -405,7 +418,7 @@ fn prefix_of(mask: &[u8]) -> Option<u8> {
     let ones: u32 = mask.iter().map(|byte| byte.count_ones()).sum();
     let whole = mask.iter().take_while(|byte| **byte == u8::MAX).count() as u32;
     let leading = 8 * whole + mask.get(whole as usize).map_or(0, |byte| byte.leading_ones());
-    u8::try_from(ones).ok().filter(|_| leading == ones)
+    if leading == ones { u8::try_from(ones).ok() } else { None }
 }
 
 fn transport(number: u8) -> Option<PortProtocol> {
@@ -426,13 +439,17 @@ fn set_ports(conditions: &mut Conditions, found: Option<impl IntoRanges>) {
     conditions.ports = Some(match conditions.ports.take() {
         None => found,
         Some(known) => {
-            let both = |one: &RangeInclusive<u16>, other: &RangeInclusive<u16>| {
-                *one.start().max(other.start())..=*one.end().min(other.end())
-            };
-            let pairs = known
-                .iter()
-                .flat_map(|one| found.iter().map(move |other| both(one, other)));
-            pairs.filter(|range| !range.is_empty()).collect()
+            let mut shared = Vec::new();
+            for left in &known {
+                for right in &found {
+                    let first = *left.start().max(right.start());
+                    let last = *left.end().min(right.end());
+                    if first <= last {
+                        shared.push(first..=last);
+                    }
+                }
+            }
+            shared
         }
     });
 }

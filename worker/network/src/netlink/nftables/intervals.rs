@@ -22,9 +22,11 @@ pub(super) fn subnets(keys: &[(Vec<u8>, bool)], family: Option<IpFamily>) -> Opt
     let bits: u8 = if family? == IpFamily::V4 { 32 } else { 128 };
     let mut found = Vec::new();
     for range in intervals(keys, usize::from(bits / 8))? {
-        let (mut start, end) = (*range.start(), *range.end());
+        let mut start = *range.start();
+        let end = *range.end();
         // Repeatedly take the widest subnet that begins at `start` and fits in the range.
         loop {
+            // A size is the number of host bits.
             let free = u8::try_from(start.trailing_zeros().min(u32::from(bits))).ok()?;
             let last = |size: u8| start | 1_u128.checked_shl(u32::from(size)).map_or(u128::MAX, |count| count - 1);
             let size = (0..=free).rev().find(|size| last(*size) <= end)?;

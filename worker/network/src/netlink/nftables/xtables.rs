@@ -38,8 +38,9 @@ fn tcp(info: &[u8]) -> Option<Matched> {
     if ports(info, 0)? != ANY_PORT || option != 0 || inverted & !INVERTED_FLAGS != 0 {
         return None;
     }
-    let is_first = (TCP_SYN & mask == flags) != (inverted & INVERTED_FLAGS != 0);
-    Some(if is_first {
+    let syn_has_flags = TCP_SYN & mask == flags;
+    let is_inverted = inverted & INVERTED_FLAGS != 0;
+    Some(if syn_has_flags != is_inverted {
         to_ports(ports(info, 4)?)
     } else {
         Matched::Never
@@ -49,7 +50,7 @@ fn tcp(info: &[u8]) -> Option<Matched> {
 /// Parses `xt_udp`, which is the same without the option and the TCP flags.
 fn udp(info: &[u8]) -> Option<Matched> {
     let is_plain = ports(info, 0)? == ANY_PORT && *info.get(8)? == 0;
-    is_plain.then(|| ports(info, 4).map(to_ports))?
+    if is_plain { ports(info, 4).map(to_ports) } else { None }
 }
 
 fn to_ports(ports: RangeInclusive<u16>) -> Matched {
@@ -72,8 +73,14 @@ fn number(info: &[u8], at: usize) -> Option<u16> {
 /// addresses and ports.
 fn conntrack(info: &[u8]) -> Option<Matched> {
     const STATE: u16 = 1;
-    let (match_flags, inverted, states) = (number(info, 146)?, number(info, 148)?, number(info, 150)?);
-    (match_flags == STATE).then(|| first_packet_is(u32::from(if inverted & STATE == 0 { states } else { !states })))
+    let match_flags = number(info, 146)?;
+    let inverted = number(info, 148)?;
+    let states = number(info, 150)?;
+    if match_flags != STATE {
+        return None;
+    }
+    let matching_states = if inverted & STATE == 0 { states } else { !states };
+    Some(first_packet_is(u32::from(matching_states)))
 }
 
 fn first_packet_is(states: u32) -> Matched {
@@ -87,8 +94,10 @@ fn first_packet_is(states: u32) -> Matched {
 /// Parses `xt_multiport_v1`: the direction (1 means destination), the count, 15 ports, 15 range flags and the inversion
 /// flag.
 fn multiport(info: &[u8]) -> Option<Vec<RangeInclusive<u16>>> {
-    let (which, count, inverted) = (*info.first()?, usize::from(*info.get(1)?), *info.get(47)?);
-    if which != 1 || inverted != 0 || count > 15 {
+    let direction = *info.first()?;
+    let count = usize::from(*info.get(1)?);
+    let inverted = *info.get(47)?;
+    if direction != 1 || inverted != 0 || count > 15 {
         return None;
     }
     let port = |index: usize| number(info, 2 + 2 * index);
@@ -96,10 +105,10 @@ fn multiport(info: &[u8]) -> Option<Vec<RangeInclusive<u16>>> {
     let mut index = 0;
     while index < count {
         let first = port(index)?;
-        let begins = *info.get(32 + index)? != 0;
-        let last = if begins { port(index + 1)? } else { first };
+        let begins_range = *info.get(32 + index)? != 0;
+        let last = if begins_range { port(index + 1)? } else { first };
         ranges.push(first..=last);
-        index += if begins { 2 } else { 1 };
+        index += if begins_range { 2 } else { 1 };
     }
     Some(ranges)
 }

@@ -35,7 +35,17 @@ pub(crate) struct LinkSnapshot {
 impl RouteChannel {
     /// Reads a snapshot from the kernel.
     pub(crate) fn snapshot(&mut self) -> io::Result<LinkSnapshot> {
-        let (mut snapshot, mut names, mut ports) = (LinkSnapshot::default(), BTreeMap::new(), Vec::new());
+        let mut snapshot = LinkSnapshot::default();
+        let names = self.read_links(&mut snapshot)?;
+        self.read_addresses(&mut snapshot, &names)?;
+        self.read_neighbours(&mut snapshot, &names)?;
+        Ok(snapshot)
+    }
+
+    /// Adds the interfaces to the snapshot, and returns their names by index.
+    fn read_links(&mut self, snapshot: &mut LinkSnapshot) -> io::Result<BTreeMap<u32, String>> {
+        let mut names = BTreeMap::new();
+        let mut ports = Vec::new();
         for message in self
             .channel
             .dump(RouteNetlinkMessage::GetLink(LinkMessage::default()))?
@@ -66,6 +76,10 @@ impl RouteChannel {
             .filter_map(|(port, bridge)| Some((port, names.get(&bridge)?.clone())));
         snapshot.links = names.values().cloned().collect();
         snapshot.bridge_ports = bridged.collect();
+        Ok(names)
+    }
+
+    fn read_addresses(&mut self, snapshot: &mut LinkSnapshot, names: &BTreeMap<u32, String>) -> io::Result<()> {
         for message in self
             .channel
             .dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))?
@@ -76,15 +90,16 @@ impl RouteChannel {
             let Some(name) = names.get(&message.header.index) else {
                 continue;
             };
-            snapshot
-                .addresses
-                .extend(message.attributes.iter().filter_map(|attribute| match attribute {
-                    AddressAttribute::Local(address) | AddressAttribute::Address(address) => {
-                        Some((name.clone(), *address))
-                    }
-                    _ => None,
-                }));
+            for attribute in &message.attributes {
+                if let AddressAttribute::Local(address) | AddressAttribute::Address(address) = attribute {
+                    snapshot.addresses.insert((name.clone(), *address));
+                }
+            }
         }
+        Ok(())
+    }
+
+    fn read_neighbours(&mut self, snapshot: &mut LinkSnapshot, names: &BTreeMap<u32, String>) -> io::Result<()> {
         for family in [AddressFamily::Inet, AddressFamily::Inet6, AddressFamily::Bridge] {
             let mut wanted = NeighbourMessage::default();
             wanted.header.family = family;
@@ -97,7 +112,7 @@ impl RouteChannel {
                 }
             }
         }
-        Ok(snapshot)
+        Ok(())
     }
 
     /// Returns whether packets to the route's destination match a route with its prefix length.
@@ -124,7 +139,9 @@ impl RouteChannel {
 
 impl LinkSnapshot {
     fn add_neighbour(&mut self, name: &str, message: &NeighbourMessage) {
-        let (mut mac, mut address, mut is_bridge_entry) = (None, None, false);
+        let mut mac = None;
+        let mut address = None;
+        let mut is_bridge_entry = false;
         for attribute in &message.attributes {
             match attribute {
                 NeighbourAttribute::LinkLayerAddress(bytes) => mac = bytes.as_slice().try_into().ok().map(MacAddress),

@@ -241,7 +241,11 @@ fn found_link(message: &RouteNetlinkMessage) -> Option<FoundLink> {
             LinkAttribute::Address(mac) if message.header.link_layer_type == LinkLayerType::Ether => {
                 found.mac = mac.as_slice().try_into().ok().map(MacAddress);
             }
-            LinkAttribute::LinkInfo(infos) => infos.iter().for_each(|info| read_vxlan(info, &mut found)),
+            LinkAttribute::LinkInfo(infos) => {
+                for info in infos {
+                    read_vxlan(info, &mut found);
+                }
+            }
             _ => {}
         }
     }

@@ -16,12 +16,16 @@ use shoal_proto::model::Cidr;
 
 use super::dump::route_links;
 use super::neighbour::{added, destination, neighbour};
-use super::{FoundLink, Request, RouteChannel, family, request};
+use super::{FoundLink, NetlinkRequest, RouteChannel, family, request};
 use crate::Tag;
 use crate::firewall::NextHop;
 
 /// The metric's first byte. The tag fills the others.
 const FLOATING_METRIC: u32 = 0x5f00_0000;
+const FIRST_BYTE: u32 = 0xff00_0000;
+
+/// The prefix of IPv6 link-local addresses.
+const LINK_LOCAL: u128 = 0xfe80 << 112;
 
 /// An address of this host, with the metric that tells who added it.
 #[derive(Debug)]
@@ -33,9 +37,10 @@ pub(crate) struct OwnedAddress {
 
 impl OwnedAddress {
     pub(crate) fn is_floating(&self) -> bool {
-        self.metric & 0xff00_0000 == FLOATING_METRIC
+        self.metric & FIRST_BYTE == FLOATING_METRIC
     }
 
+    /// Returns whether it is a floating address of the daemon with this tag.
     pub(crate) fn is_of(&self, tag: Tag) -> bool {
         self.metric == FLOATING_METRIC | tag.number()
     }
@@ -63,11 +68,13 @@ impl RouteChannel {
                     _ => {}
                 }
             }
-            found.extend(address.map(|address| OwnedAddress {
-                address,
-                link: message.header.index,
-                metric,
-            }));
+            if let Some(address) = address {
+                found.push(OwnedAddress {
+                    address,
+                    link: message.header.index,
+                    metric,
+                });
+            }
         }
         Ok(found)
     }
@@ -82,10 +89,11 @@ impl RouteChannel {
             message.header.scope = AddressScope::Host;
             // That scope is listed first. With a label, `ifconfig` and the like still find the interface's own address.
             let label = format!("{}:f", link.name);
-            message
-                .attributes
-                .extend((label.len() < IFNAMSIZ).then_some(AddressAttribute::Label(label)));
+            if label.len() < IFNAMSIZ {
+                message.attributes.push(AddressAttribute::Label(label));
+            }
         } else {
+            // Valid forever, but with no preferred lifetime, so deprecated.
             let mut lifetimes = CacheInfo::default();
             lifetimes.ifa_valid = u32::MAX;
             message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
@@ -111,7 +119,7 @@ impl RouteChannel {
         wanted.header.address_family = family(address);
         wanted.header.destination_prefix_length = Cidr::host(address).prefix;
         wanted.attributes.push(RouteAttribute::Destination(address.into()));
-        // Each kind of missing or rejecting route has its own error.
+        // Any error counts as no route, because each kind of missing or rejecting route has its own.
         let found = self
             .channel
             .get(RouteNetlinkMessage::GetRoute(wanted))
@@ -135,11 +143,11 @@ impl RouteChannel {
             let mac = found
                 .attributes
                 .iter()
-                .find(|one| matches!(one, NeighbourAttribute::LinkLayerAddress(_)));
+                .find(|attribute| matches!(attribute, NeighbourAttribute::LinkLayerAddress(_)));
             if let Some(mac) = mac
                 && found.attributes.contains(&key)
             {
-                let address = Ipv6Addr::from_bits((0xfe80 << 112) | host.to_ipv6_mapped().to_bits()).into();
+                let address = Ipv6Addr::from_bits(LINK_LOCAL | host.to_ipv6_mapped().to_bits()).into();
                 let mut entry = neighbour(found.header.ifindex, address);
                 entry.header.state = NeighbourState::Reachable;
                 entry.attributes.push(mac.clone());
@@ -153,7 +161,7 @@ impl RouteChannel {
         Ok(None)
     }
 
-    fn perform_one(&mut self, request: Request<RouteNetlinkMessage>) -> io::Result<()> {
+    fn perform_one(&mut self, request: NetlinkRequest<RouteNetlinkMessage>) -> io::Result<()> {
         self.channel.perform(vec![request]).map_err(|rejection| rejection.error)
     }
 }

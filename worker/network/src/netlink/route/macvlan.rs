@@ -9,7 +9,7 @@ use netlink_packet_route::link::{
     InfoData, InfoIpVlan, InfoKind, InfoMacVlan, InfoVlan, IpVlanFlags, IpVlanMode, LinkAttribute, MacVlanMode,
 };
 
-use super::{Rejection, Request, RouteChannel, create, link, request};
+use super::{NetlinkRequest, Rejection, RouteChannel, create, link, request};
 use crate::plan::Step;
 use crate::{IpvlanFlag, IpvlanMode, LinkSharing, MacvlanMode};
 
@@ -18,7 +18,7 @@ impl RouteChannel {
         &mut self,
         step: &Step,
         inside: Option<&OwnedFd>,
-    ) -> Result<Request<RouteNetlinkMessage>, Rejection> {
+    ) -> Result<NetlinkRequest<RouteNetlinkMessage>, Rejection> {
         Ok(match step {
             Step::Subinterface { parent, .. } => shared_subinterface(step, self.index(parent)?, inside)?,
             Step::Vlan {
@@ -36,7 +36,7 @@ fn shared_subinterface(
     step: &Step,
     parent: u32,
     namespace: Option<&OwnedFd>,
-) -> io::Result<Request<RouteNetlinkMessage>> {
+) -> io::Result<NetlinkRequest<RouteNetlinkMessage>> {
     let (
         Step::Subinterface {
             sharing,
@@ -69,7 +69,7 @@ fn shared_subinterface(
 }
 
 /// Creates a VLAN interface.
-fn vlan(name: &str, parent: u32, number: u16) -> Request<RouteNetlinkMessage> {
+fn vlan(name: &str, parent: u32, number: u16) -> NetlinkRequest<RouteNetlinkMessage> {
     let data = InfoData::Vlan(vec![InfoVlan::Id(number)]);
     let mut message = link(name, Some((InfoKind::Vlan, Some(data))));
     message.attributes.push(LinkAttribute::Link(parent));

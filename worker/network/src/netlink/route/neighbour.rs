@@ -12,12 +12,15 @@ use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol, R
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use nix::libc::{EEXIST, ENOENT};
 
-use super::{Rejection, Request, RouteChannel, family, request};
+use super::{NetlinkRequest, Rejection, RouteChannel, family, request};
 use crate::MacAddress;
 use crate::plan::Step;
 
 impl RouteChannel {
-    pub(super) fn neighbour_requests(&mut self, step: &Step) -> Result<Vec<Request<RouteNetlinkMessage>>, Rejection> {
+    pub(super) fn neighbour_requests(
+        &mut self,
+        step: &Step,
+    ) -> Result<Vec<NetlinkRequest<RouteNetlinkMessage>>, Rejection> {
         Ok(match step {
             Step::Address { link, address } => {
                 let mut message = AddressMessage::default();
@@ -55,7 +58,7 @@ impl RouteChannel {
 }
 
 /// Builds one interface's route to ::1. Each interface needs its own metric, or the routes would replace each other.
-fn loopback_route(index: u32) -> Request<RouteNetlinkMessage> {
+fn loopback_route(index: u32) -> NetlinkRequest<RouteNetlinkMessage> {
     let mut message = RouteMessage::default();
     message.header.address_family = AddressFamily::Inet6;
     message.header.destination_prefix_length = 128;
@@ -126,7 +129,7 @@ pub(super) fn destination(address: IpAddr) -> NeighbourAddress {
     }
 }
 
-pub(super) fn added(message: NeighbourMessage) -> Request<RouteNetlinkMessage> {
+pub(super) fn added(message: NeighbourMessage) -> NetlinkRequest<RouteNetlinkMessage> {
     request(
         RouteNetlinkMessage::NewNeighbour(message),
         NLM_F_CREATE | NLM_F_REPLACE,
@@ -134,6 +137,6 @@ pub(super) fn added(message: NeighbourMessage) -> Request<RouteNetlinkMessage> {
     )
 }
 
-fn removed(message: NeighbourMessage) -> Request<RouteNetlinkMessage> {
+fn removed(message: NeighbourMessage) -> NetlinkRequest<RouteNetlinkMessage> {
     request(RouteNetlinkMessage::DelNeighbour(message), 0, &[ENOENT])
 }
