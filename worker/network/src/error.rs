@@ -172,3 +172,11 @@ pub(super) fn protocol_name(protocol: PortProtocol) -> &'static str {
         PortProtocol::Sctp => "sctp",
     }
 }
+
+/// Returns a function for `map_err` that reports a failed kernel operation. `step` is a phrase such as "list links".
+pub(crate) fn kernel(step: &'static str) -> impl FnOnce(io::Error) -> NetworkError {
+    move |source| NetworkError::Kernel {
+        step: step.to_owned(),
+        source,
+    }
+}

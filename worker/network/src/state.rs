@@ -16,11 +16,11 @@ use shoal_fs::state_file::{self, Durability};
 use shoal_proto::model::{Cidr, NetworkId};
 
 use super::firewall::IpFamily;
-use super::plan::{EndpointLayout, LocalRecord, OverlayRecord};
+use super::plan::{EndpointLayout, Interface, LocalRecord, OverlayRecord};
 use super::subnet::free_subnet;
 use super::{
-    AttachmentNetwork, BRIDGE_CAPACITY, BridgeLink, BridgeSettings, Endpoint, EndpointRequest, NetworkError,
-    NetworkScope, host_routes,
+    Attachment, AttachmentNetwork, BRIDGE_CAPACITY, BridgeLink, BridgeSettings, Endpoint, EndpointRequest, HostPort,
+    NetworkError, NetworkScope, host_routes,
 };
 
 /// The files of one scope.
@@ -62,12 +62,81 @@ pub(super) struct EndpointRecord {
 }
 
 impl EndpointRecord {
-    pub(super) fn is_on_overlay(&self) -> bool {
+    /// Returns the record of an endpoint that is about to be created. `host_ports` have their final numbers.
+    pub(super) fn new(
+        scope: NetworkScope,
+        request: EndpointRequest,
+        layout: EndpointLayout,
+        host_ports: Vec<HostPort>,
+    ) -> Self {
+        let mut endpoint = Endpoint {
+            netns_path: layout.namespace.clone(),
+            addresses: Vec::new(),
+            ipv6_addresses: Vec::new(),
+            host_ports,
+            nameservers: request.nameservers.clone(),
+            links: Vec::new(),
+            no_egress: layout.primary().is_none(),
+            host: layout.host_address(),
+        };
+        for interface in &layout.interfaces {
+            list_interface(&mut endpoint, interface);
+        }
+        Self {
+            endpoint,
+            complete: request.previous_namespace.is_none(),
+            request,
+            layout,
+            bridge_links: Vec::new(),
+            scope,
+        }
+    }
+
+    pub(super) fn container_id(&self) -> &str {
+        &self.request.container_id
+    }
+
+    pub(super) fn is_on(&self, network: AttachmentNetwork) -> bool {
         self.layout
             .interfaces
             .iter()
-            .any(|one| matches!(one.network, AttachmentNetwork::Overlay(_)))
+            .any(|interface| interface.network == network)
     }
+
+    pub(super) fn is_on_overlay(&self) -> bool {
+        let mut interfaces = self.layout.interfaces.iter();
+        interfaces.any(|interface| matches!(interface.network, AttachmentNetwork::Overlay(_)))
+    }
+
+    /// Updates the request and the result, after `interface` has been added to the layout.
+    pub(super) fn note_connected(&mut self, attachment: Attachment, interface: &Interface) {
+        list_interface(&mut self.endpoint, interface);
+        self.endpoint.no_egress = self.layout.primary().is_none();
+        self.request.attachments.push(attachment);
+    }
+
+    /// Removes the interface on `network` from the record, and returns it.
+    pub(super) fn remove_interface(&mut self, network: AttachmentNetwork) -> Option<Interface> {
+        let interfaces = &mut self.layout.interfaces;
+        let index = interfaces.iter().position(|interface| interface.network == network)?;
+        let interface = interfaces.remove(index);
+        self.endpoint.addresses.retain(|(other, _)| *other != network);
+        self.endpoint.ipv6_addresses.retain(|(other, _)| *other != network);
+        self.endpoint.links.retain(|link| *link != interface.link);
+        self.endpoint.no_egress = self.layout.primary().is_none();
+        self.request
+            .attachments
+            .retain(|attachment| attachment.network != network);
+        Some(interface)
+    }
+}
+
+fn list_interface(endpoint: &mut Endpoint, interface: &Interface) {
+    endpoint.addresses.push((interface.network, interface.address));
+    if let Some(ipv6) = interface.ipv6 {
+        endpoint.ipv6_addresses.push((interface.network, ipv6));
+    }
+    endpoint.links.push(interface.link.clone());
 }
 
 impl StateFiles {

@@ -5,7 +5,7 @@
 
 use shoal_proto::model::Cidr;
 
-use super::start::kernel;
+use crate::error::kernel;
 use crate::executor::Executor;
 use crate::plan::{NetworkPlan, Step};
 use crate::subnet::{free_subnet, gateway};
@@ -21,21 +21,18 @@ pub(super) fn bridge_address(
 ) -> Result<Cidr, NetworkError> {
     let name = &config.tag(scope).local_bridge();
     let stored = stored.and_then(gateway);
-    match (
-        config.bridges.bridge_address.filter(|_| scope == NetworkScope::Local),
-        stored,
-    ) {
+    let requested = match scope {
+        NetworkScope::Local => config.bridges.bridge_address,
+        NetworkScope::Swarm => None,
+    };
+    match (requested, stored) {
         (None, Some(stored)) => Ok(stored),
         (Some(requested), Some(stored)) if requested == stored => Ok(stored),
         (Some(requested), _) => {
             check_requested(reserved, executor, name, requested)?;
             if let Some(current) = stored {
-                if executor
-                    .routes
-                    .snapshot()
-                    .map_err(kernel("list links"))?
-                    .has_ports(name)
-                {
+                let links = executor.routes.snapshot().map_err(kernel("list links"))?;
+                if links.has_ports(name) {
                     return Err(NetworkError::BridgeInUse { requested, current });
                 }
                 executor.perform(&NetworkPlan::on_host([Step::LinkRemoved { name: name.to_owned() }]))?;

@@ -7,85 +7,93 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 
-use super::Actor;
-use super::start::{kernel, link_names};
-use crate::NetworkError;
-use crate::executor::{has_setting, ipv6_forwarding_enabled};
-use crate::firewall::{Change, FORWARD_CHAIN, IpFamily, forwarding_rules, forwarding_table_removal};
+use super::host_links::link_names;
+use crate::error::kernel;
+use crate::executor::{Executor, has_setting, ipv6_forwarding_enabled};
+use crate::firewall::{FORWARD_CHAIN, IpFamily, forwarding_rules, forwarding_table_removal};
 use crate::netlink::find_chain;
 use crate::plan::{NetworkPlan, Step};
 use crate::state::forwarding_marker;
+use crate::{NetworkConfig, NetworkError};
 
 const IPV4_FORWARDING: &str = "ipv4/ip_forward";
 
-impl Actor {
-    /// Applies the forwarding settings when a scope is opened.
-    pub(super) fn start_forwarding(&mut self) -> Result<(), NetworkError> {
-        if !self.config.bridges.enable_forwarding && !is_forwarding(IpFamily::V4) {
-            tracing::warn!(
-                "IPv4 forwarding is disabled and --ip-forward is false: containers cannot reach other hosts"
-            );
-        }
-        self.ensure_forwarding().map(drop)
+/// Applies the forwarding settings when a scope is opened.
+pub(super) fn start_forwarding(config: &NetworkConfig, executor: &mut Executor) -> Result<(), NetworkError> {
+    if !config.bridges.enable_forwarding && !is_forwarding(IpFamily::V4) {
+        tracing::warn!("IPv4 forwarding is disabled and --ip-forward is false: containers cannot reach other hosts");
     }
+    ensure_forwarding(config, executor).map(drop)
+}
 
-    /// Brings forwarding and its filter to the configured state. Returns one line for each thing that was missing.
-    pub(super) fn ensure_forwarding(&mut self) -> Result<Vec<String>, NetworkError> {
-        let mut missing = Vec::new();
-        for (family, version) in IpFamily::BOTH.into_iter().zip(["IPv4", "IPv6"]) {
-            let marker = forwarding_marker(&self.config.exec_root, family)?;
-            let file_error = |source| NetworkError::File {
-                path: marker.clone(),
-                source,
-            };
-            let must_enable = self.config.bridges.enable_forwarding && !is_forwarding(family);
-            if must_enable {
-                File::create(&marker).map_err(file_error)?;
-            }
-            if marker.try_exists().map_err(file_error)? && self.ensure_forwarding_filter(family)? {
+/// Brings forwarding and its filter to the configured state. Returns one line for each thing that was missing.
+pub(super) fn ensure_forwarding(config: &NetworkConfig, executor: &mut Executor) -> Result<Vec<String>, NetworkError> {
+    let mut missing = Vec::new();
+    for (family, version) in [(IpFamily::V4, "IPv4"), (IpFamily::V6, "IPv6")] {
+        let marker = forwarding_marker(&config.exec_root, family)?;
+        let file_error = |source| NetworkError::File {
+            path: marker.clone(),
+            source,
+        };
+        let must_enable = config.bridges.enable_forwarding && !is_forwarding(family);
+        if must_enable {
+            File::create(&marker).map_err(file_error)?;
+        }
+        let is_enabled_by_daemon = marker.try_exists().map_err(file_error)?;
+        if is_enabled_by_daemon {
+            if !config.bridges.drop_foreign_forwarding {
+                remove_filter(family, executor)?;
+            } else if !has_intact_filter(family, executor)? {
+                install_filter(family, executor)?;
                 missing.push(format!("the {version} forwarding filter was missing or modified"));
             }
-            if must_enable {
-                self.executor.perform(&NetworkPlan::on_host([match family {
-                    IpFamily::V4 => Step::Setting {
-                        path: IPV4_FORWARDING.to_owned(),
-                        value: "1",
-                    },
-                    IpFamily::V6 => Step::EnableIpv6Forwarding,
-                }]))?;
-                missing.push(format!("{version} forwarding was disabled"));
-            }
         }
-        Ok(missing)
+        if must_enable {
+            executor.perform(&NetworkPlan::on_host([enabling_step(family)]))?;
+            missing.push(format!("{version} forwarding was disabled"));
+        }
     }
+    Ok(missing)
+}
 
-    /// Installs the filter, or removes it for `--ip-forward-no-drop`. Returns whether it had to be installed.
-    fn ensure_forwarding_filter(&mut self, family: IpFamily) -> Result<bool, NetworkError> {
-        let removal = forwarding_table_removal(family);
-        let found = find_chain(self.executor.firewall(), removal.family, &removal.table, FORWARD_CHAIN);
-        let found = found.map_err(kernel("read the forwarding filter"))?;
-        if !self.config.bridges.drop_foreign_forwarding {
-            if found.is_some() {
-                self.executor
-                    .commit(&removal)
-                    .map_err(|failure| kernel("remove the forwarding filter")(failure.error))?;
-            }
-            return Ok(false);
-        }
-        // The number of rules does not depend on the host's links, which are slow to list.
-        let changes = forwarding_rules(family, &BTreeSet::new()).changes;
-        let rules = changes
-            .iter()
-            .filter(|change| matches!(change, Change::Rule(_)))
-            .count();
-        if found.is_some_and(|chain| chain.uses as usize == rules) {
-            return Ok(false);
-        }
-        let filter = forwarding_rules(family, &link_names(&mut self.executor)?);
-        self.executor
-            .commit(&filter)
-            .map_err(|failure| kernel("install the forwarding filter")(failure.error))?;
-        Ok(true)
+/// Returns the number of rules in the kernel's filter, or `None` if there is no filter.
+fn installed_rules(family: IpFamily, executor: &mut Executor) -> Result<Option<usize>, NetworkError> {
+    let filter = forwarding_table_removal(family);
+    let chain = find_chain(executor.firewall(), filter.family, &filter.table, FORWARD_CHAIN)
+        .map_err(kernel("read the forwarding filter"))?;
+    Ok(chain.map(|chain| chain.uses as usize))
+}
+
+fn has_intact_filter(family: IpFamily, executor: &mut Executor) -> Result<bool, NetworkError> {
+    // The number of rules does not depend on the host's links, which are slow to list.
+    let expected = forwarding_rules(family, &BTreeSet::new()).rule_count();
+    Ok(installed_rules(family, executor)? == Some(expected))
+}
+
+fn install_filter(family: IpFamily, executor: &mut Executor) -> Result<(), NetworkError> {
+    let filter = forwarding_rules(family, &link_names(executor)?);
+    executor
+        .commit(&filter)
+        .map_err(|failure| kernel("install the forwarding filter")(failure.error))
+}
+
+/// Removes the filter if there is one, for `--ip-forward-no-drop`.
+fn remove_filter(family: IpFamily, executor: &mut Executor) -> Result<(), NetworkError> {
+    if installed_rules(family, executor)?.is_none() {
+        return Ok(());
+    }
+    executor
+        .commit(&forwarding_table_removal(family))
+        .map_err(|failure| kernel("remove the forwarding filter")(failure.error))
+}
+
+fn enabling_step(family: IpFamily) -> Step {
+    match family {
+        IpFamily::V4 => Step::Setting {
+            path: IPV4_FORWARDING.to_owned(),
+            value: "1",
+        },
+        IpFamily::V6 => Step::EnableIpv6Forwarding,
     }
 }
 

@@ -8,8 +8,11 @@ use std::sync::Arc;
 use shoal_proto::model::{Cidr, NetworkId};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::differences::Trigger;
+use super::local_networks::NetworkFamily;
+use super::probe_sockets::open_probe_sockets;
 use super::start::start;
-use super::verify::Trigger;
+use super::wireguard::open_tunnel;
 use super::{Actor, Job};
 use crate::firewall::PortKey;
 use crate::limits::COMMAND_QUEUE_LENGTH;
@@ -45,9 +48,8 @@ impl NetworkActor {
     /// Fails if the state files cannot be used, no subnet is free, or the kernel rejects the bridge or the rules.
     pub async fn open_local(&self, reserved: Vec<Cidr>) -> Result<Networks, NetworkError> {
         let networks = self.handle(NetworkScope::Local, &Notifications::default());
-        self.call(move |actor| actor.open_local(&reserved))
-            .await
-            .map(|()| networks)
+        self.call(move |actor| actor.open_local(&reserved)).await?;
+        Ok(networks)
     }
 
     /// Opens the swarm scope: creates or adopts the gateway bridge, its firewall rules and existing overlay networks.
@@ -58,8 +60,8 @@ impl NetworkActor {
         let notifications = Notifications::default();
         let networks = self.handle(NetworkScope::Swarm, &notifications);
         self.call(move |actor| actor.open_swarm(swarm, &reserved, notifications))
-            .await
-            .map(|()| networks)
+            .await?;
+        Ok(networks)
     }
 
     /// Allows the removal of overlay networks that only standalone containers are attached to, until the swarm scope is
@@ -74,10 +76,9 @@ impl NetworkActor {
 
     /// Reads the counters of the routing mesh's ports. There are none while the swarm scope is closed.
     pub(crate) async fn port_counters(&self) -> Result<BTreeMap<PortKey, PortCounters>, NetworkError> {
-        self.call(|actor| {
-            actor
-                .swarm_path()
-                .map_or(Ok(BTreeMap::new()), |mut path| path.read_counters())
+        self.call(|actor| match actor.swarm_path() {
+            Ok(mut path) => path.read_counters(),
+            Err(_) => Ok(BTreeMap::new()),
         })
         .await
     }
@@ -136,17 +137,15 @@ impl Networks {
     /// # Errors
     /// Fails if the device is gone or the port is in use.
     pub async fn open_tunnel(&self, config: TunnelConfig) -> Result<Vec<OwnedFd>, NetworkError> {
-        self.call(move |actor, _| actor.open_tunnel(&config)).await
+        self.call(move |actor, _| open_tunnel(&config, &mut actor.executor))
+            .await
     }
 
     /// Passes on the tunnel's latest status, for key rotation and the reports of faults.
     pub async fn set_tunnel_status(&self, status: TunnelStatus) {
-        // Without the network thread, nothing needs it.
-        let _stopped = self
-            .actor
-            .jobs
-            .send(Box::new(move |actor: &mut Actor| actor.set_tunnel_status(status)))
-            .await;
+        let job: Job = Box::new(move |actor| actor.tunnel.set_status(status, &actor.overlays));
+        // If the network thread has ended, nothing needs the status.
+        let _stopped = self.actor.jobs.send(job).await;
     }
 
     /// Watches the hosts that do not respond through the WireGuard tunnel.
@@ -166,7 +165,7 @@ impl Networks {
 
     /// Returns the overlay networks on this host, including those from a previous run.
     pub async fn networks(&self) -> Result<Vec<NetworkId>, NetworkError> {
-        self.call(move |actor, _| Ok(actor.networks.keys().copied().collect()))
+        self.call(move |actor, _| Ok(actor.overlays.by_id().keys().copied().collect()))
             .await
     }
 
@@ -204,9 +203,9 @@ impl Networks {
         request: EndpointRequest,
     ) -> Result<Endpoint, NetworkError> {
         self.call(move |actor, scope| {
-            overlays
-                .into_iter()
-                .try_for_each(|network| actor.ensure_network(network))?;
+            for network in overlays {
+                actor.ensure_network(network)?;
+            }
             actor.create_endpoint(scope, request)
         })
         .await
@@ -236,7 +235,8 @@ impl Networks {
         ipv4: bool,
         taken: Vec<Cidr>,
     ) -> Result<Cidr, NetworkError> {
-        self.call(move |actor, scope| actor.instance_subnet(scope, (network, ipv4), taken))
+        let family = NetworkFamily { network, is_ipv4: ipv4 };
+        self.call(move |actor, scope| actor.instance_subnet(scope, family, taken))
             .await
     }
 
@@ -271,7 +271,7 @@ impl Networks {
     /// Returns the name, subnet and gateway address of the default bridge.
     pub async fn bridge(&self) -> Result<(String, Cidr, Cidr), NetworkError> {
         self.call(move |actor, scope| {
-            let bridge = &actor.scope(scope)?.bridge;
+            let bridge = actor.scopes.get(scope)?.bridge();
             Ok((bridge.name.clone(), bridge.subnet, bridge.gateway))
         })
         .await
@@ -295,7 +295,9 @@ impl Networks {
     ) -> Result<Endpoint, NetworkError> {
         let container = container_id.to_owned();
         self.call(move |actor, _| {
-            overlay.map_or(Ok(()), |network| actor.ensure_network(network))?;
+            if let Some(network) = overlay {
+                actor.ensure_network(network)?;
+            }
             actor.connect(&container, attachment)
         })
         .await
@@ -338,15 +340,8 @@ impl Networks {
         published: Vec<PublishedService>,
         virtuals: Vec<VirtualService>,
     ) -> Result<(), NetworkError> {
-        self.call(move |actor, scope| {
-            actor.scope(scope)?;
-            if !published.is_empty() {
-                actor.load_deferred_programs()?;
-            }
-            let vips = actor.set_vips(virtuals);
-            actor.data_path(scope)?.set_services(&published).and(vips)
-        })
-        .await
+        self.call(move |actor, scope| actor.set_services(scope, &published, virtuals))
+            .await
     }
 
     /// Redirects 127.0.0.11:53 to a container's DNS sockets, which are opened on first use.
@@ -364,16 +359,18 @@ impl Networks {
     /// # Errors
     /// Fails if the network is unknown or a socket cannot be opened.
     pub async fn open_probe(&self, network: NetworkId) -> Result<ProbeSockets, NetworkError> {
-        self.call(move |actor, _| actor.open_probe(network)).await
+        self.call(move |actor, _| {
+            let network = actor.overlays.require(network)?;
+            open_probe_sockets(network, &actor.swarm, &actor.tunnel, &mut actor.executor)
+        })
+        .await
     }
 
     /// Sets the complete list of workarounds for faulty paths between hosts.
     pub async fn set_fallbacks(&self, fallbacks: Fallbacks) -> Result<(), NetworkError> {
         self.call(move |actor, scope| {
-            actor
-                .scope(scope)
-                .map(drop)
-                .and_then(|()| actor.set_fallbacks(fallbacks))
+            actor.scopes.require_open(scope)?;
+            actor.set_fallbacks(fallbacks)
         })
         .await
     }

@@ -1,56 +1,62 @@
 //! The network actor: one thread that owns all networks and endpoints of this daemon, local and swarm.
 //!
 //! Every network and endpoint has a [`NetworkScope`]. The local scope is opened when the first standalone container or
-//! local network needs it. The swarm scope is opened when the node joins a swarm, and removed when it leaves. An endpoint of
-//! the local scope may have interfaces on overlay networks. `scope` has the kernel objects that exist once per scope.
+//! local network needs it. The swarm scope is opened when the node joins a swarm, and removed when it leaves. An
+//! endpoint of the local scope may have interfaces on overlay networks.
 //!
-//! The thread stays in the network namespace of the thread that started it. Between two jobs, the state files, the fields
-//! of [`Actor`] and the kernel agree. A job that fails leaves nothing behind.
+//! The state is divided among parts, none of which knows the actor:
+//!
+//! | Part | Owns |
+//! |---|---|
+//! | [`Scopes`] | Each open scope's bridge, nftables tables, eBPF programs and state files |
+//! | [`Endpoints`] | The containers' namespaces, interfaces and host ports |
+//! | [`Overlays`] | Overlay networks and their peers |
+//! | [`LocalNetworks`] | Bridge, macvlan and ipvlan networks |
+//! | [`TunnelState`] | The WireGuard device and keys |
+//! | [`VerifySchedule`] | When the next full verification is due |
+//!
+//! [`Actor`] runs the loop, and the jobs that span several parts. They are in `start`, `networks`, `containers`,
+//! `teardown`, `verify` and `drift`, and callers send them through `handle`.
+//!
+//! The thread stays in the network namespace of the thread that started it. Between two jobs, the state files, the
+//! parts and the kernel agree. A job that fails leaves nothing behind.
 
-mod address_change;
-mod adopted;
+mod bridge;
 mod bridge_address;
-mod bridge_links;
+mod containers;
+mod differences;
 mod drift;
 mod endpoints;
-mod fallbacks;
 mod forwarding;
 mod handle;
-mod ipv6_loopback_nat;
-mod local;
-mod macvlan;
-mod mesh;
+mod host_links;
+mod local_networks;
 mod networks;
-mod nftables;
-mod port_counters;
-mod port_groups;
-mod port_reservation;
-mod probe_replies;
-mod programs;
+mod overlays;
+mod probe_sockets;
 mod scope;
 mod start;
+mod teardown;
+mod validate;
 mod verify;
-mod vip;
+mod verify_schedule;
 mod wireguard;
 
 pub use handle::{NetworkActor, Networks, ProgrammedVips};
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::{IpAddr, Ipv4Addr};
-
-use shoal_proto::model::NetworkId;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::config::Tag;
 use super::executor::Executor;
 use super::firewall::ReplyHook;
 use super::limits::{DOCKER_PORT_RETRY, VERIFY_PERIOD};
-use super::plan::{OverlayRecord, PeerTable};
-use super::ports::HeldPort;
-use super::state::EndpointRecord;
-use super::{Fallbacks, NetworkConfig, NetworkError, NetworkScope, SwarmConfig, VirtualService};
-use scope::{DataPath, ScopeState};
+use super::{NetworkConfig, NetworkError, NetworkScope, PublishedService, SwarmConfig, VirtualService};
+use endpoints::Endpoints;
+use local_networks::LocalNetworks;
+use overlays::Overlays;
+use scope::{DataPath, DataPathInputs, Scopes};
+use verify_schedule::VerifySchedule;
+use wireguard::TunnelState;
 
 /// A request from a handle. It sends its own reply.
 type Job = Box<dyn FnOnce(&mut Actor) + Send>;
@@ -61,73 +67,57 @@ struct Actor {
     config: NetworkConfig,
     /// Placeholder values while the swarm scope is closed.
     swarm: SwarmConfig,
-    /// The swarm scope's tag, which names the links of overlay networks.
-    tag: Tag,
     inbox: mpsc::Receiver<Job>,
     executor: Executor,
-    /// The scopes that are open.
-    scopes: BTreeMap<NetworkScope, ScopeState>,
-    /// Overlay networks. All have swarm scope.
-    networks: BTreeMap<NetworkId, OverlayRecord>,
-    locals: local::LocalNetworks,
-    endpoints: BTreeMap<String, EndpointRecord>,
-    /// The VXLAN port of the overlay networks that an earlier run left, until the swarm scope adopts them.
-    inherited_port: Option<u16>,
+
+    scopes: Scopes,
+    endpoints: Endpoints,
+    overlays: Overlays,
+    locals: LocalNetworks,
+    tunnel: TunnelState,
+    verify_schedule: VerifySchedule,
+
     /// The swarm's virtual IPs, once they are known. Kept for a local scope that opens later.
     vips: Option<Vec<VirtualService>>,
     /// The node is leaving the swarm, so standalone containers no longer prevent the removal of an overlay network.
     is_leaving: bool,
-    /// The number in the interface names of the most recent endpoint.
-    last_number: u32,
     /// What the kernel offers to readdress replies inside tasks' namespaces.
     reply_hook: ReplyHook,
-    held_ports: HashMap<String, Vec<HeldPort>>,
-    /// The peers programmed into the kernel. A network has no entry if an update failed part-way and the kernel's state
-    /// is unknown.
-    peers: BTreeMap<NetworkId, PeerTable>,
-    /// Addresses that belong to other daemons on this same host. They are reached without a tunnel.
-    colocated: BTreeMap<NetworkId, BTreeSet<IpAddr>>,
-    tunnel: wireguard::TunnelState,
-    fallbacks: Fallbacks,
-    verify_schedule: verify::VerifySchedule,
 }
 
 impl Actor {
     /// Runs jobs until every handle is dropped. Kernel objects are left in place.
     async fn run(mut self) {
-        let mut verify = interval(self.config.verify_period.unwrap_or(VERIFY_PERIOD));
-        let is_periodic = self.config.verify_period.is_some();
-        verify.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut retry = interval(DOCKER_PORT_RETRY);
-        retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let verifies_periodically = self.config.verify_period.is_some();
+        let mut verify_timer = interval(self.config.verify_period.unwrap_or(VERIFY_PERIOD));
+        verify_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut docker_timer = interval(DOCKER_PORT_RETRY);
+        docker_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let open_scopes = self.scopes.len();
-            let awaits_docker = self
-                .scopes
-                .values()
-                .any(|it| it.port_reservations.taken_by_docker().next().is_some());
+            let open_scopes = self.scopes.count();
+            let awaits_docker = self.scopes.awaits_docker();
             tokio::select! {
                 job = self.inbox.recv() => match job {
                     Some(job) => job(&mut self),
                     None => return,
                 },
-                Ok(()) = sctp_socket_opened(&mut self.scopes) => {
-                    if let Ok(mut path) = self.data_path(NetworkScope::Swarm) {
+                Ok(()) = self.scopes.sctp_socket_opened() => {
+                    if let Ok(mut path) = self.swarm_path() {
                         path.reapply_vips();
                     }
                 }
-                _ = retry.tick(), if awaits_docker => {
+                _ = docker_timer.tick(), if awaits_docker => {
                     if let Err(error) = self.each_path(|path| path.take_over_from_docker()) {
                         tracing::warn!(%error, "failed to forward a port that Docker has freed");
                     }
                 }
-                _ = verify.tick(), if is_periodic && open_scopes > 0 => {
+                _ = verify_timer.tick(), if verifies_periodically && open_scopes > 0 => {
                     self.verify_periodically();
-                    self.rotate_keys();
+                    self.tunnel.rotate_keys(&self.swarm, &self.overlays);
                 }
             }
-            if self.scopes.len() > open_scopes {
-                verify.reset_immediately();
+            if self.scopes.count() > open_scopes {
+                verify_timer.reset_immediately();
             }
         }
     }
@@ -141,28 +131,83 @@ impl Actor {
         }
     }
 
-    /// Returns the MTU of the underlay interface in bytes. The tunnel headers must fit within it too.
-    fn underlay_mtu(&mut self) -> Result<u32, NetworkError> {
-        let link = start::underlay_link(&mut self.executor, self.swarm.data_path_addr)?;
-        Ok(start::underlay_mtu(link.as_ref()))
+    /// Returns the means to program a scope's tables and maps. Fails if the scope is closed.
+    fn data_path(&mut self, scope: NetworkScope) -> Result<DataPath<'_>, NetworkError> {
+        let inputs = DataPathInputs {
+            config: &self.config,
+            swarm: &self.swarm,
+            endpoints: &self.endpoints,
+            overlays: &self.overlays,
+            locals: &self.locals,
+        };
+        self.scopes.data_path(scope, inputs, &mut self.executor)
     }
-}
 
-/// Completes when a task opens its first SCTP socket. Only the swarm scope has the eBPF program that reports this.
-async fn sctp_socket_opened(scopes: &mut BTreeMap<NetworkScope, ScopeState>) -> std::io::Result<()> {
-    match scopes.get_mut(&NetworkScope::Swarm) {
-        Some(swarm) => swarm.vip_state.update_needed().await,
-        None => std::future::pending().await,
+    fn swarm_path(&mut self) -> Result<DataPath<'_>, NetworkError> {
+        self.data_path(NetworkScope::Swarm)
     }
-}
 
-fn ipv4(field: &'static str, address: IpAddr) -> Result<Ipv4Addr, NetworkError> {
-    match address {
-        IpAddr::V4(address) => Ok(address),
-        IpAddr::V6(_) => Err(NetworkError::Invalid {
-            field,
-            value: address.to_string(),
-            remedy: "use an IPv4 address; the data path does not support IPv6 yet",
-        }),
+    /// Calls `apply` for the swarm scope, and does nothing if that is closed.
+    fn if_in_swarm(
+        &mut self,
+        apply: impl FnOnce(&mut DataPath<'_>) -> Result<(), NetworkError>,
+    ) -> Result<(), NetworkError> {
+        match self.swarm_path() {
+            Ok(mut path) => apply(&mut path),
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Calls `apply` for every open scope, even if it fails for one.
+    fn each_path<T>(
+        &mut self,
+        apply: impl Fn(&mut DataPath<'_>) -> Result<T, NetworkError>,
+    ) -> Result<Vec<T>, NetworkError> {
+        let mut results = Vec::new();
+        for scope in self.scopes.list() {
+            results.push(apply(&mut self.data_path(scope)?));
+        }
+        results.into_iter().collect()
+    }
+
+    /// Updates the tables of both scopes, after a change to the overlay networks.
+    fn update_all_rules(&mut self) -> Result<(), NetworkError> {
+        self.each_path(|path| path.update_rules()).map(drop)
+    }
+
+    /// Updates eBPF forwarding between the ports of overlay bridges, after a change to an endpoint of either scope.
+    fn update_swarm_fast_path(&mut self) -> Result<(), NetworkError> {
+        self.if_in_swarm(|path| path.update_fast_path())
+    }
+
+    /// Sets the published ports of `scope`, and the virtual IPs for the containers of both scopes. A failure of one
+    /// does not prevent the other.
+    fn set_services(
+        &mut self,
+        scope: NetworkScope,
+        published: &[PublishedService],
+        vips: Vec<VirtualService>,
+    ) -> Result<(), NetworkError> {
+        self.scopes.require_open(scope)?;
+        if !published.is_empty() {
+            self.load_deferred_programs()?;
+        }
+        let vips_result = self.each_path(|path| path.set_virtual_services(&vips));
+        self.vips = Some(vips);
+        self.data_path(scope)?.set_services(published)?;
+        vips_result.map(drop)
+    }
+
+    /// Sets the virtual IPs in a scope that has just been opened or has just loaded its programs.
+    fn apply_known_vips(&mut self, scope: NetworkScope) -> Result<(), NetworkError> {
+        match self.vips.clone() {
+            Some(vips) => self.data_path(scope)?.set_virtual_services(&vips),
+            None => Ok(()),
+        }
+    }
+
+    fn save_networks(&self) -> Result<(), NetworkError> {
+        self.scopes
+            .save_networks(&self.overlays, &self.locals, self.swarm.data_path_addr)
     }
 }

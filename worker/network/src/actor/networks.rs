@@ -1,266 +1,112 @@
-//! Manages this host's overlay networks and their remote peers.
+//! The actor's jobs on networks: creating and removing overlay and host-local networks, and setting an overlay's peers.
+//!
+//! Each job changes the records, saves them, and then updates the links, the tunnel and the firewall to match.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
-use shoal_proto::model::NetworkId;
+use shoal_proto::model::{Cidr, NetworkId};
 
 use super::Actor;
-use super::start::{kernel, link_names, underlay_link};
-use super::verify::compare_each;
-use crate::executor::ipv6_available;
-use crate::limits::{IPV6_MTU, PROBE_ETHERTYPE, VXLAN_OVERHEAD_V4, VXLAN_OVERHEAD_V6};
-use crate::netlink::VxlanParams;
-use crate::plan::{OverlayRecord, PeerTable, TunnelDevice, Underlay, network_plan, network_removal, peer_plan};
-use crate::state::EndpointRecord;
+use super::bridge_address::subnet_from_pools;
+use super::host_links::{link_names, plain_underlay};
+use super::local_networks::{NetworkFamily, check_parent};
+use super::overlays::SortedPeers;
+use super::validate::check_overlay;
+use crate::plan::{LocalRecord, NetworkPlan, OverlayRecord, PeerTable, Step, Underlay, local_plan, network_plan};
 use crate::{
-    AttachmentNetwork, ChecksumSocket, FallbackSocket, FrameSocket, MacAddress, NetworkError, NetworkKind,
-    NetworkPlanInput, NetworkScope, PathSocket, Peer, ProbeSockets,
+    AttachmentNetwork, Fallbacks, LocalMedium, LocalNetwork, NetworkError, NetworkKind, NetworkPlanInput, NetworkScope,
+    Peer,
 };
 
+/// Overlay networks.
 impl Actor {
     pub(super) fn ensure_network(&mut self, spec: NetworkPlanInput) -> Result<(), NetworkError> {
-        validate_spec(&spec)?;
-        self.scope(NetworkScope::Swarm)?;
+        check_overlay(&spec)?;
+        self.scopes.require_open(NetworkScope::Swarm)?;
         if spec.kind == NetworkKind::Overlay {
             self.load_deferred_programs()?;
         }
-        let record = self.network_record(spec)?;
+        let id = spec.id;
+        let record = self
+            .overlays
+            .new_record(spec, self.swarm.data_path_addr, &mut self.executor)?;
         let present = link_names(&mut self.executor)?;
-        let transport_ready = !record.spec.encrypted || record.tunnel.is_none() || self.tunnel.is_up();
-        let exists = transport_ready
-            && present.contains(&record.bridge)
-            && record.tunnel.as_ref().is_none_or(|tunnel| present.contains(tunnel));
-        if let Some(known) = self.networks.get(&record.spec.id).cloned() {
-            if known == record && exists {
+        if let Some(known) = self.overlays.get(id).cloned() {
+            if known != record {
+                self.ensure_unused(id)?;
+                self.forget_network(&known)?;
+            } else if self.is_network_up(&record, &present) {
                 return Ok(());
             }
-            if known != record {
-                self.replace_network(&known)?;
-            }
         }
-        let id = record.spec.id;
-        self.networks.insert(id, record.clone());
+        self.overlays.insert(record.clone());
         self.save_networks()?;
-        let result = self.underlay_of(&record).and_then(|underlay| {
-            let present = link_names(&mut self.executor)?;
-            self.executor.perform(&network_plan(&record, &underlay, &present))?;
-            self.update_all_rules()
-        });
-        if let Err(error) = result {
+        if let Err(error) = self.create_network(&record) {
             // If containers are attached, keep what exists of the network; the operation is retried.
             if self.user_of(id).is_none() {
                 self.forget_network(&record)?;
-                self.release_tunnel()?;
+                self.tunnel.stop_if_unused(&self.overlays, &mut self.executor)?;
             }
             return Err(error);
         }
-        self.swarm_path()?.update_ping_responders();
-        self.update_probe_replies()?;
-        self.reapply_offloads();
-        self.load_peers(&record)?;
-        if record.spec.kind == NetworkKind::Ingress && self.peers.get(&id).is_some_and(PeerTable::is_empty) {
+        self.update_responders()?;
+        self.overlays.reapply_offloads();
+        self.overlays.load_peers(&record, &mut self.executor)?;
+        if record.is_ingress() && self.overlays.peers_of(id).is_some_and(PeerTable::is_empty) {
             // A host with no peers never receives a peer update.
             self.swarm_path()?.set_other_hosts(BTreeSet::new())?;
         }
         self.swarm_path()?.update_links()
     }
 
-    /// Returns a network's underlay. For an encrypted network, first starts the WireGuard tunnel and installs its
-    /// firewall rules, before any packet can arrive.
-    pub(super) fn underlay_of(&mut self, record: &OverlayRecord) -> Result<Underlay, NetworkError> {
-        let port = record.spec.data_path_port;
-        if record.spec.encrypted && record.tunnel.is_some() {
-            self.ensure_tunnel(port)?;
-            self.update_all_rules()?;
-            return Ok(self.tunnel_underlay(port));
-        }
-        self.plain_underlay(port)
+    /// Returns whether a network's links are among the `present` ones, and the tunnel is up if the network needs it.
+    fn is_network_up(&self, network: &OverlayRecord, present: &BTreeSet<String>) -> bool {
+        let has_transport = !network.uses_wireguard() || self.tunnel.is_up();
+        has_transport && network.links().all(|link| present.contains(link))
     }
 
-    fn plain_underlay(&mut self, port: u16) -> Result<Underlay, NetworkError> {
-        let address = self.swarm.data_path_addr;
-        let local = underlay_link(&mut self.executor, address)?.map(|_| address);
-        // A VXLAN device needs a local address to select its IP family.
-        let local = local.or_else(|| address.is_ipv6().then_some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)));
-        Ok(Underlay {
-            local,
-            port,
-            device: None,
-        })
+    fn create_network(&mut self, record: &OverlayRecord) -> Result<(), NetworkError> {
+        let underlay = self.prepare_underlay(record)?;
+        let present = link_names(&mut self.executor)?;
+        self.executor.perform(&network_plan(record, &underlay, &present))?;
+        self.update_all_rules()
+    }
+
+    /// Returns a network's underlay. For an encrypted network, first starts the WireGuard tunnel and installs its
+    /// firewall rules, before any packet can arrive.
+    pub(super) fn prepare_underlay(&mut self, record: &OverlayRecord) -> Result<Underlay, NetworkError> {
+        let port = record.spec.data_path_port;
+        if !record.uses_wireguard() {
+            return plain_underlay(&mut self.executor, self.swarm.data_path_addr, port);
+        }
+        self.tunnel
+            .ensure_up(&self.swarm, port, &self.overlays, &mut self.executor)?;
+        self.update_all_rules()?;
+        Ok(self.tunnel.underlay(&self.swarm, port))
+    }
+
+    /// Updates what answers pings to virtual IPs and liveness probes, after a bridge was created or deleted.
+    fn update_responders(&mut self) -> Result<(), NetworkError> {
+        let mut path = self.swarm_path()?;
+        path.update_ping_responders();
+        path.update_probe_replies()
     }
 
     pub(super) fn remove_network(&mut self, id: NetworkId) -> Result<(), NetworkError> {
-        let Some(known) = self.networks.get(&id).cloned() else {
+        let Some(known) = self.overlays.get(id).cloned() else {
             return Ok(());
         };
         self.ensure_unused(id)?;
         self.forget_network(&known)?;
-        self.release_tunnel()?;
+        self.tunnel.stop_if_unused(&self.overlays, &mut self.executor)?;
         self.update_all_rules()
     }
 
-    /// Opens the probe sockets for a network: on its bridge, and with its VXLAN parameters.
-    pub(super) fn open_probe(&mut self, id: NetworkId) -> Result<ProbeSockets, NetworkError> {
-        let network = self
-            .networks
-            .get(&id)
-            .cloned()
-            .ok_or(NetworkError::UnknownNetwork(id))?;
-        let link = self
-            .executor
-            .routes
-            .find_link(&network.bridge)
-            .map_err(kernel("find the bridge"))?;
-        let link = link.ok_or(NetworkError::UnknownNetwork(id))?;
-        let frames = FrameSocket::open(link.index, PROBE_ETHERTYPE).map_err(kernel("open a packet socket"))?;
-        let is_encrypted = network.spec.encrypted && network.tunnel.is_some();
-        let port = network.spec.data_path_port;
-        let underlay = if is_encrypted {
-            self.tunnel_underlay(port)
-        } else {
-            self.plain_underlay(port)?
-        };
-        let vxlan_params = VxlanParams {
-            local: underlay.local.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
-            port: underlay.port,
-            vni: network.spec.vni,
-            mac: MacAddress::from_ip(network.spec.node_address.unwrap_or(network.spec.subnet.address)),
-            link_mtu: u16::try_from(self.underlay_mtu()?).unwrap_or(u16::MAX),
-        };
-        let path = PathSocket::open(vxlan_params).map_err(kernel("open the path MTU probe socket"))?;
-        let checksum = match network.spec.node_address {
-            Some(IpAddr::V4(own)) => {
-                ChecksumSocket::open(own, TunnelDevice::checksum_probe_port(network.spec.data_path_port))
-            }
-            _ => Err(io::ErrorKind::Unsupported.into()),
-        };
-        let checksum = checksum
-            .inspect_err(|error| tracing::debug!(%error, "checksum probing is unavailable"))
-            .ok();
-        let listen = |checksum: &ChecksumSocket| {
-            checksum
-                .listen()
-                .inspect_err(|error| tracing::debug!(%error, "TCP probing is unavailable"))
-                .ok()
-        };
-        // The tunnel has no fallback port.
-        let fallback = if is_encrypted {
-            Err(io::ErrorKind::Unsupported.into())
-        } else {
-            FallbackSocket::open(vxlan_params)
-        };
-        let fallback = fallback
-            .inspect_err(|error| tracing::debug!(%error, "the fallback VXLAN port is unavailable"))
-            .ok();
-        Ok(ProbeSockets {
-            frames,
-            path,
-            tcp: checksum.as_ref().and_then(listen),
-            checksum,
-            fallback,
-        })
-    }
-
-    pub(super) fn set_peers(&mut self, id: NetworkId, peers: &[Peer]) -> Result<(), NetworkError> {
-        let network = self
-            .networks
-            .get(&id)
-            .cloned()
-            .ok_or(NetworkError::UnknownNetwork(id))?;
-        let old = match self.peers.get(&id) {
-            Some(known) => known.clone(),
-            None => self.peers_in_kernel(&network)?,
-        };
-        let local: BTreeSet<IpAddr> = self.local_addresses(id).chain(network.spec.node_address).collect();
-        let mut new = PeerTable::new();
-        let mut colocated = BTreeSet::new();
-        for peer in peers {
-            for address in &peer.addresses {
-                if peer.host == self.swarm.data_path_addr {
-                    colocated.insert(*address);
-                    continue;
-                }
-                let host = match (network.spec.encrypted, &peer.tunnel) {
-                    (false, _) => peer.host,
-                    (true, Some(end)) => IpAddr::V6(end.address),
-                    // The peer's keys are not known yet, and its traffic must not be sent unencrypted.
-                    (true, None) => continue,
-                };
-                // An address that was just assigned to a local task no longer belongs to the peer.
-                if !local.contains(address) {
-                    new.insert(*address, host);
-                }
-            }
-        }
-        if network.spec.encrypted {
-            self.set_network_tunnel_peers(id, network.spec.data_path_port, peers);
-        }
-        // Mark the peers as unknown, because an interrupted plan leaves a mix of old and new entries.
-        self.peers.remove(&id);
-        self.executor.perform(&peer_plan(&network, &old, &new))?;
-        self.peers.insert(id, new);
-        self.swarm_path()?.update_hosts()?;
-        let was_colocated = self.colocated.insert(id, colocated).unwrap_or_default();
-        if network.spec.kind == NetworkKind::Ingress {
-            self.swarm_path()?
-                .set_other_hosts(peers.iter().filter_map(|peer| peer.own).collect())?;
-            self.swarm_path()?.update_mesh()?;
-        }
-        self.swarm_path()?
-            .flush_connections(old.into_keys().chain(was_colocated));
-        Ok(())
-    }
-
-    fn network_record(&mut self, mut spec: NetworkPlanInput) -> Result<OverlayRecord, NetworkError> {
-        if !ipv6_available() {
-            // Tasks on this host get IPv4 addresses only.
-            spec.extra_subnets.retain(|subnet| subnet.address.is_ipv4());
-        }
-        let underlay = self.swarm.data_path_addr;
-        let overhead = match (spec.encrypted, underlay.is_ipv4()) {
-            (true, _) => VXLAN_OVERHEAD_V6 + TunnelDevice::overhead(underlay),
-            (false, true) => VXLAN_OVERHEAD_V4,
-            (false, false) => VXLAN_OVERHEAD_V6,
-        };
-        let mtu = match spec.mtu {
-            Some(mtu) => mtu,
-            None => self.underlay_mtu()?.saturating_sub(overhead),
-        };
-        let mtu = if spec.has_ipv6() { mtu.max(IPV6_MTU) } else { mtu };
-        let own = self.tag.vxlan(spec.vni);
-        let suffix = format!("-{:x}", spec.vni);
-        let links = link_names(&mut self.executor)?;
-        let holder = links
-            .iter()
-            .find(|name| name.starts_with("sx") && name.ends_with(&suffix) && **name != own);
-        if let Some(holder) = holder {
-            let (vni, network) = (spec.vni, spec.id);
-            tracing::warn!(%network, vni, %holder, "another daemon in this namespace owns the network's VXLAN interface; tasks here are reachable only from this host");
-        }
-        Ok(OverlayRecord {
-            bridge: self.tag.overlay_bridge(spec.vni),
-            tunnel: holder.is_none().then_some(own),
-            mtu,
-            metric: self.tag.route_metric(),
-            spec,
-        })
-    }
-
-    fn replace_network(&mut self, known: &OverlayRecord) -> Result<(), NetworkError> {
-        self.ensure_unused(known.spec.id)?;
-        self.forget_network(known)
-    }
-
     fn forget_network(&mut self, known: &OverlayRecord) -> Result<(), NetworkError> {
-        self.executor.perform(&network_removal(known))?;
-        self.networks.remove(&known.spec.id);
-        self.peers.remove(&known.spec.id);
-        self.colocated.remove(&known.spec.id);
-        self.swarm_path()?.update_ping_responders();
-        self.update_probe_replies()?;
-        self.remove_network_tunnel_peers(known.spec.id);
+        self.overlays.remove(known, &mut self.executor)?;
+        self.update_responders()?;
+        self.tunnel.remove_peers(known.spec.id, &self.overlays);
         self.update_swarm_fast_path()?;
         self.save_networks()
     }
@@ -275,96 +121,178 @@ impl Actor {
         }
     }
 
-    /// Returns a container that is attached to the network, if any.
+    /// Returns a container that prevents the removal of an overlay network, if there is any.
     fn user_of(&self, id: NetworkId) -> Option<&str> {
-        let is_on = |endpoint: &&EndpointRecord| {
-            endpoint
-                .layout
-                .interfaces
-                .iter()
-                .any(|interface| !interface.detached && interface.network == AttachmentNetwork::Overlay(id))
-        };
-        let mut users = self.endpoints.values().filter(is_on);
-        let user = users.find(|user| user.scope == NetworkScope::Swarm || !self.is_leaving);
-        user.map(|user| user.request.container_id.as_str())
+        let mut users = self.endpoints.on_overlay(id);
+        let user = users.find(|user| user.scope == NetworkScope::Swarm || !self.is_leaving)?;
+        Some(user.container_id())
     }
 
-    /// Returns the addresses of this host's containers on a network.
-    fn local_addresses(&self, id: NetworkId) -> impl Iterator<Item = IpAddr> {
-        self.endpoints
-            .values()
-            .flat_map(|endpoint| &endpoint.layout.interfaces)
-            .filter(move |interface| !interface.detached && interface.network == AttachmentNetwork::Overlay(id))
-            .map(|interface| interface.address.address)
-    }
-
-    /// Reads a network's peers from the kernel, where a previous run left them, unless they are already known.
-    pub(super) fn load_peers(&mut self, network: &OverlayRecord) -> Result<(), NetworkError> {
-        if !self.peers.contains_key(&network.spec.id) {
-            let found = self.peers_in_kernel(network)?;
-            self.peers.insert(network.spec.id, found);
+    pub(super) fn set_peers(&mut self, id: NetworkId, peers: &[Peer]) -> Result<(), NetworkError> {
+        let network = self.overlays.require(id)?.clone();
+        let old = self.overlays.current_peers(&network, &mut self.executor)?;
+        let local = self
+            .endpoints
+            .allocated_on_overlay(id)
+            .chain(network.spec.node_address)
+            .collect();
+        let new = SortedPeers::new(&network, peers, self.swarm.data_path_addr, &local);
+        if network.spec.encrypted {
+            self.tunnel.set_peers(&network, peers, &self.swarm, &self.overlays);
         }
+        self.overlays
+            .replace_peers(&network, &old, new.remote, &mut self.executor)?;
+        self.swarm_path()?.update_hosts()?;
+        let old_colocated = self.overlays.replace_colocated(id, new.colocated);
+        let mut path = self.swarm_path()?;
+        if network.is_ingress() {
+            path.set_other_hosts(peers.iter().filter_map(|peer| peer.own).collect())?;
+            path.update_mesh()?;
+        }
+        path.flush_connections(old.into_keys().chain(old_colocated));
         Ok(())
     }
 
-    /// Verifies and repairs the peer entries of all networks. Returns the differences found.
-    pub(super) fn verify_peers(&mut self) -> Result<Vec<String>, NetworkError> {
-        let mut differences = Vec::new();
-        for network in self.networks.values().cloned().collect::<Vec<_>>() {
-            let Some(desired) = self.peers.get(&network.spec.id).cloned() else {
-                continue;
-            };
-            let actual = self.peers_in_kernel(&network)?;
-            if network.tunnel.is_none() || actual == desired {
-                continue;
-            }
-            differences.extend(compare_each(&desired, &actual, |address| format!("host of {address}")));
-            self.executor.perform(&peer_plan(&network, &actual, &desired))?;
-        }
-        Ok(differences)
+    pub(super) fn set_fallbacks(&mut self, fallbacks: Fallbacks) -> Result<(), NetworkError> {
+        self.overlays.set_fallbacks(fallbacks);
+        self.swarm_path()?.update_hosts()?;
+        self.overlays.apply_offloads();
+        self.swarm_path()?.apply_fallback_rules()
     }
 
-    /// Reads the peers from the kernel's FDB. Each IP address is derived from its MAC address.
-    fn peers_in_kernel(&mut self, network: &OverlayRecord) -> Result<PeerTable, NetworkError> {
-        let Some(tunnel) = &network.tunnel else {
-            return Ok(PeerTable::new());
-        };
-        let found = self
-            .executor
-            .routes
-            .tunnels(tunnel)
-            .map_err(kernel("list tunnel entries"))?;
-        Ok(found
-            .into_iter()
-            .map(|entry| (network.spec.address_of_mac(entry.mac), entry.host))
-            .collect())
+    /// Sets the address at which other hosts reach this one.
+    pub(super) fn set_data_path_addr(&mut self, address: IpAddr) -> Result<(), NetworkError> {
+        if address == self.swarm.data_path_addr {
+            return Ok(());
+        }
+        self.swarm.data_path_addr = address;
+        self.recreate_tunnels()
+    }
+
+    /// Recreates the tunnels of all networks, whose source is the data path address. The bridges and their other ports
+    /// are kept.
+    pub(super) fn recreate_tunnels(&mut self) -> Result<(), NetworkError> {
+        let mut removal = NetworkPlan::default();
+        let mut specs = Vec::new();
+        for network in self.overlays.all() {
+            if let Some(name) = &network.tunnel {
+                removal.host(Step::LinkRemoved { name: name.clone() });
+                specs.push(network.spec.clone());
+            }
+        }
+        self.executor.perform(&removal)?;
+        self.tunnel.stop(&self.overlays, &mut self.executor)?;
+        for spec in specs {
+            self.ensure_network(spec)?;
+        }
+        // The peer entries and eBPF programs were deleted along with the tunnels.
+        self.overlays.verify_peers(&mut self.executor)?;
+        self.swarm_path()?.reattach_to_ports()?;
+        Ok(())
     }
 }
 
-fn validate_spec(spec: &NetworkPlanInput) -> Result<(), NetworkError> {
-    let invalid = |field, value: String, remedy| Err(NetworkError::Invalid { field, value, remedy });
-    if !(1..=0xff_ffff).contains(&spec.vni) {
-        return invalid("vni", spec.vni.to_string(), "use a value from 1 to 16777215");
-    }
-    match spec.node_address {
-        Some(address) if !spec.subnets().any(|subnet| subnet.contains(address)) => {
-            return invalid(
-                "node address",
-                address.to_string(),
-                "use an address in the network's subnet",
-            );
+/// Host-local networks.
+impl Actor {
+    /// Returns a subnet from the address pools that overlaps no route or network of this host, and none of `taken`.
+    pub(super) fn free_subnet(
+        &mut self,
+        scope: NetworkScope,
+        ipv4: bool,
+        mut taken: Vec<Cidr>,
+    ) -> Result<Cidr, NetworkError> {
+        taken.extend(self.locals.taken_subnets(scope));
+        if let Ok(state) = self.scopes.get(scope) {
+            taken.push(state.bridge().subnet);
         }
-        None if spec.kind == NetworkKind::Ingress => {
-            return invalid(
-                "node address",
-                "none".to_owned(),
-                "assign this host an address on the ingress network",
-            );
-        }
-        _ => {}
+        subnet_from_pools(&self.config.bridges, &mut self.executor, ipv4, taken)
     }
-    match spec.mtu {
-        Some(mtu) if !(576..=65_485).contains(&mtu) => invalid("mtu", mtu.to_string(), "use a value from 576 to 65485"),
-        _ => Ok(()),
+
+    /// Returns the subnet of this host's instance of a swarm-scoped network, and chooses it if there is none yet.
+    pub(super) fn instance_subnet(
+        &mut self,
+        scope: NetworkScope,
+        family: NetworkFamily,
+        taken: Vec<Cidr>,
+    ) -> Result<Cidr, NetworkError> {
+        if let Some(subnet) = self.locals.instance_subnet(family) {
+            return Ok(subnet);
+        }
+        let subnet = self.free_subnet(scope, family.is_ipv4, taken)?;
+        self.locals.choose_instance_subnet(family, subnet);
+        Ok(subnet)
+    }
+
+    /// Creates or updates a network. Returns the name of its bridge or parent interface.
+    pub(super) fn ensure_local(&mut self, scope: NetworkScope, spec: LocalNetwork) -> Result<String, NetworkError> {
+        let state = self.scopes.get(scope)?;
+        self.locals.check(scope, &spec, state.bridge(), &mut self.executor)?;
+        let present = link_names(&mut self.executor)?;
+        let record = if let LocalMedium::Shared(link) = spec.medium.clone() {
+            self.locals.macvlan_record(scope, spec, &link, &mut self.executor)?
+        } else {
+            self.locals
+                .bridge_record(scope, spec, state.tag(), state.bridge().mtu, &present)?
+        };
+        let previous = self.locals.insert(record.clone());
+        if previous.as_ref() == Some(&record) && present.contains(&record.bridge) {
+            return Ok(record.bridge);
+        }
+        if let Err(error) = self.create_local(&record, &present) {
+            self.forget_local(record.spec.id)?;
+            return Err(error);
+        }
+        Ok(record.bridge)
+    }
+
+    fn create_local(&mut self, record: &LocalRecord, present: &BTreeSet<String>) -> Result<(), NetworkError> {
+        self.save_networks()?;
+        self.executor.perform(&local_plan(record, present))?;
+        // A network that has containers is known to work.
+        if self.endpoints.user_of_local(record.spec.id).is_none() {
+            check_parent(record, &mut self.executor)?;
+        }
+        let mut path = self.data_path(record.scope)?;
+        path.update_rules()?;
+        path.update_links()
+    }
+
+    pub(super) fn remove_local(&mut self, id: NetworkId) -> Result<(), NetworkError> {
+        let Some(scope) = self.locals.get(id).map(|local| local.scope) else {
+            return Ok(());
+        };
+        if let Some(container) = self.endpoints.user_of_local(id) {
+            return Err(NetworkError::Attached {
+                network: id,
+                container: container.to_owned(),
+            });
+        }
+        self.forget_local(id)?;
+        self.data_path(scope)?.update_rules()
+    }
+
+    fn forget_local(&mut self, id: NetworkId) -> Result<(), NetworkError> {
+        self.locals.remove(id, &mut self.executor)?;
+        self.save_networks()
+    }
+
+    /// Removes the instances of swarm-scoped networks that no container is attached to.
+    pub(super) fn remove_unused_locals(&mut self) -> Result<(), NetworkError> {
+        let instances: Vec<NetworkId> = self
+            .locals
+            .in_scope(NetworkScope::Swarm)
+            .map(|local| local.spec.id)
+            .collect();
+        if instances.is_empty() {
+            return Ok(());
+        }
+        let used: BTreeSet<AttachmentNetwork> =
+            self.endpoints.interfaces().map(|interface| interface.network).collect();
+        for id in instances {
+            if !used.contains(&AttachmentNetwork::Local(id)) {
+                self.remove_local(id)?;
+            }
+        }
+        Ok(())
     }
 }

@@ -1,124 +1,227 @@
 //! The kernel objects and files that exist once per scope: the bridge, nftables tables, eBPF programs and state files.
 //!
-//! Each scope has its own directory, and its own tag in the names of its links and tables. Leaving a swarm therefore deletes
-//! whole tables and programs without touching those that serve standalone containers. Running hosts have these names, so
-//! they must not change.
+//! Each scope has its own directory, and its own tag in the names of its links and tables. Leaving a swarm therefore
+//! deletes whole tables and programs without touching those that serve standalone containers. Running hosts have these
+//! names, so they must not change.
+//!
+//! [`Scopes`] owns the open scopes. A [`DataPath`] lends one of them out together with the actor's networks and
+//! endpoints, and the submodules use it to program the tables and maps.
+//!
+//! The swarm scope's eBPF programs may be *deferred* until a container or a published port needs them, because the
+//! kernel's verifier takes longer than all the rest of `swarm join`. Until then, the scope works as it does with
+//! nftables. Invariant: while the programs are deferred, the scope has no endpoint, overlay network or published port.
+
+mod desired_rules;
+mod fallbacks;
+mod ipv6_loopback_nat;
+mod mesh;
+mod nftables;
+mod port_counters;
+mod port_groups;
+mod port_reservation;
+mod probe_replies;
+mod vip;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use shoal_proto::model::{Cidr, NetworkId};
+use shoal_proto::model::NetworkId;
+use tokio::sync::watch;
 
-use super::Actor;
-use super::ipv6_loopback_nat::Ipv6LoopbackNat;
-use super::local::LocalNetworks;
-use super::mesh::MeshForwarding;
-use super::nftables::KnownRules;
-use super::port_reservation::PortReservations;
-use super::vip::VipState;
+use super::bridge::LocalBridge;
+use super::differences::NO_RETURN_PATH;
+use super::endpoints::Endpoints;
+use super::local_networks::LocalNetworks;
+use super::overlays::Overlays;
+use crate::NetworkScope::{self, Local, Swarm};
 use crate::config::Tag;
 use crate::executor::Executor;
-use crate::plan::{LocalRecord, OverlayRecord, PeerTable};
+use crate::firewall::ReplyHook;
+use crate::plan::{LocalRecord, OverlayRecord};
 use crate::state::{EndpointRecord, NetworkState, StateFiles};
-use crate::{Fallbacks, NetworkConfig, NetworkError, NetworkScope, SwarmConfig, VirtualService};
+use crate::{Mechanism, NetworkConfig, NetworkError, NetworkKind, SwarmConfig};
+use ipv6_loopback_nat::Ipv6LoopbackNat;
+use mesh::MeshForwarding;
+use nftables::KnownRules;
+use port_reservation::PortReservations;
+use vip::VipState;
 
-/// The default bridge in the local scope, and the gateway bridge in the swarm scope.
-#[derive(Debug, Clone)]
-pub(super) struct LocalBridge {
-    pub(super) name: String,
-    pub(super) subnet: Cidr,
-    pub(super) gateway: Cidr,
-    /// The gateway's IPv6 address.
-    pub(super) gateway_ipv6: Option<Cidr>,
-    pub(super) mtu: u32,
-    /// The address that was allocated last.
-    pub(super) last: Option<IpAddr>,
+/// The scopes that are open.
+#[derive(Debug, Default)]
+pub(super) struct Scopes {
+    open: BTreeMap<NetworkScope, ScopeState>,
 }
 
 /// An open scope.
 #[derive(Debug)]
 pub(super) struct ScopeState {
-    pub(super) tag: Tag,
+    tag: Tag,
+    files: StateFiles,
+    bridge: LocalBridge,
+    /// Whether containers see the source addresses of clients of published ports.
+    preserves_client_ip: bool,
+    port_reservations: PortReservations,
+    rules: KnownRules,
+    loopback_nat: Ipv6LoopbackNat,
+    mesh: MeshForwarding,
+    vip_state: VipState,
+    /// `mesh` and `vip_state` use nftables until something needs their eBPF programs.
+    defers_programs: bool,
+}
+
+/// What the actor has prepared for a scope that it is opening.
+pub(super) struct NewScope {
+    pub(super) scope: NetworkScope,
     pub(super) files: StateFiles,
     pub(super) bridge: LocalBridge,
-    /// Whether containers see the source addresses of clients of published ports.
-    pub(super) preserves_client_ip: bool,
-    pub(super) port_reservations: PortReservations,
-    pub(super) rules: KnownRules,
-    pub(super) loopback_nat: Ipv6LoopbackNat,
-    pub(super) mesh: MeshForwarding,
-    pub(super) vip_state: VipState,
-    /// `mesh` and `vip_state` use nftables until something needs their eBPF programs.
+    /// The containers whose endpoints an earlier run left.
+    pub(super) inherited_containers: BTreeSet<String>,
     pub(super) defers_programs: bool,
+    pub(super) reply_hook: ReplyHook,
+    /// Where to publish the services' ports that other processes use.
+    pub(super) port_conflicts: watch::Sender<BTreeSet<String>>,
+}
+
+/// The state of the actor from which a scope's tables and maps are derived.
+pub(super) struct DataPathInputs<'a> {
+    pub(super) config: &'a NetworkConfig,
+    pub(super) swarm: &'a SwarmConfig,
+    pub(super) endpoints: &'a Endpoints,
+    pub(super) overlays: &'a Overlays,
+    pub(super) locals: &'a LocalNetworks,
 }
 
 /// Programs one scope's nftables tables and eBPF maps from the actor's networks and endpoints, which it cannot change.
 pub(super) struct DataPath<'a> {
-    pub(super) scope: NetworkScope,
-    pub(super) tag: Tag,
-    pub(super) config: &'a NetworkConfig,
-    pub(super) swarm: &'a SwarmConfig,
-    pub(super) bridge: &'a LocalBridge,
-    pub(super) preserves_client_ip: bool,
+    scope: NetworkScope,
+    tag: Tag,
+    config: &'a NetworkConfig,
+    swarm: &'a SwarmConfig,
+    bridge: &'a LocalBridge,
+    preserves_client_ip: bool,
     /// The overlay networks of this scope, so empty for the local scope.
-    pub(super) networks: &'a BTreeMap<NetworkId, OverlayRecord>,
-    /// The VXLAN port, to which containers of neither scope may send.
-    pub(super) overlay_port: Option<u16>,
-    pub(super) peers: &'a BTreeMap<NetworkId, PeerTable>,
-    pub(super) colocated: &'a BTreeMap<NetworkId, BTreeSet<IpAddr>>,
-    pub(super) fallbacks: &'a Fallbacks,
+    networks: &'a BTreeMap<NetworkId, OverlayRecord>,
+    /// The swarm's networks, whichever scope this is.
+    overlays: &'a Overlays,
     /// The endpoints of both scopes.
-    pub(super) all_endpoints: &'a BTreeMap<String, EndpointRecord>,
+    all_endpoints: &'a Endpoints,
     all_locals: &'a LocalNetworks,
 
-    pub(super) executor: &'a mut Executor,
-    pub(super) port_reservations: &'a mut PortReservations,
-    pub(super) rules: &'a mut KnownRules,
-    pub(super) loopback_nat: &'a mut Ipv6LoopbackNat,
-    pub(super) mesh: &'a mut MeshForwarding,
-    pub(super) vip_state: &'a mut VipState,
+    executor: &'a mut Executor,
+    port_reservations: &'a mut PortReservations,
+    rules: &'a mut KnownRules,
+    loopback_nat: &'a mut Ipv6LoopbackNat,
+    mesh: &'a mut MeshForwarding,
+    vip_state: &'a mut VipState,
 }
 
-impl DataPath<'_> {
-    /// The endpoints of this scope.
-    pub(super) fn endpoints(&self) -> impl Iterator<Item = &EndpointRecord> {
-        self.all_endpoints.values().filter(|record| record.scope == self.scope)
+impl Scopes {
+    pub(super) fn get(&self, scope: NetworkScope) -> Result<&ScopeState, NetworkError> {
+        self.open.get(&scope).ok_or(NetworkError::ScopeClosed(scope))
     }
 
-    /// The bridge, macvlan and ipvlan networks of this scope.
-    pub(super) fn locals(&self) -> impl Iterator<Item = &LocalRecord> {
-        self.all_locals.in_scope(self.scope)
-    }
-}
-
-impl Actor {
-    pub(super) fn scope(&self, scope: NetworkScope) -> Result<&ScopeState, NetworkError> {
-        self.scopes.get(&scope).ok_or(NetworkError::ScopeClosed(scope))
+    fn get_mut(&mut self, scope: NetworkScope) -> Result<&mut ScopeState, NetworkError> {
+        self.open.get_mut(&scope).ok_or(NetworkError::ScopeClosed(scope))
     }
 
-    pub(super) fn data_path(&mut self, scope: NetworkScope) -> Result<DataPath<'_>, NetworkError> {
+    pub(super) fn require_open(&self, scope: NetworkScope) -> Result<(), NetworkError> {
+        self.get(scope).map(drop)
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.open.len()
+    }
+
+    pub(super) fn list(&self) -> Vec<NetworkScope> {
+        self.open.keys().copied().collect()
+    }
+
+    pub(super) fn bridges(&self) -> impl Iterator<Item = &LocalBridge> {
+        self.open.values().map(|state| &state.bridge)
+    }
+
+    pub(super) fn bridge_mut(&mut self, scope: NetworkScope) -> Result<&mut LocalBridge, NetworkError> {
+        Ok(&mut self.get_mut(scope)?.bridge)
+    }
+
+    /// Chooses between eBPF and nftables for a scope, loads its programs, and adds it to the open scopes.
+    pub(super) fn open(
+        &mut self,
+        new: NewScope,
+        config: &NetworkConfig,
+        executor: &mut Executor,
+    ) -> Result<(), NetworkError> {
+        let scope = new.scope;
+        // The daemon's choice of mechanisms applies to services only.
+        let (vip_translation, mesh_forwarding) = match scope {
+            Local => (Mechanism::Nftables, Mechanism::Auto),
+            Swarm if new.defers_programs => (Mechanism::Nftables, Mechanism::Nftables),
+            Swarm => (config.vip_translation, config.mesh_forwarding),
+        };
+        let directory = config.directory(scope);
+        let vip_state = VipState::start(scope, vip_translation, &directory, new.inherited_containers, executor)?;
+        let mesh = MeshForwarding::open(scope, mesh_forwarding, config, executor)?;
+        let state = ScopeState {
+            tag: config.tag(scope),
+            files: new.files,
+            bridge: new.bridge,
+            preserves_client_ip: scope == Local || has_return_path(config, &mesh, new.reply_hook),
+            port_reservations: PortReservations::new(new.port_conflicts, config.migration_marker.clone()),
+            rules: KnownRules::default(),
+            loopback_nat: Ipv6LoopbackNat::default(),
+            mesh,
+            vip_state,
+            defers_programs: new.defers_programs,
+        };
+        self.open.insert(scope, state);
+        Ok(())
+    }
+
+    /// Forgets a scope, and leaves its kernel objects and files in place.
+    pub(super) fn close(&mut self, scope: NetworkScope) {
+        self.open.remove(&scope);
+    }
+
+    /// Loads the swarm scope's programs if they were deferred. The caller must then pass the result to
+    /// [`DataPath::replace_mesh`], and set the virtual IPs again.
+    pub(super) fn load_deferred_programs(
+        &mut self,
+        config: &NetworkConfig,
+        executor: &mut Executor,
+    ) -> Result<Option<MeshForwarding>, NetworkError> {
+        let Some(state) = self.open.get_mut(&Swarm).filter(|state| state.defers_programs) else {
+            return Ok(None);
+        };
+        let directory = config.directory(Swarm);
+        state.vip_state = VipState::start(Swarm, config.vip_translation, &directory, BTreeSet::new(), executor)?;
+        let mesh = MeshForwarding::open(Swarm, config.mesh_forwarding, config, executor)?;
+        state.defers_programs = false;
+        Ok(Some(mesh))
+    }
+
+    pub(super) fn data_path<'a>(
+        &'a mut self,
+        scope: NetworkScope,
+        inputs: DataPathInputs<'a>,
+        executor: &'a mut Executor,
+    ) -> Result<DataPath<'a>, NetworkError> {
         static NO_NETWORKS: BTreeMap<NetworkId, OverlayRecord> = BTreeMap::new();
-        let state = self.scopes.get_mut(&scope).ok_or(NetworkError::ScopeClosed(scope))?;
-        let port = self.networks.values().map(|network| network.spec.data_path_port).next();
+        let state = self.get_mut(scope)?;
         Ok(DataPath {
             scope,
             tag: state.tag,
-            config: &self.config,
-            swarm: &self.swarm,
+            config: inputs.config,
+            swarm: inputs.swarm,
             bridge: &state.bridge,
             preserves_client_ip: state.preserves_client_ip,
-            networks: if scope == NetworkScope::Swarm {
-                &self.networks
-            } else {
-                &NO_NETWORKS
+            networks: match scope {
+                Swarm => inputs.overlays.by_id(),
+                Local => &NO_NETWORKS,
             },
-            overlay_port: port.or(self.inherited_port),
-            peers: &self.peers,
-            colocated: &self.colocated,
-            fallbacks: &self.fallbacks,
-            all_endpoints: &self.endpoints,
-            all_locals: &self.locals,
-            executor: &mut self.executor,
+            overlays: inputs.overlays,
+            all_endpoints: inputs.endpoints,
+            all_locals: inputs.locals,
+            executor,
             port_reservations: &mut state.port_reservations,
             rules: &mut state.rules,
             loopback_nat: &mut state.loopback_nat,
@@ -127,62 +230,117 @@ impl Actor {
         })
     }
 
-    pub(super) fn swarm_path(&mut self) -> Result<DataPath<'_>, NetworkError> {
-        self.data_path(NetworkScope::Swarm)
+    /// Returns whether each task's namespace must track which host forwarded a client's packets, and isolate the task.
+    /// With eBPF, the programs do both instead.
+    pub(super) fn namespaces_track_return_path(&self) -> bool {
+        self.get(Swarm)
+            .is_ok_and(|swarm| !swarm.preserves_client_ip || !swarm.mesh.has_programs())
     }
 
-    /// Calls `apply` for every open scope, even if it fails for one.
-    pub(super) fn each_path<T>(
-        &mut self,
-        apply: impl Fn(&mut DataPath<'_>) -> Result<T, NetworkError>,
-    ) -> Result<Vec<T>, NetworkError> {
-        let open: Vec<NetworkScope> = self.scopes.keys().copied().collect();
-        let results: Vec<_> = open
-            .into_iter()
-            .map(|scope| apply(&mut self.data_path(scope)?))
-            .collect();
-        results.into_iter().collect()
+    /// Returns whether the kernel has rejected the table that isolates networks, in any scope.
+    pub(super) fn lacks_isolation(&self) -> bool {
+        self.open.values().any(ScopeState::lacks_isolation)
     }
 
-    /// Updates the tables of both scopes, after a change to the overlay networks.
-    pub(super) fn update_all_rules(&mut self) -> Result<(), NetworkError> {
-        self.each_path(|path| path.update_rules()).map(drop)
+    /// Returns whether a service publishes a port that Docker has yet to hand over in a migration.
+    pub(super) fn awaits_docker(&self) -> bool {
+        self.open
+            .values()
+            .any(|state| state.port_reservations.taken_by_docker().next().is_some())
     }
 
-    /// Updates eBPF forwarding between the ports of overlay bridges, after a change to an endpoint of either scope.
-    pub(super) fn update_swarm_fast_path(&mut self) -> Result<(), NetworkError> {
-        self.swarm_path().map_or(Ok(()), |mut path| path.update_fast_path())
-    }
-
-    /// Sets the virtual IPs for the containers of both scopes.
-    pub(super) fn set_vips(&mut self, vips: Vec<VirtualService>) -> Result<(), NetworkError> {
-        let result = self.each_path(|path| path.set_virtual_services(&vips));
-        self.vips = Some(vips);
-        result.map(drop)
+    /// Completes when a task opens its first SCTP socket. Only the swarm scope has the eBPF program that reports this.
+    pub(super) async fn sctp_socket_opened(&mut self) -> std::io::Result<()> {
+        match self.open.get_mut(&Swarm) {
+            Some(swarm) => swarm.vip_state.update_needed().await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Writes `network.json` of every open scope.
-    pub(super) fn save_networks(&self) -> Result<(), NetworkError> {
-        self.scopes.iter().try_for_each(|(scope, state)| {
-            let is_swarm = *scope == NetworkScope::Swarm;
-            state.files.save(&NetworkState {
+    pub(super) fn save_networks(
+        &self,
+        overlays: &Overlays,
+        locals: &LocalNetworks,
+        data_path_addr: IpAddr,
+    ) -> Result<(), NetworkError> {
+        for (&scope, state) in &self.open {
+            let mut stored = NetworkState {
                 bridge_subnet: Some(state.bridge.gateway),
-                data_path_addr: is_swarm.then_some(self.swarm.data_path_addr),
-                networks: if is_swarm {
-                    self.networks.clone()
-                } else {
-                    BTreeMap::new()
-                },
-                locals: self
-                    .locals
-                    .in_scope(*scope)
+                locals: locals
+                    .in_scope(scope)
                     .map(|local| (local.spec.id, local.clone()))
                     .collect(),
-            })
-        })
+                ..NetworkState::default()
+            };
+            if scope == Swarm {
+                stored.data_path_addr = Some(data_path_addr);
+                stored.networks = overlays.by_id().clone();
+            }
+            state.files.save(&stored)?;
+        }
+        Ok(())
     }
 
     pub(super) fn save_endpoint(&self, record: &EndpointRecord) -> Result<(), NetworkError> {
-        self.scope(record.scope)?.files.save_endpoint(record)
+        self.get(record.scope)?.files.save_endpoint(record)
     }
+}
+
+impl ScopeState {
+    pub(super) fn tag(&self) -> Tag {
+        self.tag
+    }
+
+    pub(super) fn files(&self) -> &StateFiles {
+        &self.files
+    }
+
+    pub(super) fn bridge(&self) -> &LocalBridge {
+        &self.bridge
+    }
+
+    /// Returns whether the kernel has rejected the table that isolates networks.
+    pub(super) fn lacks_isolation(&self) -> bool {
+        self.rules.lacks_bridge_table
+    }
+}
+
+impl<'a> DataPath<'a> {
+    /// Returns the endpoints of this scope.
+    fn endpoints(&self) -> impl Iterator<Item = &EndpointRecord> {
+        self.all_endpoints.in_scope(self.scope)
+    }
+
+    /// Returns the bridge, macvlan and ipvlan networks of this scope.
+    fn locals(&self) -> impl Iterator<Item = &LocalRecord> {
+        self.all_locals.in_scope(self.scope)
+    }
+
+    fn ingress_networks(&self) -> impl Iterator<Item = &'a OverlayRecord> + use<'a> {
+        self.networks.values().filter(|network| network.is_ingress())
+    }
+}
+
+/// Returns whether a swarm scope that has no endpoints can be opened without its eBPF programs.
+pub(super) fn can_defer_programs(config: &NetworkConfig, stored: &NetworkState, reply_hook: ReplyHook) -> bool {
+    // If eBPF was asked for, the lack of it must fail the join.
+    let is_required = [config.vip_translation, config.mesh_forwarding].contains(&Mechanism::Ebpf);
+    let has_overlays = stored
+        .networks
+        .values()
+        .any(|network| network.spec.kind == NetworkKind::Overlay);
+    let has_pins = config.directory(Swarm).join("bpf").exists();
+    // Without a reply hook, the programs decide whether tasks see their clients' addresses.
+    !is_required && !has_overlays && !has_pins && reply_hook != ReplyHook::Missing
+}
+
+/// Returns whether tasks' replies return to the host that forwarded the request, so that tasks can see the source
+/// addresses of clients of published ports.
+fn has_return_path(config: &NetworkConfig, mesh: &MeshForwarding, reply_hook: ReplyHook) -> bool {
+    let is_possible = mesh.has_programs() || reply_hook != ReplyHook::Missing;
+    if !is_possible {
+        tracing::warn!("{NO_RETURN_PATH}");
+    }
+    config.keep_client_addresses.unwrap_or(is_possible)
 }

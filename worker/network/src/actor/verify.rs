@@ -1,127 +1,71 @@
 //! Compares the kernel's network state with the desired state and repairs any differences.
 //!
-//! Runs every few seconds and on request. The `drift`, `nftables`, `mesh`, `networks` and `vip` modules do the reading
-//! and the repairs.
-//!
-//! A full verification takes time for every container. A host with many therefore runs it only after the kernel has
-//! reported a change, and at longer intervals for eBPF maps and other state that has no notifications.
+//! A verification runs every few seconds and on request. This module puts its checks in order and collects their
+//! findings. The parts of the actor do the reading and the repairs.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
-use std::fmt::Display;
 
 use super::Actor;
-use super::start::kernel;
+use super::differences::{NO_ISOLATION, NO_RETURN_PATH, Trigger};
+use super::forwarding::ensure_forwarding;
+use super::verify_schedule::Depth;
 use crate::NetworkError;
 use crate::firewall::ReplyHook;
-use crate::limits::{DIFFERENCES_MAX, ENDPOINTS_PER_SKIPPED_VERIFICATION};
-use crate::netlink::ChangeMonitor;
+use crate::limits::DIFFERENCES_MAX;
 
-/// What started a verification.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Trigger {
-    Requested,
-    /// Queued commands take priority over a periodic verification.
-    Periodic,
+/// One part of the state that is verified and repaired.
+#[derive(Debug, Clone, Copy)]
+enum Check {
+    Forwarding,
+    Drift,
+    ProbeReplies,
+    Rules,
+    IpsecPolicies,
+    Mesh,
+    Peers,
+    VirtualIps,
 }
 
-/// Reported if the kernel cannot isolate networks. Shoal cannot repair this.
-pub(super) const NO_ISOLATION: &str =
-    "containers on different networks can reach each other on this host; the kernel needs NF_TABLES_BRIDGE";
+impl Check {
+    /// In dependency order: tunnels must exist before the entries that use them.
+    const ALL: [Self; 8] = [
+        Self::Forwarding,
+        Self::Drift,
+        Self::ProbeReplies,
+        Self::Rules,
+        Self::IpsecPolicies,
+        Self::Mesh,
+        Self::Peers,
+        Self::VirtualIps,
+    ];
 
-/// Reported if the kernel cannot return replies to the node that forwarded a request. Shoal cannot repair this.
-pub(super) const NO_RETURN_PATH: &str = "tasks on this host cannot answer clients that connect through other nodes; the kernel needs NF_CONNTRACK_ZONES, and NET_CLS_BPF or NETFILTER_EGRESS";
-
-/// Verifies and repairs one part of the state.
-type Check = fn(&mut Actor, Trigger) -> Result<Vec<String>, NetworkError>;
-
-/// Which checks a verification includes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Depth {
-    /// Only forwarding, the firewall and IPsec policies, which are quick to read.
-    Quick,
-    Full,
-}
-
-/// In dependency order: tunnels must exist before the entries that use them.
-const CHECKS: [(Depth, Check); 8] = [
-    (Depth::Quick, |actor, _| actor.ensure_forwarding()),
-    (Depth::Full, |actor, _| actor.repair_drift()),
-    (Depth::Quick, |actor, _| {
-        actor.update_probe_replies().map(|()| Vec::new())
-    }),
-    (Depth::Quick, |actor, trigger| {
-        Ok(actor.each_path(|path| path.verify_rules(trigger))?.concat())
-    }),
-    (Depth::Quick, |actor, _| {
-        actor.each_path(|path| path.poll_ipsec_policies()).map(|_| Vec::new())
-    }),
-    (Depth::Full, verify_mesh),
-    (Depth::Full, |actor, _| actor.verify_peers()),
-    (Depth::Full, |actor, trigger| {
-        Ok(actor.each_path(|path| path.verify_vips(trigger))?.concat())
-    }),
-];
-
-/// The mesh checks its tc filters by replacing them. That must not count as a change, or every verification would be full.
-fn verify_mesh(actor: &mut Actor, _: Trigger) -> Result<Vec<String>, NetworkError> {
-    actor
-        .verify_schedule
-        .changes
-        .watch_filters(false)
-        .map_err(kernel("unsubscribe from tc changes"))?;
-    let found = actor.each_path(|path| path.verify_mesh());
-    actor
-        .verify_schedule
-        .changes
-        .watch_filters(true)
-        .map_err(kernel("subscribe to tc changes"))?;
-    Ok(found?.concat())
-}
-
-/// Decides which periodic verifications are full ones.
-#[derive(Debug)]
-pub(super) struct VerifySchedule {
-    changes: ChangeMonitor,
-    /// The quick verifications that may still precede the next full one.
-    skips_left: usize,
-}
-
-impl VerifySchedule {
-    pub(super) fn open() -> std::io::Result<Self> {
-        Ok(Self {
-            changes: ChangeMonitor::open()?,
-            skips_left: 0,
-        })
-    }
-
-    fn next_depth(&mut self, endpoints: usize) -> Depth {
-        if self.changes.take_changed() || self.skips_left == 0 {
-            self.skips_left = endpoints / ENDPOINTS_PER_SKIPPED_VERIFICATION;
-            return Depth::Full;
+    /// Returns the least depth of a verification that includes this check.
+    fn depth(self) -> Depth {
+        match self {
+            Self::Forwarding | Self::ProbeReplies | Self::Rules | Self::IpsecPolicies => Depth::Quick,
+            Self::Drift | Self::Mesh | Self::Peers | Self::VirtualIps => Depth::Full,
         }
-        self.skips_left -= 1;
-        Depth::Quick
     }
 }
 
 impl Actor {
-    /// Verifies and repairs the kernel's state. Returns one line for each difference.
+    /// Verifies and repairs the kernel's state. Returns one line for each difference. If a check fails, the others
+    /// still run.
     pub(super) fn verify(&mut self, trigger: Trigger) -> Result<Vec<String>, NetworkError> {
         let depth = match trigger {
             Trigger::Requested => Depth::Full,
-            Trigger::Periodic => self.verify_schedule.next_depth(self.endpoints.len()),
+            Trigger::Periodic => self.verify_schedule.next_depth(self.endpoints.count()),
         };
-        let mut parts = Vec::new();
-        for (_, check) in CHECKS.iter().filter(|(needed, _)| *needed <= depth) {
-            parts.push(check(self, trigger));
+        let mut results = Vec::new();
+        for check in Check::ALL.into_iter().filter(|check| check.depth() <= depth) {
+            results.push(self.run_check(check, trigger));
             if trigger == Trigger::Periodic {
                 self.serve_queued();
             }
         }
         let mut found = Vec::new();
-        for part in parts {
-            found.extend(part?);
+        for result in results {
+            found.extend(result?);
         }
         for difference in &found {
             tracing::warn!(
@@ -129,13 +73,8 @@ impl Actor {
                 "kernel network state differed from the desired state; reapplied it"
             );
         }
-        if trigger == Trigger::Requested && self.scopes.values().any(|scope| scope.rules.lacks_bridge_table) {
-            found.insert(0, NO_ISOLATION.to_owned());
-        }
         if trigger == Trigger::Requested {
-            let lacks_return_path = self.namespaces_track_return_path() && self.reply_hook == ReplyHook::Missing;
-            found.extend(lacks_return_path.then(|| NO_RETURN_PATH.to_owned()));
-            found.extend(self.check_container_interfaces());
+            self.add_unrepaired_faults(&mut found);
         }
         if found.len() > DIFFERENCES_MAX {
             let more = found.len() - DIFFERENCES_MAX;
@@ -148,79 +87,50 @@ impl Actor {
     /// Runs a periodic verification and logs any error.
     pub(super) fn verify_periodically(&mut self) {
         if let Err(error) = self.verify(Trigger::Periodic) {
-            self.verify_schedule.skips_left = 0;
+            self.verify_schedule.make_next_full();
             tracing::warn!(
                 error = &error as &dyn Error,
                 "failed to verify the kernel network state"
             );
         }
     }
-}
 
-/// Returns one line for each key whose actual values differ from the desired ones.
-pub(super) fn compare<K: Ord, V: PartialEq>(
-    desired: &BTreeMap<K, Vec<V>>,
-    actual: &BTreeMap<K, Vec<V>>,
-    name: impl Fn(&K) -> String,
-    value: impl Fn(&V) -> String,
-) -> Vec<String> {
-    let keys: BTreeSet<&K> = desired.keys().chain(actual.keys()).collect();
-    let differing = keys.into_iter().filter(|key| desired.get(key) != actual.get(key));
-    let line = |key: &K| {
-        let list = |values: Option<&Vec<V>>| match values {
-            None => "nothing".to_owned(),
-            Some(values) if values.is_empty() => "a reject rule".to_owned(),
-            Some(values) => values.iter().map(&value).collect::<Vec<_>>().join(" "),
-        };
-        format!(
-            "{}: found {}, expected {}",
-            name(key),
-            list(actual.get(key)),
-            list(desired.get(key))
-        )
-    };
-    differing.map(line).collect()
-}
+    fn run_check(&mut self, check: Check, trigger: Trigger) -> Result<Vec<String>, NetworkError> {
+        match check {
+            Check::Forwarding => ensure_forwarding(&self.config, &mut self.executor),
+            Check::Drift => self.repair_drift(),
+            Check::ProbeReplies => {
+                self.if_in_swarm(|path| path.update_probe_replies())?;
+                Ok(Vec::new())
+            }
+            Check::Rules => Ok(self.each_path(|path| path.verify_rules(trigger))?.concat()),
+            Check::IpsecPolicies => {
+                self.each_path(|path| path.poll_ipsec_policies())?;
+                Ok(Vec::new())
+            }
+            Check::Mesh => self.verify_mesh(),
+            Check::Peers => self.overlays.verify_peers(&mut self.executor),
+            Check::VirtualIps => Ok(self.each_path(|path| path.verify_vips(trigger))?.concat()),
+        }
+    }
 
-/// Like [`compare`], for maps with one value per key.
-pub(super) fn compare_each<K: Ord + Clone, V: PartialEq + Clone + Display>(
-    desired: &BTreeMap<K, V>,
-    actual: &BTreeMap<K, V>,
-    name: impl Fn(&K) -> String,
-) -> Vec<String> {
-    let listed = |table: &BTreeMap<K, V>| {
-        table
-            .iter()
-            .map(|(key, value)| (key.clone(), vec![value.clone()]))
-            .collect()
-    };
-    compare(&listed(desired), &listed(actual), name, V::to_string)
-}
+    /// The mesh checks its tc filters by replacing them. That must not count as a change, or every verification would
+    /// be full.
+    fn verify_mesh(&mut self) -> Result<Vec<String>, NetworkError> {
+        self.verify_schedule.ignore_filters()?;
+        let found = self.each_path(|path| path.verify_mesh());
+        self.verify_schedule.watch_filters()?;
+        Ok(found?.concat())
+    }
 
-#[cfg(test)]
-mod tests {
-    use nix::sched::{CloneFlags, unshare};
-
-    use super::Depth::{Full, Quick};
-    use super::*;
-    use crate::netlink::{RouteChannel, on_temporary_thread};
-    use crate::plan::Step;
-
-    #[test]
-    fn a_host_with_many_endpoints_skips_full_verifications_until_something_changes() {
-        let opened = on_temporary_thread(|| {
-            unshare(CloneFlags::CLONE_NEWNET)?;
-            Ok((VerifySchedule::open()?, RouteChannel::open(0)?))
-        });
-        let (mut schedule, mut routes) = opened.unwrap();
-        let many = 2 * ENDPOINTS_PER_SKIPPED_VERIFICATION;
-        assert_eq!([1; 2].map(|few| schedule.next_depth(few)), [Full, Full]);
-        assert_eq!(
-            [many; 4].map(|many| schedule.next_depth(many)),
-            [Full, Quick, Quick, Full]
-        );
-        routes.queue(&Step::LinkUp { name: "lo".to_owned() }, 0, None).unwrap();
-        routes.flush().unwrap();
-        assert_eq!(schedule.next_depth(many), Full);
+    /// Adds the faults that Shoal only reports: missing kernel features, and changes that containers made themselves.
+    fn add_unrepaired_faults(&self, found: &mut Vec<String>) {
+        if self.scopes.lacks_isolation() {
+            found.insert(0, NO_ISOLATION.to_owned());
+        }
+        if self.scopes.namespaces_track_return_path() && self.reply_hook == ReplyHook::Missing {
+            found.push(NO_RETURN_PATH.to_owned());
+        }
+        found.extend(self.endpoints.check_container_interfaces());
     }
 }

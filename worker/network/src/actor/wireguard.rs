@@ -1,17 +1,22 @@
 //! Manages the device of the WireGuard tunnel for encrypted networks, and this node's keys. Publishes what the tunnel's
 //! process must do, and receives its status. The tunnel exists only while the host has an encrypted network.
+//!
+//! The process probes the host firewall through the first encrypted network, so every method that publishes its setup
+//! takes the overlay networks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use shoal_proto::model::{NetworkId, TunnelKey};
 
-use super::start::{kernel, underlay_link, underlay_mtu};
-use super::{Actor, DataPath};
-use crate::firewall::TunnelGuard;
+use super::host_links::{underlay_link, underlay_mtu};
+use super::overlays::Overlays;
+use crate::config::Tag;
+use crate::error::kernel;
+use crate::executor::Executor;
 use crate::limits::{IPV6_MTU, TUNNEL_FIREWALL_PROBE_INTERVAL, VXLAN_OVERHEAD_V6};
 use crate::notifications::{Notifications, publish};
 use crate::plan::{NetworkPlan, OverlayRecord, TunnelDevice, Underlay, tunnel_plan, tunnel_removal};
@@ -22,286 +27,308 @@ use crate::wireguard::{
 use crate::{NetworkError, Peer, SwarmConfig};
 
 /// The network thread's WireGuard state.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct TunnelState {
+    /// The swarm scope's tag, which names the device.
+    tag: Tag,
     /// `None` outside a swarm.
     keyring: Option<Keyring>,
     notifications: Notifications,
-    /// The configurations of the device and of the process, while the tunnel is up.
-    up: Option<(TunnelDevice, TunnelConfig)>,
+    /// `None` while the tunnel is down.
+    running: Option<RunningTunnel>,
     /// The peers on each encrypted network.
     peers: BTreeMap<NetworkId, Vec<TunnelPeer>>,
     /// The encrypted networks of an earlier run whose peers have not been set again.
-    pub(super) adopted: BTreeSet<NetworkId>,
+    adopted: BTreeSet<NetworkId>,
     /// The keys with which every peer has a session.
     ready_keys: Vec<TunnelKey>,
-    /// The received-bytes counter of the probed VXLAN interface, and when it was read.
-    last_count: Option<(u64, Instant)>,
+    last_reading: Option<CounterReading>,
+}
+
+/// The configurations of the tunnel's device and of its process.
+#[derive(Debug)]
+struct RunningTunnel {
+    device: TunnelDevice,
+    process: TunnelConfig,
+}
+
+/// A reading of the received-bytes counter of the probed VXLAN interface.
+#[derive(Debug, Clone, Copy)]
+struct CounterReading {
+    bytes: u64,
+    at: Instant,
 }
 
 impl TunnelState {
-    /// Loads this node's keys, generating the first one if necessary, and publishes the public keys.
-    pub(super) fn open(config: &SwarmConfig, notifications: Notifications) -> Result<Self, NetworkError> {
-        let path = &config.tunnel_keys;
-        let keyring = Keyring::open(path, now());
-        let keyring = keyring.map_err(|source| NetworkError::File {
+    /// Returns the state outside a swarm.
+    pub(super) fn closed(tag: Tag) -> Self {
+        Self {
+            tag,
+            keyring: None,
+            notifications: Notifications::default(),
+            running: None,
+            peers: BTreeMap::new(),
+            adopted: BTreeSet::new(),
+            ready_keys: Vec::new(),
+            last_reading: None,
+        }
+    }
+
+    /// Loads this node's keys, generating the first one if necessary, and publishes the public keys. `adopted` has the
+    /// networks of an earlier run.
+    pub(super) fn open(
+        tag: Tag,
+        swarm: &SwarmConfig,
+        notifications: Notifications,
+        adopted: &Overlays,
+    ) -> Result<Self, NetworkError> {
+        let path = &swarm.tunnel_keys;
+        let keyring = Keyring::open(path, now()).map_err(|source| NetworkError::File {
             path: path.clone(),
             source,
         })?;
         notifications.keys.publish(keyring.public());
+        let encrypted = adopted.all().filter(|network| network.spec.encrypted);
         Ok(Self {
             keyring: Some(keyring),
             notifications,
-            ..Self::default()
+            adopted: encrypted.map(|network| network.spec.id).collect(),
+            ..Self::closed(tag)
         })
     }
 
     pub(super) fn is_up(&self) -> bool {
-        self.up.is_some()
+        self.running.is_some()
     }
 
-    /// Records the status of the process. Reports a firewall if the `probed` VXLAN interface receives nothing.
-    fn set_status(&mut self, status: TunnelStatus, probed: Option<&str>) {
-        self.ready_keys = status.ready_keys;
-        publish(&self.notifications.unreachable_peers, status.unreachable);
-        if status.has_probed
-            && self
-                .last_count
-                .is_some_and(|(_, at)| at.elapsed() < TUNNEL_FIREWALL_PROBE_INTERVAL)
-        {
-            return;
-        }
-        let count = if status.has_probed {
-            probed.and_then(|link| bytes_received(link).ok())
-        } else {
-            None
-        };
-        let is_blocked = self.last_count.is_some_and(|(before, _)| Some(before) == count);
-        publish(&self.notifications.tunnel_blocked, is_blocked);
-        self.last_count = count.map(|count| (count, Instant::now()));
+    /// Returns the name of the device while the tunnel is up.
+    pub(super) fn device_name(&self) -> Option<&str> {
+        self.running.as_ref().map(|running| running.device.device.as_str())
     }
-}
 
-impl Actor {
     /// Creates or adopts the tunnel's device, unless it is already up.
-    pub(super) fn ensure_tunnel(&mut self, data_path_port: u16) -> Result<(), NetworkError> {
-        if self.tunnel.is_up() {
-            // This network may be the one to probe from now on.
-            self.publish_tunnel();
-            return Ok(());
+    pub(super) fn ensure_up(
+        &mut self,
+        swarm: &SwarmConfig,
+        data_path_port: u16,
+        overlays: &Overlays,
+        executor: &mut Executor,
+    ) -> Result<(), NetworkError> {
+        if !self.is_up() {
+            let tunnel = self.configure(swarm, data_path_port, executor)?;
+            tunnel.create_device(executor)?;
+            self.running = Some(tunnel);
         }
-        let address = self.swarm.data_path_addr;
-        let link = underlay_link(&mut self.executor, address)?;
+        // Even if the tunnel was up, another network may be the one to probe from now on.
+        self.publish_setup(overlays);
+        Ok(())
+    }
+
+    fn configure(
+        &self,
+        swarm: &SwarmConfig,
+        data_path_port: u16,
+        executor: &mut Executor,
+    ) -> Result<RunningTunnel, NetworkError> {
+        let address = swarm.data_path_addr;
+        let link = underlay_link(executor, address)?;
         // If the address belongs to a NAT device in front of this host, packets arrive at one of the host's own
         // addresses.
-        let any = if address.is_ipv4() {
-            IpAddr::from([0; 4])
+        let listen_address = if link.is_some() {
+            address
+        } else if address.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
         } else {
-            IpAddr::from([0; 16])
+            Ipv6Addr::UNSPECIFIED.into()
         };
-        let listen = link.as_ref().map_or(any, |_| address);
         let unfragmented_max = underlay_mtu(link.as_ref()).saturating_sub(TunnelDevice::overhead(address));
-        let device_config = TunnelDevice {
+        let device = TunnelDevice {
             device: self.tag.tunnel(),
-            address: TunnelDevice::address_of(self.swarm.node_id),
+            address: TunnelDevice::address_of(swarm.node_id),
             // IPv6 inside the overlay needs this minimum. The kernel fragments packets that exceed the underlay MTU.
             mtu: unfragmented_max.max(IPV6_MTU + VXLAN_OVERHEAD_V6),
             metric: self.tag.route_metric(),
         };
-        let config = TunnelConfig {
-            device: device_config.device.clone(),
-            listen: SocketAddr::new(listen, TunnelDevice::port(data_path_port)),
-            address: device_config.address,
+        let process = TunnelConfig {
+            device: device.device.clone(),
+            listen: SocketAddr::new(listen_address, TunnelDevice::port(data_path_port)),
+            address: device.address,
             vxlan_port: TunnelDevice::inner_port(data_path_port),
             unfragmented_max: unfragmented_max as usize,
         };
-        let is_new = self.executor.create_tap(&config.device, DEVICE_MAC);
-        // A port that is in use must fail the network. On an existing device, this test would take packets away.
-        if is_new.map_err(kernel("create the device for encrypted networks"))?
-            && let Err(error) = open_descriptors(&config)
-        {
-            self.executor.perform(&tunnel_removal(&config.device))?;
-            return Err(kernel("start the tunnel for encrypted networks")(error));
-        }
-        if let Err(error) = self.executor.perform(&tunnel_plan(&device_config)) {
-            self.executor.perform(&tunnel_removal(&device_config.device))?;
-            return Err(error);
-        }
-        tracing::info!(device = device_config.device, address = %device_config.address, "the tunnel for encrypted networks is up");
-        self.tunnel.up = Some((device_config, config));
-        self.publish_tunnel();
-        Ok(())
+        Ok(RunningTunnel { device, process })
     }
 
     /// Stops the tunnel if no network on this host needs it.
-    pub(super) fn release_tunnel(&mut self) -> Result<(), NetworkError> {
-        if self.networks.values().any(|network| network.spec.encrypted) {
+    pub(super) fn stop_if_unused(&mut self, overlays: &Overlays, executor: &mut Executor) -> Result<(), NetworkError> {
+        if overlays.all().any(|network| network.spec.encrypted) {
             return Ok(());
         }
-        self.tunnel.peers.clear();
-        self.stop_tunnel()
+        self.peers.clear();
+        self.stop(overlays, executor)
     }
 
     /// Stops the tunnel, which also deletes the VXLAN interfaces on top of it. The peer list is kept.
-    pub(super) fn stop_tunnel(&mut self) -> Result<(), NetworkError> {
-        if self.tunnel.up.take().is_some() {
-            self.publish_tunnel();
-            self.set_tunnel_status(TunnelStatus::default());
-            self.executor.perform(&tunnel_removal(&self.tag.tunnel()))?;
+    pub(super) fn stop(&mut self, overlays: &Overlays, executor: &mut Executor) -> Result<(), NetworkError> {
+        if !self.is_up() {
+            return Ok(());
         }
-        Ok(())
+        self.running = None;
+        self.publish_setup(overlays);
+        self.set_status(TunnelStatus::default(), overlays);
+        executor.perform(&tunnel_removal(&self.tag.tunnel()))
     }
 
-    /// Returns the desired configuration of the tunnel device. If the device is not in `present`, stops the tunnel
-    /// instead. Its VXLAN interfaces were deleted with it, and recreating them restarts the tunnel.
-    pub(super) fn desired_tunnel_plan(&mut self, present: &BTreeSet<String>) -> Result<NetworkPlan, NetworkError> {
-        match &self.tunnel.up {
-            Some((device_config, _)) if present.contains(&device_config.device) => Ok(tunnel_plan(device_config)),
-            _ => self.stop_tunnel().map(|()| NetworkPlan::default()),
-        }
+    /// Returns the desired configuration of the device, or `None` if the tunnel is down or its device is not among the
+    /// `present` links.
+    pub(super) fn device_plan(&self, present: &BTreeSet<String>) -> Option<NetworkPlan> {
+        let device = &self.running.as_ref()?.device;
+        present.contains(&device.device).then(|| tunnel_plan(device))
     }
 
     /// Returns the underlay of an encrypted network.
-    pub(super) fn tunnel_underlay(&self, data_path_port: u16) -> Underlay {
+    pub(super) fn underlay(&self, swarm: &SwarmConfig, data_path_port: u16) -> Underlay {
         Underlay {
-            local: Some(IpAddr::V6(TunnelDevice::address_of(self.swarm.node_id))),
+            local: Some(IpAddr::V6(TunnelDevice::address_of(swarm.node_id))),
             port: TunnelDevice::inner_port(data_path_port),
             device: Some(self.tag.tunnel()),
         }
     }
 
-    /// Opens the descriptors for a new process. Never creates the device, which would lack its configuration.
-    pub(super) fn open_tunnel(&mut self, config: &TunnelConfig) -> Result<Vec<OwnedFd>, NetworkError> {
-        let opened = self
-            .executor
-            .routes
-            .find_link(&config.device)
-            .and_then(|link| match link {
-                Some(_) => open_descriptors(config),
-                None => Err(std::io::Error::other("its device was deleted")),
-            });
-        opened.map_err(kernel("start the tunnel for encrypted networks"))
-    }
-
-    pub(super) fn set_tunnel_status(&mut self, status: TunnelStatus) {
-        let probed = self.probed_network().and_then(|network| network.tunnel.clone());
-        self.tunnel.set_status(status, probed.as_deref());
-    }
-
-    fn probed_network(&self) -> Option<&OverlayRecord> {
-        self.networks
-            .values()
-            .find(|network| network.spec.encrypted && network.tunnel.is_some())
-    }
-
-    /// Sets the peers of an encrypted network.
-    pub(super) fn set_network_tunnel_peers(&mut self, network: NetworkId, data_path_port: u16, peers: &[Peer]) {
-        let own = TunnelDevice::address_of(self.swarm.node_id);
-        let port = TunnelDevice::port(data_path_port);
-        let tunnel_peers = peers.iter().filter_map(|peer| {
-            let end = peer
-                .tunnel
-                .as_ref()
-                .filter(|end| end.address != own && !end.keys.is_empty())?;
-            let endpoint = SocketAddr::new(peer.host, port);
-            Some(TunnelPeer {
-                address: end.address,
-                endpoint,
-                keys: end.keys.clone(),
-            })
+    /// Records the status of the process. Reports a firewall if the probed VXLAN interface receives nothing.
+    pub(super) fn set_status(&mut self, status: TunnelStatus, overlays: &Overlays) {
+        self.ready_keys = status.ready_keys;
+        publish(&self.notifications.unreachable_peers, status.unreachable);
+        let mut received = None;
+        if status.has_probed {
+            let was_read_recently = self
+                .last_reading
+                .is_some_and(|last| last.at.elapsed() < TUNNEL_FIREWALL_PROBE_INTERVAL);
+            if was_read_recently {
+                return;
+            }
+            let probed_link = overlays
+                .first_on_wireguard()
+                .and_then(|network| network.tunnel.as_deref());
+            received = probed_link.and_then(|link| bytes_received(link).ok());
+        }
+        let is_blocked = self.last_reading.is_some_and(|last| Some(last.bytes) == received);
+        publish(&self.notifications.tunnel_blocked, is_blocked);
+        self.last_reading = received.map(|bytes| CounterReading {
+            bytes,
+            at: Instant::now(),
         });
-        let tunnel_peers: Vec<TunnelPeer> = tunnel_peers.collect();
-        if self.tunnel.peers.get(&network) != Some(&tunnel_peers) {
-            self.tunnel.peers.insert(network, tunnel_peers);
-            self.tunnel.adopted.remove(&network);
-            self.publish_tunnel();
+    }
+
+    /// Sets the peers of an encrypted network. Those whose keys are not known yet are left out.
+    pub(super) fn set_peers(
+        &mut self,
+        network: &OverlayRecord,
+        peers: &[Peer],
+        swarm: &SwarmConfig,
+        overlays: &Overlays,
+    ) {
+        let own_address = TunnelDevice::address_of(swarm.node_id);
+        let port = TunnelDevice::port(network.spec.data_path_port);
+        let mut tunnel_peers = Vec::new();
+        for peer in peers {
+            let Some(end) = &peer.tunnel else { continue };
+            if end.address != own_address && !end.keys.is_empty() {
+                tunnel_peers.push(TunnelPeer {
+                    address: end.address,
+                    endpoint: SocketAddr::new(peer.host, port),
+                    keys: end.keys.clone(),
+                });
+            }
+        }
+        let id = network.spec.id;
+        if self.peers.get(&id) != Some(&tunnel_peers) {
+            self.peers.insert(id, tunnel_peers);
+            self.adopted.remove(&id);
+            self.publish_setup(overlays);
         }
     }
 
-    pub(super) fn remove_network_tunnel_peers(&mut self, network: NetworkId) {
-        self.tunnel.peers.remove(&network);
-        self.tunnel.adopted.remove(&network);
-        self.publish_tunnel();
+    pub(super) fn remove_peers(&mut self, network: NetworkId, overlays: &Overlays) {
+        self.peers.remove(&network);
+        self.adopted.remove(&network);
+        self.publish_setup(overlays);
     }
 
     /// Advances key rotation by one step, if one is due.
-    pub(super) fn rotate_keys(&mut self) {
-        let TunnelState {
-            keyring: Some(keyring),
-            notifications,
-            up,
-            ready_keys,
-            ..
-        } = &mut self.tunnel
-        else {
-            return;
-        };
-        let is_ready = up.is_none() || keyring.next().is_none_or(|next| ready_keys.contains(&next));
+    pub(super) fn rotate_keys(&mut self, swarm: &SwarmConfig, overlays: &Overlays) {
+        let Some(keyring) = &mut self.keyring else { return };
+        let peers_are_ready =
+            self.running.is_none() || keyring.next().is_none_or(|next| self.ready_keys.contains(&next));
         let now = now();
-        let step = keyring.step(
-            now,
-            self.swarm.tunnel_key_age,
-            notifications.keys.is_acknowledged() && is_ready,
-        );
+        let may_switch = self.notifications.keys.is_acknowledged() && peers_are_ready;
+        let step = keyring.step(now, swarm.tunnel_key_age, may_switch);
         if step == KeyStep::Keep {
             return;
         }
         match keyring.apply_step(step, now) {
             Ok(()) => {
                 tracing::info!(?step, "rotating the tunnel key");
-                notifications.keys.publish(keyring.public());
-                self.publish_tunnel();
+                self.notifications.keys.publish(keyring.public());
+                self.publish_setup(overlays);
             }
             Err(error) => tracing::warn!(%error, "failed to rotate the tunnel key"),
         }
     }
 
     /// Deletes the keys after the node has left the swarm.
-    pub(super) fn remove_keys(&mut self) -> Result<(), NetworkError> {
-        let removed = self.tunnel.keyring.as_ref().map_or(Ok(()), Keyring::remove);
-        removed.map_err(|source| NetworkError::File {
-            path: self.swarm.tunnel_keys.clone(),
+    pub(super) fn remove_keys(&self, swarm: &SwarmConfig) -> Result<(), NetworkError> {
+        let Some(keyring) = &self.keyring else { return Ok(()) };
+        keyring.remove().map_err(|source| NetworkError::File {
+            path: swarm.tunnel_keys.clone(),
             source,
         })
     }
 
-    fn publish_tunnel(&self) {
-        let TunnelState {
-            keyring: Some(keyring),
-            notifications,
-            up,
-            peers,
-            adopted,
-            ..
-        } = &self.tunnel
-        else {
-            return;
-        };
-        let all: BTreeMap<Ipv6Addr, &TunnelPeer> = peers.values().flatten().map(|peer| (peer.address, peer)).collect();
-        let setup = up.as_ref().map(|(_, config)| TunnelSetup {
-            config: config.clone(),
-            has_all_peers: adopted.is_empty(),
+    fn publish_setup(&self, overlays: &Overlays) {
+        let Some(keyring) = &self.keyring else { return };
+        // A host that is on several networks counts once.
+        let peers: BTreeMap<Ipv6Addr, &TunnelPeer> =
+            self.peers.values().flatten().map(|peer| (peer.address, peer)).collect();
+        let setup = self.running.as_ref().map(|running| TunnelSetup {
+            config: running.process.clone(),
+            has_all_peers: self.adopted.is_empty(),
             secrets: keyring.secrets(),
-            peers: all.into_values().cloned().collect(),
-            probed_vni: self.probed_network().map(|network| network.spec.vni),
+            peers: peers.into_values().cloned().collect(),
+            probed_vni: overlays.first_on_wireguard().map(|network| network.spec.vni),
         });
-        publish(&notifications.tunnel_setup, setup.map(Arc::new));
+        publish(&self.notifications.tunnel_setup, setup.map(Arc::new));
     }
 }
 
-impl DataPath<'_> {
-    /// Returns the rule that confines encrypted networks' VXLAN packets to the tunnel device.
-    pub(super) fn tunnel_guard(&self) -> Option<TunnelGuard> {
-        let network = self
-            .networks
-            .values()
-            .find(|network| network.spec.encrypted && network.tunnel.is_some())?;
-        let port = TunnelDevice::inner_port(network.spec.data_path_port);
-        Some(TunnelGuard {
-            device: self.tag.tunnel(),
-            port,
-        })
+impl RunningTunnel {
+    /// Creates or adopts the device, and configures it. If that fails, the device is deleted.
+    fn create_device(&self, executor: &mut Executor) -> Result<(), NetworkError> {
+        let name = &self.device.device;
+        let is_new = executor
+            .create_tap(name, DEVICE_MAC)
+            .map_err(kernel("create the device for encrypted networks"))?;
+        // A port that is in use must fail the network. On an existing device, this test would take packets away.
+        if is_new && let Err(error) = open_descriptors(&self.process) {
+            executor.perform(&tunnel_removal(name))?;
+            return Err(kernel("start the tunnel for encrypted networks")(error));
+        }
+        if let Err(error) = executor.perform(&tunnel_plan(&self.device)) {
+            executor.perform(&tunnel_removal(name))?;
+            return Err(error);
+        }
+        tracing::info!(device = name, address = %self.device.address, "the tunnel for encrypted networks is up");
+        Ok(())
     }
+}
+
+/// Opens the descriptors for a new process. Never creates the device, which would lack its configuration.
+pub(super) fn open_tunnel(config: &TunnelConfig, executor: &mut Executor) -> Result<Vec<OwnedFd>, NetworkError> {
+    let opened = executor.routes.find_link(&config.device).and_then(|link| match link {
+        Some(_) => open_descriptors(config),
+        None => Err(std::io::Error::other("its device was deleted")),
+    });
+    opened.map_err(kernel("start the tunnel for encrypted networks"))
 }
 
 /// Returns the time since the Unix epoch, because key ages are stored on disk. If the clock goes back, a key only lives

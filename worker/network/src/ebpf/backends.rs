@@ -6,6 +6,7 @@
 //! that get the same backends in one plan share a set, so a port range writes its backends once.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -95,21 +96,27 @@ impl<K: Copy + Ord, A: Copy + PartialEq> SetTables<K, A> {
         let mut new_sets: BTreeMap<&[IpAddr], u32> = BTreeMap::new();
         for (key, (info, tasks)) in desired {
             let tasks = tasks.as_ref();
+            let info = *info;
             // A swarm has far fewer than 2^32 tasks.
-            let (info, count) = (*info, tasks.len() as u32);
+            let count = tasks.len() as u32;
             let is_current =
                 |known: &&SetEntry<A>| known.info == info && known.count == count && self.tasks(known) == tasks;
             let known = self.installed.get(key).filter(is_current).copied();
-            let entry = known.unwrap_or_else(|| {
-                let set = *new_sets.entry(tasks).or_insert_with(|| {
-                    let set = free_set(&mut updated.last_set, &self.backends);
-                    changes.extend(slots(set, tasks).map(|(key, task)| SetChange::Slot { key, task }));
-                    set
-                });
+            let entry = if let Some(known) = known {
+                known
+            } else {
+                let set = match new_sets.entry(tasks) {
+                    Entry::Occupied(shared) => *shared.get(),
+                    Entry::Vacant(unwritten) => {
+                        let set = free_set(&mut updated.last_set, &self.backends);
+                        changes.extend(slots(set, tasks).map(|(key, task)| SetChange::Slot { key, task }));
+                        *unwritten.insert(set)
+                    }
+                };
                 let entry = SetEntry { info, set, count };
                 changes.push(SetChange::Set { key: *key, entry });
                 entry
-            });
+            };
             updated.backends.entry(entry.set).or_insert_with(|| tasks.to_vec());
             updated.installed.insert(*key, entry);
         }

@@ -103,7 +103,7 @@ impl MeshPrograms {
     /// Adopts the programs that a previous run pinned, or loads them. `tag` distinguishes them from another daemon's
     /// programs on the same interface.
     pub(crate) fn open(exec_root: &Path, tag: Tag) -> Result<Self, EbpfError> {
-        let pins = Pins::open(exec_root, "mesh", (OBJECT, MAPS), load_and_pin)?;
+        let pins = Pins::open(exec_root, "mesh", OBJECT, MAPS, load_and_pin)?;
         Ok(Self {
             published: pins.map("published")?,
             slots: pins.map("slots")?,
@@ -117,7 +117,7 @@ impl MeshPrograms {
             arrive: pins.classifier(ARRIVE)?,
             leave: pins.classifier(LEAVE)?,
             relay: pins.classifier(RELAY)?,
-            handle: TcHandle::from(tag.number() | 1 << 24),
+            handle: tc_handle(tag),
             pins,
         })
     }
@@ -206,18 +206,9 @@ impl MeshPrograms {
             .collect();
         // Until the hosts are known again, keep the previous run's entries, so that tasks stay isolated.
         let has_hosts = desired.stations.keys().any(|(bridge, _)| bridge & IS_HOST != 0);
-        for (bridge, _) in desired
-            .tunnels
-            .iter()
-            .filter(|(_, tunnel)| !has_hosts && matches!(tunnel.kind, PortKind::MeshTunnel(_)))
-        {
-            // After an upgrade they are in the previous build's map.
-            let previous = self
-                .pins
-                .previous_maps::<HashMap<MapData, layout::Station, u32>>("stations")?;
-            for entry in previous.iter().chain([&self.stations]).flatten() {
-                let (station, link) = entry.map_err(map_error("read the MAC address map"))?;
-                stations.extend((station.network == bridge | IS_HOST).then_some((station, link)));
+        for (bridge, tunnel) in &desired.tunnels {
+            if !has_hosts && matches!(tunnel.kind, PortKind::MeshTunnel(_)) {
+                stations.extend(self.previous_hosts(*bridge)?);
             }
         }
         replace(&mut self.stations, &stations).map_err(map_error("update the MAC address map"))?;
@@ -235,15 +226,30 @@ impl MeshPrograms {
         replace(&mut self.ports, &ports).map_err(map_error("update the bridge-port map"))
     }
 
+    /// Returns the entries for the hosts on an ingress bridge that are in the kernel now.
+    fn previous_hosts(&self, bridge: u32) -> Result<Vec<(layout::Station, u32)>, EbpfError> {
+        // After an upgrade they are in the previous build's map.
+        let previous = self
+            .pins
+            .previous_maps::<HashMap<MapData, layout::Station, u32>>("stations")?;
+        let mut hosts = Vec::new();
+        for entry in previous.iter().chain([&self.stations]).flatten() {
+            let (station, link) = entry.map_err(map_error("read the MAC address map"))?;
+            if station.network == bridge | IS_HOST {
+                hosts.push((station, link));
+            }
+        }
+        Ok(hosts)
+    }
+
     /// Adds one container to the fast path.
     pub(crate) fn add_port(&mut self, port: ContainerPort) -> Result<(), EbpfError> {
-        let added = self.stations.insert(station_key(port.station), port.station_value(), 0);
-        added
-            .and_then(|()| {
-                self.ports
-                    .insert(port.link, port_value((port.station.0, PortKind::Container)), 0)
-            })
-            .map_err(map_error("add a bridge port"))
+        let failed = || map_error("add a bridge port");
+        self.stations
+            .insert(station_key(port.station), port.station_value(), 0)
+            .map_err(failed())?;
+        let value = port_value((port.bridge(), PortKind::Container));
+        self.ports.insert(port.link, value, 0).map_err(failed())
     }
 
     /// Removes one container from the fast path.
@@ -303,12 +309,10 @@ impl MeshPrograms {
                     ..NlOptions::default()
                 };
                 let options = TcAttachOptions::Netlink(options);
-                (
-                    program
-                        .attach_with_options(link, TcAttachType::Ingress, options)
-                        .map_err(failed)?,
-                    false,
-                )
+                let attached = program
+                    .attach_with_options(link, TcAttachType::Ingress, options)
+                    .map_err(failed)?;
+                (attached, false)
             }
         };
         // Leak the link so that the program stays attached until the interface is deleted or it is detached explicitly.
@@ -324,9 +328,14 @@ impl MeshPrograms {
     }
 }
 
+/// Returns the handle of a daemon's tc filters. The extra bit keeps it from being zero.
+fn tc_handle(tag: Tag) -> TcHandle {
+    TcHandle::from(tag.number() | 1 << 24)
+}
+
 /// Detaches one daemon's programs from an interface, if they are attached.
 pub(crate) fn detach_from_link(link: &str, tag: Tag) {
-    let handle = TcHandle::from(tag.number() | 1 << 24);
+    let handle = tc_handle(tag);
     if let Ok(existing) = SchedClassifierLink::attached(link, TcAttachType::Ingress, PRIORITY, handle, None) {
         // Detached on drop.
         drop(existing);
@@ -355,7 +364,9 @@ impl MeshFlows {
             .into_iter()
             .filter(|flow| tasks.contains(&flow.task()))
             .collect();
-        stale.iter().try_for_each(|flow| self.remove(&flow.tuple))?;
+        for flow in &stale {
+            self.remove(&flow.tuple)?;
+        }
         Ok(stale.len())
     }
 
@@ -395,10 +406,14 @@ fn replace<K: aya::Pod + Ord, V: aya::Pod>(
     map: &mut HashMap<MapData, K, V>,
     desired: &BTreeMap<K, V>,
 ) -> Result<(), MapError> {
-    desired.iter().try_for_each(|(key, value)| map.insert(key, value, 0))?;
+    for (key, value) in desired {
+        map.insert(key, value, 0)?;
+    }
     let known: Vec<K> = map.keys().collect::<Result<_, _>>()?;
-    let stale = known.iter().filter(|key| !desired.contains_key(*key));
-    stale.into_iter().try_for_each(|key| ignore_missing(map.remove(key)))
+    for key in known.iter().filter(|key| !desired.contains_key(*key)) {
+        ignore_missing(map.remove(key))?;
+    }
+    Ok(())
 }
 
 /// Loads and pins the object's programs, and fills the tail-call map.
@@ -412,10 +427,9 @@ fn load_and_pin(mut object: Ebpf, directory: &Path) -> Result<(), EbpfError> {
             }
         }
     });
-    [ARRIVE, LEAVE, RELAY]
-        .iter()
-        .chain(&TAIL_CALLS)
-        .try_for_each(|name| pin_classifier(&mut object, name, directory))?;
+    for name in [ARRIVE, LEAVE, RELAY].into_iter().chain(TAIL_CALLS) {
+        pin_classifier(&mut object, name, directory)?;
+    }
     let steps = object
         .take_map("steps")
         .ok_or(EbpfError::Missing("the eBPF object is missing a map"))?;

@@ -72,10 +72,8 @@ impl MeshPort {
     }
 
     pub(super) fn key(self) -> layout::Front {
-        let (protocol, is_ipv6) = (
-            protocol_byte(self.protocol).unwrap_or_default(),
-            self.family == IpFamily::V6,
-        );
+        let protocol = protocol_byte(self.protocol).unwrap_or_default();
+        let is_ipv6 = self.family == IpFamily::V6;
         let port = layout::Port {
             port: self.port.into(),
             protocol,
@@ -207,7 +205,7 @@ pub(crate) struct FastPath {
 
 impl FastPath {
     pub(crate) fn add(&mut self, port: ContainerPort) {
-        self.ports.insert(port.link, (port.station.0, PortKind::Container));
+        self.ports.insert(port.link, (port.bridge(), PortKind::Container));
         self.stations.insert(port.station, port.station_value());
     }
 
@@ -231,6 +229,12 @@ pub(crate) struct ContainerPort {
 }
 
 impl ContainerPort {
+    /// Returns the index of the port's bridge.
+    pub(crate) fn bridge(self) -> u32 {
+        let (bridge, _) = self.station;
+        bridge
+    }
+
     pub(super) fn station_value(self) -> u32 {
         if self.tracks_return_path {
             self.link | TRACKS_RETURN_PATH
@@ -365,7 +369,8 @@ impl Tunnel {
         // The VNI as it appears on the wire (RFC 7348, section 5).
         let number = (self.vni << 8).to_be_bytes();
         let host = self.host.unwrap_or(Ipv4Addr::UNSPECIFIED).octets();
-        let (port, relays) = (self.port.into(), self.kind.ingress_number());
+        let port = self.port.into();
+        let relays = self.kind.ingress_number();
         let value = layout::Tunnel {
             network,
             link: self.link,
@@ -374,16 +379,12 @@ impl Tunnel {
             port,
             relays,
         };
-        [
-            (
-                layout::TunnelKey {
-                    network,
-                    number: [0; 4],
-                },
-                value,
-            ),
-            (layout::TunnelKey { network: 0, number }, value),
-        ]
+        let by_bridge = layout::TunnelKey {
+            network,
+            number: [0; 4],
+        };
+        let by_vni = layout::TunnelKey { network: 0, number };
+        [(by_bridge, value), (by_vni, value)]
     }
 }
 
@@ -484,7 +485,8 @@ pub(super) fn flow_of(
     (protocol, state, used): (u8, u8, Duration),
 ) -> [MeshFlow; 2] {
     let tuple = |(from, from_port): (IpAddr, u16), (to, to_port): (IpAddr, u16), back: u8| {
-        let (from_port, to_port) = (from_port.into(), to_port.into());
+        let from_port = from_port.into();
+        let to_port = to_port.into();
         Tuple {
             from: from.into(),
             to: to.into(),

@@ -84,7 +84,8 @@ impl Pins {
     pub(super) fn open(
         exec_root: &Path,
         kind: &'static str,
-        (object, maps): (&[u8], Maps),
+        object: &[u8],
+        maps: Maps,
         fill: impl FnOnce(Ebpf, &Path) -> Result<(), EbpfError>,
     ) -> Result<Self, EbpfError> {
         if cfg!(target_endian = "big") {
@@ -113,9 +114,9 @@ impl Pins {
 
     /// Loads an object and pins its maps in `directory`.
     fn load(&self, object: &[u8], maps: Maps, directory: &Path) -> Result<Ebpf, EbpfError> {
-        maps.persistent
-            .iter()
-            .try_for_each(|persistent| self.share(*persistent, directory))?;
+        for &(name, key_bytes, value_bytes) in maps.persistent {
+            self.share(name, key_bytes, value_bytes, directory)?;
+        }
         let mut loader = loader();
         for name in maps.names {
             loader.map_pin_path(name, directory.join(name));
@@ -124,24 +125,20 @@ impl Pins {
     }
 
     /// Pins a previous build's map in `directory`, if one exists with the same key and value sizes.
-    fn share(&self, (name, key, value): (&'static str, usize, usize), directory: &Path) -> Result<(), EbpfError> {
-        let previous = self
-            .previous_builds()?
-            .into_iter()
-            .filter_map(|path| MapData::from_pin(path.join(name)).ok());
-        let sizes = |map: &MapData| {
-            map.info()
-                .map(|info| (info.key_size() as usize, info.value_size() as usize))
-        };
-        let compatible = previous
-            .into_iter()
-            .find(|map| sizes(map).is_ok_and(|sizes| sizes == (key, value)));
-        compatible.map_or(Ok(()), |map| {
-            map.pin(directory.join(name)).map_err(|source| EbpfError::Pin {
-                name: name.to_owned(),
-                source,
-            })
-        })
+    fn share(&self, name: &str, key_bytes: usize, value_bytes: usize, directory: &Path) -> Result<(), EbpfError> {
+        for build in self.previous_builds()? {
+            if let Ok(map) = MapData::from_pin(build.join(name))
+                && let Ok(info) = map.info()
+                && info.key_size() as usize == key_bytes
+                && info.value_size() as usize == value_bytes
+            {
+                return map.pin(directory.join(name)).map_err(|source| EbpfError::Pin {
+                    name: name.to_owned(),
+                    source,
+                });
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn map<M: TryFrom<Map, Error = MapError>>(&self, name: &str) -> Result<M, EbpfError> {

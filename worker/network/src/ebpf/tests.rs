@@ -87,7 +87,9 @@ fn vip_backends() -> impl Strategy<Value = VipBackends> {
 proptest! {
     #[test]
     fn readers_always_see_the_old_or_the_new_set(desired_states in proptest::collection::vec(vip_backends(), 1..5), interrupted_at in 0..20usize) {
-        let (mut maps, mut applied, mut old) = (Maps::default(), VipTables::default(), VipBackends::new());
+        let mut maps = Maps::default();
+let mut applied = VipTables::default();
+let mut old = VipBackends::new();
         for desired in desired_states {
             let (plan, newer) = applied.difference(&desired);
             for change in &plan {

@@ -83,7 +83,7 @@ const RESPONDER_PROGRAM: &str = "answer";
 impl VipPrograms {
     /// Adopts the programs that a previous run pinned, or loads and attaches them.
     pub(crate) fn open(exec_root: &Path) -> Result<Self, EbpfError> {
-        let pins = Pins::open(exec_root, KIND, (OBJECT, MAPS), attach_and_pin)?;
+        let pins = Pins::open(exec_root, KIND, OBJECT, MAPS, attach_and_pin)?;
         Ok(Self {
             services: pins.map("services")?,
             slots: pins.map("slots")?,
@@ -190,7 +190,8 @@ impl VipPrograms {
     /// Attaches the program that answers ARP and ping for a network's virtual IPs to its bridge.
     pub(crate) fn attach_responder(
         &mut self,
-        (link, index): (&str, u32),
+        link: &str,
+        index: u32,
         mac: MacAddress,
         network: NetworkNumber,
     ) -> Result<(), EbpfError> {
@@ -226,9 +227,10 @@ impl VipPrograms {
         };
         let known: Vec<u32> = self.bridges.keys().collect::<Result<_, _>>().map_err(changed)?;
         let stale = known.iter().filter(|index| !indices.contains(*index));
-        stale
-            .into_iter()
-            .try_for_each(|index| ignore_missing(self.bridges.remove(index)).map_err(changed))
+        for index in stale {
+            ignore_missing(self.bridges.remove(index)).map_err(changed)?;
+        }
+        Ok(())
     }
 
     /// Detaches the programs that previous builds pinned.

@@ -97,7 +97,8 @@ impl NetnsEntry {
     }
 
     pub(super) fn from_value(value: layout::Space) -> Self {
-        let (udp, tcp) = (value.udp.get(), value.tcp.get());
+        let udp = value.udp.get();
+        let tcp = value.tcp.get();
         let resolver = (udp != 0 || tcp != 0).then_some(ResolverPorts { udp, tcp });
         Self {
             resolver,

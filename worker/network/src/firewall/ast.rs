@@ -18,6 +18,16 @@ pub(crate) struct Transaction {
     pub(crate) changes: Vec<Change>,
 }
 
+impl Transaction {
+    /// Returns the number of rules that the transaction adds.
+    pub(crate) fn rule_count(&self) -> usize {
+        self.changes
+            .iter()
+            .filter(|change| matches!(change, Change::Rule(_)))
+            .count()
+    }
+}
+
 /// The nftables address family of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Family {

@@ -68,12 +68,17 @@ pub(crate) fn container_rules(
     );
     let tracks = reply_hook != ReplyHook::Missing;
     let mut inet = vec![Change::Table];
-    inet.extend(tracking.into_iter().filter(|_| tracks));
+    if tracks {
+        inet.extend(tracking);
+    }
     inet.push(chain("leaving", Hook::Postrouting, -150, false));
-    inet.extend(tracks.then_some(marking));
+    if tracks {
+        inet.push(marking);
+    }
     // The ingress network is for client traffic only, so tasks must not connect to each other over it.
     for (own, host) in addresses {
-        let (out, family) = (Match::OutLink(link.to_owned()), IpFamily::of(host).packet_match());
+        let out = Match::OutLink(link.to_owned());
+        let family = IpFamily::of(host).packet_match();
         for (to, action) in [(Cidr::host(host), Action::Accept), (own.network(), Action::Drop)] {
             inet.push(rule(
                 "leaving",
@@ -93,7 +98,9 @@ pub(crate) fn container_rules(
         changes,
     };
     let mut tables = vec![table(Family::Inet, inet)];
-    tables.extend((reply_hook == ReplyHook::Nftables).then(|| table(Family::Netdev, netdev)));
+    if reply_hook == ReplyHook::Nftables {
+        tables.push(table(Family::Netdev, netdev));
+    }
     tables
 }
 

@@ -18,7 +18,8 @@ use crate::plan::TunnelDevice;
 pub(crate) fn fallback_port_rules(table: &str, port: Option<u16>, fallbacks: &Fallbacks) -> Transaction {
     let mut changes = vec![Change::Table, Change::TableRemoved];
     if let Some((standard, host)) = port.zip(fallbacks.fallback_port_from.first()) {
-        let (family, fallback) = (IpFamily::of(*host), TunnelDevice::fallback_port(standard));
+        let family = IpFamily::of(*host);
+        let fallback = TunnelDevice::fallback_port(standard);
         let chain = |name: &str, (hook, priority), which: &[Match], [from, to]: [u16; 2]| {
             let ports = [
                 Match::Transport(PortProtocol::Udp),

@@ -19,47 +19,51 @@ const PRIORITY: i32 = -150;
 /// Recreates one family's table, or only deletes it if it would be empty. The `inet` family has no `dup`.
 pub(crate) fn floating_rules(table: &str, family: IpFamily, next_hops: &NextHops) -> Transaction {
     let mut changes = vec![Change::Table, Change::TableRemoved];
-    for (&address, next_hop) in next_hops
-        .iter()
-        .filter(|(address, _)| IpFamily::of(**address) == family)
-    {
-        let (chain, hook, destination, action) = match next_hop {
-            Some(hop) => (
+    for (&address, next_hop) in next_hops {
+        if IpFamily::of(address) != family {
+            continue;
+        }
+        changes.extend(match next_hop {
+            Some(hop) => midstream_rule(
                 "handover",
                 Hook::Prerouting,
                 Match::DestinationIn(Cidr::host(address)),
                 Action::Divert(*hop),
             ),
-            None => (
+            None => midstream_rule(
                 "resetting",
                 Hook::Forward,
                 Match::OriginalDestination(address),
                 Action::Reset,
             ),
-        };
-        let hook = Some(ChainHook {
-            hook,
-            priority: PRIORITY,
-            is_nat: false,
         });
-        let matches = vec![destination, Match::Transport(PortProtocol::Tcp), Match::Midstream];
-        let rule = Rule {
-            chain: chain.to_owned(),
-            matches,
-            action,
-        };
-        changes.extend([
-            Change::Table,
-            Change::Chain {
-                name: chain.to_owned(),
-                hook,
-            },
-            Change::Rule(rule),
-        ]);
     }
     Transaction {
         family: Family::Ip(family),
         table: format!("{table}-floating"),
         changes,
     }
+}
+
+/// Returns a rule for the TCP connections whose start this host has not seen. Its table and chain come first, which
+/// changes nothing if they exist.
+fn midstream_rule(chain: &str, hook: Hook, destination: Match, action: Action) -> [Change; 3] {
+    let hook = ChainHook {
+        hook,
+        priority: PRIORITY,
+        is_nat: false,
+    };
+    let rule = Rule {
+        chain: chain.to_owned(),
+        matches: vec![destination, Match::Transport(PortProtocol::Tcp), Match::Midstream],
+        action,
+    };
+    [
+        Change::Table,
+        Change::Chain {
+            name: chain.to_owned(),
+            hook: Some(hook),
+        },
+        Change::Rule(rule),
+    ]
 }

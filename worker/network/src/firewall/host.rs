@@ -72,7 +72,9 @@ const PUBLISHED: [&str; 2] = ["published", "published6"];
 /// The chain for mirrored deny rules. It runs after conntrack and before DNAT.
 const DENY_CHAIN: &str = "refusing-some";
 /// The chains for VXLAN packets. They run before conntrack.
-const OVERLAY_CHAINS: [&str; 2] = ["overlay-in", "overlay-out"];
+const OVERLAY_IN: &str = "overlay-in";
+const OVERLAY_OUT: &str = "overlay-out";
+const OVERLAY_CHAINS: [&str; 2] = [OVERLAY_IN, OVERLAY_OUT];
 /// The chain that drops VXLAN packets sent by containers.
 const ANTI_SPOOF_CHAIN: &str = "forging";
 /// The mark of packets that eBPF has DNATed and passed to the host's stack (see `mesh.bpf.c`).
@@ -159,23 +161,24 @@ impl HostRules {
     /// Returns the UDP ports that are forwarded here and were not, or not in the same way, in `older`.
     pub(crate) fn udp_ports_added_to(&self, older: &HostRules) -> BTreeSet<u16> {
         let mut added = BTreeSet::new();
-        for (id, group) in self
-            .services
-            .iter()
-            .filter(|((_, (protocol, _)), _)| *protocol == PortProtocol::Udp)
-        {
-            let known = older.services.get(id).filter(|known| !known.backends.is_empty());
-            if !group.backends.is_empty() && known.is_none_or(|known| known.ports != group.ports) {
+        for (id, group) in &self.services {
+            let (_, (protocol, _)) = *id;
+            if protocol != PortProtocol::Udp || group.backends.is_empty() {
+                continue;
+            }
+            let older_group = older.services.get(id);
+            let was_forwarded =
+                older_group.is_some_and(|known| !known.backends.is_empty() && known.ports == group.ports);
+            if !was_forwarded {
                 added.extend(group.ports.keys().copied());
             }
         }
-        let host_ports = self
-            .host_ports
-            .iter()
-            .filter(|(key, target)| older.host_ports.get(key) != Some(target));
-        added.extend(
-            host_ports.filter_map(|((_, (_, (protocol, port))), _)| (*protocol == PortProtocol::Udp).then_some(*port)),
-        );
+        for (key, target) in &self.host_ports {
+            let (_, (_, (protocol, port))) = *key;
+            if protocol == PortProtocol::Udp && older.host_ports.get(key) != Some(target) {
+                added.insert(port);
+            }
+        }
         added
     }
 
@@ -260,7 +263,7 @@ impl HostRules {
             Match::Transport(PortProtocol::Udp),
             Match::DestinationPort(guard.port),
         ];
-        Some(rule(OVERLAY_CHAINS[1], matches, Action::Drop))
+        Some(rule(OVERLAY_OUT, matches, Action::Drop))
     }
 
     /// Returns the rules that exempt VXLAN packets from conntrack and check them for spoofing.
@@ -269,7 +272,7 @@ impl HostRules {
         let Some(port) = self.overlay_port else {
             return Vec::new();
         };
-        let guarded = |port| rule(OVERLAY_CHAINS[0], to(port), Action::Jump(ANTI_SPOOF_CHAIN.to_owned()));
+        let guarded = |port| rule(OVERLAY_IN, to(port), Action::Jump(ANTI_SPOOF_CHAIN.to_owned()));
         let untracked = OVERLAY_CHAINS.map(|chain| rule(chain, to(port), Action::Untracked));
         [TunnelDevice::unencrypted_ports(port).map(guarded), untracked].concat()
     }
@@ -292,10 +295,9 @@ impl HostRules {
         while let Some((&(family, (protocol, first)), verdicts)) = ports.next() {
             let mut last = first;
             while let Some(next) = last.checked_add(1)
-                && ports
-                    .next_if(|(key, other)| **key == (family, (protocol, next)) && *other == verdicts)
-                    .is_some()
+                && ports.peek() == Some(&(&(family, (protocol, next)), verdicts))
             {
+                ports.next();
                 last = next;
             }
             let port = if first == last {
@@ -307,11 +309,9 @@ impl HostRules {
                 let mut matches: Vec<Match> = verdict.link.iter().cloned().map(Match::InLink).collect();
                 matches.extend([Match::InLinkNot("lo".to_owned()), Match::New, Match::DestinationLocal]);
                 matches.push(family.packet_match());
-                matches.extend(
-                    Some(verdict.source)
-                        .filter(|source| source.prefix > 0)
-                        .map(Match::SourceIn),
-                );
+                if verdict.source.prefix > 0 {
+                    matches.push(Match::SourceIn(verdict.source));
+                }
                 matches.extend(verdict.destination.map(Match::DestinationIn));
                 matches.extend([Match::Transport(protocol), port.clone()]);
                 let action = if verdict.denied { Action::Drop } else { Action::Accept };
@@ -350,7 +350,14 @@ impl HostRules {
             let matches = vec![Match::InLink(link.clone()), Match::OutLink(link.clone())];
             changes.push(rule("entering", matches, Action::Drop));
         }
-        changes.push(rule("leaving", vec![Match::OutLink("lo".to_owned())], Action::Accept));
+        changes.extend(self.masquerade_rules());
+        changes
+    }
+
+    /// Returns the rules that masquerade egress traffic, and those clients of published ports whose replies would not
+    /// pass through this host's NAT otherwise.
+    fn masquerade_rules(&self) -> Vec<Change> {
+        let mut changes = vec![rule("leaving", vec![Match::OutLink("lo".to_owned())], Action::Accept)];
         for range in &self.ranges {
             let outside = Match::OutLinkNot(range.link.clone());
             let family = IpFamily::of(range.subnet.address);
@@ -394,8 +401,8 @@ fn skeleton() -> Vec<Change> {
         base("tunnel", Hook::Prerouting, -300, false),
         base("refusing", Hook::Input, -10, false),
         base(DENY_CHAIN, Hook::Prerouting, -110, false),
-        base(OVERLAY_CHAINS[0], Hook::Prerouting, -300, false),
-        base(OVERLAY_CHAINS[1], Hook::Output, -300, false),
+        base(OVERLAY_IN, Hook::Prerouting, -300, false),
+        base(OVERLAY_OUT, Hook::Output, -300, false),
         Change::Chain {
             name: ANTI_SPOOF_CHAIN.to_owned(),
             hook: None,
@@ -497,5 +504,6 @@ fn host_port_element(address: Option<IpAddr>, family_port: FamilyPort, target: T
     let key = address.map_or(port_key(family_port), |address| {
         Key::AddressPort(address, protocol, port)
     });
-    Element::new(key).with(ElementValue::Target(target.0, target.1))
+    let (target_address, target_port) = target;
+    Element::new(key).with(ElementValue::Target(target_address, target_port))
 }

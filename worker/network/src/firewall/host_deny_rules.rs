@@ -26,12 +26,11 @@ pub(crate) struct FoundRule {
 impl FoundRule {
     /// Returns whether the rule denies unconditionally, like a drop policy.
     pub(crate) fn denies_all(&self) -> bool {
-        self.verdict == FoundVerdict::Deny
-            && self.conditions
-                == Conditions {
-                    family: self.conditions.family,
-                    ..Conditions::default()
-                }
+        let unconditional = Conditions {
+            family: self.conditions.family,
+            ..Conditions::default()
+        };
+        self.verdict == FoundVerdict::Deny && self.conditions == unconditional
     }
 }
 
@@ -116,12 +115,14 @@ pub(crate) fn verdicts(tables: &[FoundTable], port_key: FamilyPort) -> Vec<PortV
         .collect();
     let mut destinations: Vec<Cidr> = paths().filter_map(|path| path.destination).collect();
     sort_by_prefix_length(&mut destinations);
-    let destinations = || destinations.iter().copied().map(Some).chain([None]);
-    let links = links.into_iter().map(Some).chain([None]);
-    let arrivals = links.flat_map(|link| destinations().map(move |destination| Arrival { link, destination }));
-    arrivals
-        .flat_map(|arrival| by_longest_prefix(&lists, arrival, port_key.0))
-        .collect()
+    let (family, _) = port_key;
+    let mut verdicts = Vec::new();
+    for link in links.into_iter().map(Some).chain([None]) {
+        for destination in destinations.iter().copied().map(Some).chain([None]) {
+            verdicts.extend(by_longest_prefix(&lists, Arrival { link, destination }, family));
+        }
+    }
+    verdicts
 }
 
 /// Sorts by descending prefix length and removes duplicates.
@@ -135,7 +136,7 @@ fn sort_by_prefix_length(subnets: &mut Vec<Cidr>) {
 fn chain_decisions(table: &FoundTable, port_key: FamilyPort) -> Vec<Vec<Decision>> {
     let of_chain = |base: &String| {
         let mut found = Vec::new();
-        walk_chain(table, (base, &Conditions::default()), port_key, DEPTH_MAX, &mut found);
+        walk_chain(table, base, &Conditions::default(), port_key, DEPTH_MAX, &mut found);
         found
     };
     table
@@ -147,9 +148,11 @@ fn chain_decisions(table: &FoundTable, port_key: FamilyPort) -> Vec<Vec<Decision
 }
 
 /// Walks a chain and appends its decisions to `found`. Returns true if every packet to the port has been decided.
+/// `so_far` has the conditions of the jumps that led to the chain.
 fn walk_chain(
     table: &FoundTable,
-    (chain, so_far): (&str, &Conditions),
+    chain: &str,
+    so_far: &Conditions,
     port_key: FamilyPort,
     depth: usize,
     found: &mut Vec<Decision>,
@@ -185,12 +188,13 @@ fn walk_chain(
                 }
             }
             FoundVerdict::Jump(other) => {
-                if walk_chain(table, (other, &conditions), port_key, depth, found) && unconditional {
+                let decided = walk_chain(table, other, &conditions, port_key, depth, found);
+                if decided && unconditional {
                     return true;
                 }
             }
             FoundVerdict::Goto(other) => {
-                let decided = walk_chain(table, (other, &conditions), port_key, depth, found);
+                let decided = walk_chain(table, other, &conditions, port_key, depth, found);
                 if unconditional {
                     return decided;
                 }
@@ -205,16 +209,16 @@ fn walk_chain(
 impl Conditions {
     /// Combines two sets of conditions for packets to one port. Returns `None` if no packet can match both.
     fn and(&self, other: &Conditions, (family, (protocol, port)): FamilyPort) -> Option<Conditions> {
-        let mismatch = other.family.is_some_and(|other| other != family)
-            || other
-                .protocols
-                .as_ref()
-                .is_some_and(|protocols| !protocols.contains(&protocol))
-            || other
-                .ports
-                .as_ref()
-                .is_some_and(|ports| !ports.iter().any(|range| range.contains(&port)));
-        if other.never || mismatch {
+        let family_matches = other.family.is_none_or(|wanted| wanted == family);
+        let protocol_matches = other
+            .protocols
+            .as_ref()
+            .is_none_or(|protocols| protocols.contains(&protocol));
+        let port_matches = other
+            .ports
+            .as_ref()
+            .is_none_or(|ports| ports.iter().any(|range| range.contains(&port)));
+        if other.never || !family_matches || !protocol_matches || !port_matches {
             return None;
         }
         Some(Conditions {
@@ -230,9 +234,11 @@ impl Conditions {
 
     /// Returns the ports that the rule denies with unsupported conditions. Those ports stay open if they are published.
     pub(crate) fn unsupported_denied_ports(&self, verdict: &FoundVerdict) -> Option<&[RangeInclusive<u16>]> {
-        self.ports
-            .as_deref()
-            .filter(|_| self.unsupported && *verdict == FoundVerdict::Deny)
+        if self.unsupported && *verdict == FoundVerdict::Deny {
+            self.ports.as_deref()
+        } else {
+            None
+        }
     }
 }
 
@@ -241,11 +247,14 @@ impl PathMatch {
     fn and(&self, other: &PathMatch) -> Option<PathMatch> {
         let sources = match (&self.sources, &other.sources) {
             (Some(these), Some(those)) => {
-                let pairs = these
-                    .iter()
-                    .flat_map(|one| those.iter().map(move |other| (*one, *other)));
-                let shared: Vec<Cidr> = pairs.filter_map(|(one, other)| narrower(one, other)).collect();
-                (!shared.is_empty()).then_some(Some(shared))?
+                let mut shared = Vec::new();
+                for source in these {
+                    shared.extend(those.iter().filter_map(|other| narrower(*source, *other)));
+                }
+                if shared.is_empty() {
+                    return None;
+                }
+                Some(shared)
             }
             (these, those) => these.clone().or_else(|| those.clone()),
         };
@@ -271,9 +280,12 @@ impl PathMatch {
     /// Returns whether the interface and destination match, regardless of the source.
     fn matches_arrival(&self, arrival: Arrival<'_>) -> bool {
         let holds = |wanted: &Cidr| arrival.destination.is_some_and(|known| is_within(&known, wanted));
-        self.link.as_deref().is_none_or(|wanted| arrival.link == Some(wanted))
-            && !self.not_links.iter().any(|other| arrival.link == Some(other.as_str()))
-            && self.destination.as_ref().is_none_or(holds)
+        let link_matches = self.link.as_deref().is_none_or(|wanted| arrival.link == Some(wanted));
+        let is_link_excluded = self
+            .not_links
+            .iter()
+            .any(|excluded| arrival.link == Some(excluded.as_str()));
+        link_matches && !is_link_excluded && self.destination.as_ref().is_none_or(holds)
     }
 
     /// Returns whether every source in `subnet` matches, ignoring those that a longer prefix covers.
@@ -292,8 +304,8 @@ struct Arrival<'a> {
     destination: Option<Cidr>,
 }
 
-fn is_within(one: &Cidr, wider: &Cidr) -> bool {
-    wider.prefix <= one.prefix && wider.contains(one.address)
+fn is_within(subnet: &Cidr, wider: &Cidr) -> bool {
+    wider.prefix <= subnet.prefix && wider.contains(subnet.address)
 }
 
 /// Returns the subnet that is contained in the other, or `None` if they are disjoint.
@@ -345,7 +357,9 @@ fn by_longest_prefix(lists: &[Vec<Decision>], arrival: Arrival<'_>, family: IpFa
         .collect();
     // A specific interface or destination needs its own catch-all entry, so that it does not fall through to the
     // general verdicts.
-    subnets.extend((arrival.link.is_some() || arrival.destination.is_some()).then_some(everyone));
+    if arrival.link.is_some() || arrival.destination.is_some() {
+        subnets.push(everyone);
+    }
     sort_by_prefix_length(&mut subnets);
     let Arrival { link, destination } = arrival;
     let verdict = |source: Cidr| {

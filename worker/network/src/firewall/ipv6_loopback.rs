@@ -16,7 +16,9 @@ pub(super) const LOOPBACK_REPLY_MARK: u32 = 0x5a00_0001;
 pub(crate) fn loopback_reply_rules(table: &str, bridges: &BTreeSet<String>) -> Transaction {
     // Create the table and then delete it, so that the deletion succeeds whether or not it existed.
     let mut changes = vec![Change::Table, Change::TableRemoved];
-    changes.extend((!bridges.is_empty()).then_some(Change::Table));
+    if !bridges.is_empty() {
+        changes.push(Change::Table);
+    }
     for bridge in bridges {
         let hook = ChainHook {
             hook: Hook::Ingress(bridge.clone()),
@@ -27,7 +29,8 @@ pub(crate) fn loopback_reply_rules(table: &str, bridges: &BTreeSet<String>) -> T
             name: bridge.clone(),
             hook: Some(hook),
         });
-        let (chain, matches) = (bridge.clone(), vec![Match::MarkedAs(LOOPBACK_REPLY_MARK)]);
+        let chain = bridge.clone();
+        let matches = vec![Match::MarkedAs(LOOPBACK_REPLY_MARK)];
         changes.push(Change::Rule(Rule {
             chain,
             matches,

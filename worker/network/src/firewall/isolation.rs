@@ -24,10 +24,16 @@ pub(crate) const NO_MLD_GROUP: u32 = 0x5b00_0002;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LinkException {
     pub(crate) bridge: String,
-    /// The bridge port and the address.
-    pub(crate) client: (String, IpAddr),
-    pub(crate) server: (String, IpAddr),
+    pub(crate) client: LinkEnd,
+    pub(crate) server: LinkEnd,
     pub(crate) ports: Vec<PortRange>,
+}
+
+/// A container at one end of a legacy link.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LinkEnd {
+    pub(crate) bridge_port: String,
+    pub(crate) address: IpAddr,
 }
 
 impl LinkException {
@@ -38,8 +44,8 @@ impl LinkException {
             vec![
                 Match::InLink(self.bridge.clone()),
                 Match::Ipv4,
-                Match::SourceIn(Cidr::host(self.client.1)),
-                Match::DestinationIn(Cidr::host(self.server.1)),
+                Match::SourceIn(Cidr::host(self.client.address)),
+                Match::DestinationIn(Cidr::host(self.server.address)),
                 Match::Transport(ports.protocol),
                 Match::DestinationPorts(ports.first, ports.last),
             ]
@@ -48,7 +54,8 @@ impl LinkException {
 
     /// The frames to accept in the bridge table, which has no connection tracking.
     fn frames(&self) -> Vec<Vec<Match>> {
-        let (client, server) = (&self.client.0, &self.server.0);
+        let client = &self.client.bridge_port;
+        let server = &self.server.bridge_port;
         let between = |from: &String, to: &String, ethertype, transport: &[Match]| {
             let link = [
                 Match::InLink(from.clone()),
@@ -153,8 +160,14 @@ mod tests {
     fn a_link_opens_only_the_exposed_ports() {
         let exception = LinkException {
             bridge: "br".to_owned(),
-            client: ("web".to_owned(), IpAddr::from([10, 0, 0, 2])),
-            server: ("db".to_owned(), IpAddr::from([10, 0, 0, 3])),
+            client: LinkEnd {
+                bridge_port: "web".to_owned(),
+                address: IpAddr::from([10, 0, 0, 2]),
+            },
+            server: LinkEnd {
+                bridge_port: "db".to_owned(),
+                address: IpAddr::from([10, 0, 0, 3]),
+            },
             ports: vec![PortRange {
                 protocol: PortProtocol::Tcp,
                 first: 80,

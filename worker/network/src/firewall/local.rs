@@ -42,13 +42,17 @@ const LINK_LOCAL6: [Cidr; 2] = [
 
 /// Returns the rules for the `guard` chain (before NAT) and the `leaving` chain (source NAT).
 pub(super) fn local_rules(ranges: &[LocalRange]) -> Vec<Change> {
+    let mut changes = guard_rules(ranges);
+    changes.extend(source_nat_rules(ranges));
+    changes
+}
+
+fn guard_rules(ranges: &[LocalRange]) -> Vec<Change> {
     let mut changes = Vec::new();
     for range in ranges {
         let from = || Match::InLink(range.link.clone());
-        let (packets, own) = (
-            || IpFamily::of(range.subnet.address).packet_match(),
-            || Match::DestinationIn(range.subnet),
-        );
+        let packets = || IpFamily::of(range.subnet.address).packet_match();
+        let own = || Match::DestinationIn(range.subnet);
         if range.subnet.address.is_ipv4() {
             changes.push(rule(
                 "guard",
@@ -64,9 +68,12 @@ pub(super) fn local_rules(ranges: &[LocalRange]) -> Vec<Change> {
         if range.internal {
             changes.push(rule("guard", vec![from(), packets(), own()], Action::Accept));
             // Neighbour discovery needs these.
-            let on_link = LINK_LOCAL6.into_iter().filter(|_| range.subnet.address.is_ipv6());
-            let on_link = on_link.map(|link_local| vec![from(), Match::Ipv6, Match::DestinationIn(link_local)]);
-            changes.extend(on_link.map(|matches| rule("guard", matches, Action::Accept)));
+            if range.subnet.address.is_ipv6() {
+                for link_local in LINK_LOCAL6 {
+                    let matches = vec![from(), Match::Ipv6, Match::DestinationIn(link_local)];
+                    changes.push(rule("guard", matches, Action::Accept));
+                }
+            }
         }
     }
     let internal_links: BTreeSet<&str> = ranges
@@ -74,11 +81,14 @@ pub(super) fn local_rules(ranges: &[LocalRange]) -> Vec<Change> {
         .filter(|range| range.internal)
         .map(|range| range.link.as_str())
         .collect();
-    changes.extend(
-        internal_links
-            .into_iter()
-            .map(|link| rule("guard", vec![Match::InLink(link.to_owned())], Action::Drop)),
-    );
+    for link in internal_links {
+        changes.push(rule("guard", vec![Match::InLink(link.to_owned())], Action::Drop));
+    }
+    changes
+}
+
+fn source_nat_rules(ranges: &[LocalRange]) -> Vec<Change> {
+    let mut changes = Vec::new();
     for range in ranges {
         let to = || Match::OutLink(range.link.clone());
         let packets = || IpFamily::of(range.subnet.address).packet_match();

@@ -50,7 +50,7 @@ pub(super) use forwarding::{
 pub(super) use host::{HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, SourceRange, Target, TunnelGuard};
 pub(super) use host_deny_rules::{Conditions, FoundRule, FoundTable, FoundVerdict, PortVerdict, verdicts};
 pub(super) use ipv6_loopback::{loopback_reply_rules, loopback_reply_table};
-pub(super) use isolation::{ISOLATED_GROUP, LinkException, NO_MLD_GROUP, isolation_rules};
+pub(super) use isolation::{ISOLATED_GROUP, LinkEnd, LinkException, NO_MLD_GROUP, isolation_rules};
 pub(super) use local::LocalRange;
 pub(super) use port_counters::{COUNTER_SETS, counter_chains, counter_rules, counter_table};
 pub(super) use probe_replies::{PROBE_CHAIN, probe_reply_rules};

@@ -41,22 +41,25 @@ pub(super) fn group_changes(
     newer: &BTreeMap<FamilyPort, PortGroup>,
     batch: &mut ElementBatch,
 ) -> [Vec<Change>; 3] {
-    let (mut prepared, mut switched, mut removed) = (Vec::new(), Vec::new(), Vec::new());
+    let mut prepared = Vec::new();
+    let mut switched = Vec::new();
+    let mut removed = Vec::new();
     let absent = PortGroup::default();
     for id in older.keys().chain(newer.keys()).copied().collect::<BTreeSet<_>>() {
         let [old, new] = [older, newer].map(|groups| groups.get(&id).unwrap_or(&absent));
         if old.ports != new.ports || old.backends.is_empty() != new.backends.is_empty() {
-            old.elements_not_in(new, id)
-                .into_iter()
-                .for_each(|(set, element)| batch.removed(set, element));
-            new.elements_not_in(old, id)
-                .into_iter()
-                .for_each(|(set, element)| batch.added(set, element));
+            for (set, element) in old.elements_not_in(new, id) {
+                batch.removed(set, element);
+            }
+            for (set, element) in new.elements_not_in(old, id) {
+                batch.added(set, element);
+            }
         }
         if old.backends == new.backends {
             continue;
         }
-        let (name, (family, (protocol, _))) = (group_chain(id), id);
+        let name = group_chain(id);
+        let (family, (protocol, _)) = id;
         if new.backends.is_empty() {
             removed.push(Change::ChainRemoved { name });
         } else {
@@ -95,7 +98,8 @@ impl PortGroup {
     /// Returns the set elements of this group that `other` does not have.
     fn elements_not_in(&self, other: &Self, id: FamilyPort) -> Vec<(&'static str, Element)> {
         let (family, (protocol, _)) = id;
-        let (chain, is_alike) = (group_chain(id), self.backends.is_empty() == other.backends.is_empty());
+        let chain = group_chain(id);
+        let is_alike = self.backends.is_empty() == other.backends.is_empty();
         let mut elements = Vec::new();
         for (port, target) in self
             .ports

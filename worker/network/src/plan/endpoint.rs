@@ -90,7 +90,8 @@ const INGRESS_TABLE: u8 = 100;
 const SHARED_TABLES: u8 = 101;
 
 /// The prefix lengths of IPv4 and IPv6 link-local addresses.
-const LINK_LOCAL_PREFIXES: [u8; 2] = [16, 64];
+const LINK_LOCAL_PREFIX_V4: u8 = 16;
+const LINK_LOCAL_PREFIX_V6: u8 = 64;
 
 /// The index of a container's first interface. Loopback is 1.
 const FIRST_INDEX: u32 = 2;
@@ -100,7 +101,7 @@ impl EndpointLayout {
     pub(crate) fn host_address(&self) -> Option<IpAddr> {
         self.interfaces
             .iter()
-            .filter(|one| !one.is_shared())
+            .filter(|interface| !interface.is_shared())
             .flat_map(Interface::gateways)
             .next()
     }
@@ -112,7 +113,7 @@ impl EndpointLayout {
 
     /// Returns the interface that receives traffic for host ports. The host cannot reach a macvlan or ipvlan interface.
     pub(crate) fn port_interface(&self) -> Option<&Interface> {
-        preferred(self.interfaces.iter().filter(|one| !one.is_shared())).or_else(|| self.primary())
+        preferred(self.interfaces.iter().filter(|interface| !interface.is_shared())).or_else(|| self.primary())
     }
 }
 
@@ -141,13 +142,7 @@ pub(crate) fn endpoint_plan(layout: &EndpointLayout, reply_hook: ReplyHook) -> N
     for interface in &layout.interfaces {
         interface.host_steps(&mut plan);
         interface.container_steps(&mut plan);
-        if matches!(
-            interface.role,
-            InterfaceRole::Ingress {
-                tracks_return_path: true,
-                ..
-            }
-        ) {
+        if interface.tracks_return_path() {
             interface.add_return_path_rules(&mut plan, reply_hook);
         }
         if layout.primary() == Some(interface) {
@@ -233,8 +228,10 @@ pub(crate) fn return_path_plan(layout: &EndpointLayout, reply_hook: ReplyHook) -
     let ingress = layout
         .interfaces
         .iter()
-        .filter(|one| matches!(one.role, InterfaceRole::Ingress { .. }));
-    ingress.for_each(|interface| interface.add_return_path_rules(&mut plan, reply_hook));
+        .filter(|interface| matches!(interface.role, InterfaceRole::Ingress { .. }));
+    for interface in ingress {
+        interface.add_return_path_rules(&mut plan, reply_hook);
+    }
     plan
 }
 
@@ -262,12 +259,26 @@ impl Interface {
             .unwrap_or_else(|| format!("eth{}", self.position()))
     }
 
+    /// Returns whether it is an ingress interface whose namespace has the return-path rules.
+    pub(crate) fn tracks_return_path(&self) -> bool {
+        matches!(
+            self.role,
+            InterfaceRole::Ingress {
+                tracks_return_path: true,
+                ..
+            }
+        )
+    }
+
+    /// Returns whether it is a macvlan or ipvlan interface, which shares a parent instead of being on a bridge.
     fn is_shared(&self) -> bool {
         matches!(self.role, InterfaceRole::Shared { .. })
     }
 
     fn create_step(&self) -> Step {
-        let (inside, index, mtu) = (self.name(), FIRST_INDEX + self.position(), self.mtu);
+        let inside = self.name();
+        let index = FIRST_INDEX + self.position();
+        let mtu = self.mtu;
         if let InterfaceRole::Shared { sharing, .. } = self.role {
             let mac = matches!(sharing, LinkSharing::Macvlan(_)).then(|| self.mac());
             return Step::Subinterface {
@@ -279,11 +290,10 @@ impl Interface {
                 mtu,
             };
         }
-        let (name, bridge, port) = (self.link.clone(), self.bridge.clone(), self.port());
         Step::Veth {
-            name,
-            bridge,
-            port,
+            name: self.link.clone(),
+            bridge: self.bridge.clone(),
+            port: self.port(),
             inside,
             index,
             mac: self.mac(),
@@ -416,10 +426,9 @@ impl Interface {
             });
         }
         for route in self.host_routes() {
-            let (link, address) = (self.bridge.clone(), route.destination.address);
             plan.host(Step::Neighbour {
-                link,
-                address,
+                link: self.bridge.clone(),
+                address: route.destination.address,
                 mac: self.mac(),
             });
             plan.host(Step::Route(route));
@@ -456,9 +465,9 @@ impl Interface {
         let extra = self.options.extra_addresses.iter().map(|address| Cidr {
             address: *address,
             prefix: if address.is_ipv4() {
-                LINK_LOCAL_PREFIXES[0]
+                LINK_LOCAL_PREFIX_V4
             } else {
-                LINK_LOCAL_PREFIXES[1]
+                LINK_LOCAL_PREFIX_V6
             },
         });
         for address in self.addresses().chain(extra) {
@@ -473,7 +482,7 @@ impl Interface {
         match self.role {
             InterfaceRole::Ingress { subnet, .. } => self.add_ingress_routes(plan, subnet),
             InterfaceRole::Shared { .. } => self.add_source_routes(plan),
-            _ => {}
+            InterfaceRole::Bridge { .. } | InterfaceRole::Local { .. } | InterfaceRole::Overlay => {}
         }
     }
 
@@ -501,11 +510,10 @@ impl Interface {
         let name = &self.name();
         let subnets = std::iter::once(subnet).chain(self.ipv6);
         for ((gateway, subnet), own) in self.gateways().into_iter().zip(subnets).zip(self.addresses()) {
-            let (link, mac) = (name.clone(), MacAddress::from_ip(gateway));
             plan.container(Step::Neighbour {
-                link,
+                link: name.clone(),
                 address: gateway,
-                mac,
+                mac: MacAddress::from_ip(gateway),
             });
             // Packets from the ingress address must leave here even if their destination seems to be on another
             // interface. Each host chooses its own bridge subnet, which may overlap the client's.

@@ -96,7 +96,8 @@ fn layout() -> EndpointLayout {
     let gateway_bridge = InterfaceRole::Bridge {
         gateway: address("172.17.0.1"),
     };
-    let (gateway, subnet) = (address("10.0.0.2"), cidr("10.0.0.0/24"));
+    let gateway = address("10.0.0.2");
+    let subnet = cidr("10.0.0.0/24");
     let mesh = InterfaceRole::Ingress {
         gateway,
         subnet,
@@ -136,15 +137,16 @@ fn layout() -> EndpointLayout {
 
 #[test]
 fn networks() {
-    let own = (cidr("172.17.0.1/16"), Some(cidr("fd01::ac11:1/64")));
+    let gateway = cidr("172.17.0.1/16");
+    let ipv6 = Some(cidr("fd01::ac11:1/64"));
     assert_golden(
         "bridge",
-        &bridge_plan("sb00002a", own, 1500, &BTreeSet::new()).to_string(),
+        &bridge_plan("sb00002a", gateway, ipv6, 1500, &BTreeSet::new()).to_string(),
     );
     let present = names(&["sb00002a"]);
     assert_golden(
         "bridge-present",
-        &bridge_plan("sb00002a", (own.0, None), 1500, &present).to_string(),
+        &bridge_plan("sb00002a", gateway, None, 1500, &present).to_string(),
     );
     let network = ingress();
     assert_golden(
@@ -287,7 +289,8 @@ fn local_networks() {
     let printed =
         |record: &LocalRecord| local_plan(record, &BTreeSet::new()).to_string() + &local_removal(record).to_string();
     assert_golden("local", &printed(&record));
-    let (subnet, gateway) = (cidr("fd93:1::/64"), address("fd93:1::1"));
+    let subnet = cidr("fd93:1::/64");
+    let gateway = address("fd93:1::1");
     let extra_subnets = vec![LocalSubnet {
         subnet,
         range: None,

@@ -35,35 +35,33 @@ pub(crate) fn local_plan(local: &LocalRecord, present: &BTreeSet<String>) -> Net
     };
     match &local.spec.medium {
         LocalMedium::Bridge => {
-            let ipv6 = local
-                .spec
-                .subnet_in(false)
-                .filter(|_| local.spec.subnet.address.is_ipv4());
+            // On an IPv6-only network, the IPv6 subnet is the first.
+            let ipv6 = if local.spec.subnet.address.is_ipv4() {
+                local.spec.subnet_in(false)
+            } else {
+                None
+            };
             let first = Cidr {
                 address: local.spec.gateway,
                 prefix: local.spec.subnet.prefix,
             };
-            bridge_plan(&local.bridge, (first, ipv6.map(own)), local.mtu, present)
+            bridge_plan(&local.bridge, first, ipv6.map(own), local.mtu, present)
         }
-        LocalMedium::Detached => detached_bridge_plan(&local.bridge, (local.spec.gateway, local.mtu), present),
+        LocalMedium::Detached => detached_bridge_plan(&local.bridge, local.spec.gateway, local.mtu, present),
         LocalMedium::Shared(link) => {
-            match link
-                .vlan()
-                .filter(|_| local.created_vlan && !present.contains(&link.parent))
-            {
-                Some((parent, number)) => {
-                    let (name, parent) = (link.parent.clone(), parent.to_owned());
-                    NetworkPlan::on_host([
-                        Step::Vlan {
-                            name: name.clone(),
-                            parent,
-                            number,
-                        },
-                        Step::LinkUp { name },
-                    ])
-                }
-                None => NetworkPlan::default(),
+            let must_create = local.created_vlan && !present.contains(&link.parent);
+            let mut plan = NetworkPlan::default();
+            if must_create && let Some((parent, number)) = link.vlan() {
+                plan.host(Step::Vlan {
+                    name: link.parent.clone(),
+                    parent: parent.to_owned(),
+                    number,
+                });
+                plan.host(Step::LinkUp {
+                    name: link.parent.clone(),
+                });
             }
+            plan
         }
     }
 }

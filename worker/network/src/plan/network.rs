@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use shoal_proto::model::Cidr;
 
 use super::{NetworkPlan, Port, Route, Step, StepScope};
-use crate::{MacAddress, NetworkPlanInput};
+use crate::{MacAddress, NetworkKind, NetworkPlanInput};
 
 /// An overlay network on this host, with its interface names and MTU resolved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +35,26 @@ pub(crate) struct Underlay {
 }
 
 impl OverlayRecord {
+    pub(crate) fn is_ingress(&self) -> bool {
+        self.spec.kind == NetworkKind::Ingress
+    }
+
+    /// Returns whether the network's packets go through this daemon's WireGuard tunnel.
+    pub(crate) fn uses_wireguard(&self) -> bool {
+        self.spec.encrypted && self.tunnel.is_some()
+    }
+
+    /// Returns the names of the bridge and, if this daemon has it, the VXLAN interface.
+    pub(crate) fn links(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.bridge.as_str()).chain(self.tunnel.as_deref())
+    }
+
+    /// Returns this host's MAC address on the network. If the host has no IP address there, it is derived from the
+    /// subnet's.
+    pub(crate) fn host_mac(&self) -> MacAddress {
+        MacAddress::from_ip(self.spec.node_address.unwrap_or(self.spec.subnet.address))
+    }
+
     /// The step that attaches the VXLAN device to the bridge and sets its port options.
     pub(crate) fn tunnel_port(&self) -> Option<Step> {
         Some(Step::Join {
@@ -52,10 +72,9 @@ impl OverlayRecord {
                 .iter()
                 .copied()
                 .find(|address| address.is_ipv4() == subnet.address.is_ipv4())?;
-            let (source, metric) = (Some(source), Some(self.metric));
             Some(Route {
-                source,
-                metric,
+                source: Some(source),
+                metric: Some(self.metric),
                 ..Route::on_link(subnet.network(), &self.bridge)
             })
         };
@@ -67,13 +86,14 @@ impl OverlayRecord {
 /// existing interfaces.
 pub(crate) fn bridge_plan(
     bridge: &str,
-    (gateway, ipv6): (Cidr, Option<Cidr>),
+    gateway: Cidr,
+    ipv6: Option<Cidr>,
     mtu: u32,
     present: &BTreeSet<String>,
 ) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
     let host_has_ipv6 = std::iter::once(gateway).chain(ipv6).any(|own| own.address.is_ipv6());
-    bridge_steps(&mut plan, (bridge, host_has_ipv6), (gateway.address, mtu), present);
+    bridge_steps(&mut plan, bridge, host_has_ipv6, gateway.address, mtu, present);
     route_loopback(&mut plan, bridge, host_has_ipv6);
     for address in std::iter::once(gateway).chain(ipv6) {
         plan.host(Step::Address {
@@ -85,13 +105,10 @@ pub(crate) fn bridge_plan(
 }
 
 /// Creates a bridge on which the host has no address and answers no ARP requests.
-pub(super) fn detached_bridge_plan(
-    bridge: &str,
-    address_and_mtu: (IpAddr, u32),
-    present: &BTreeSet<String>,
-) -> NetworkPlan {
+pub(super) fn detached_bridge_plan(bridge: &str, address: IpAddr, mtu: u32, present: &BTreeSet<String>) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
-    bridge_steps(&mut plan, (bridge, false), address_and_mtu, present);
+    let host_has_ipv6 = false;
+    bridge_steps(&mut plan, bridge, host_has_ipv6, address, mtu, present);
     plan.host(Step::Setting {
         path: format!("ipv4/conf/{bridge}/arp_ignore"),
         value: "8",
@@ -108,20 +125,21 @@ pub(crate) fn network_plan(network: &OverlayRecord, underlay: &Underlay, present
     let host_has_ipv6 = spec.has_ipv6() && spec.node_address.is_some();
     bridge_steps(
         &mut plan,
-        (&network.bridge, host_has_ipv6),
-        (own_address, network.mtu),
+        &network.bridge,
+        host_has_ipv6,
+        own_address,
+        network.mtu,
         present,
     );
     if let Some(tunnel) = &network.tunnel {
         if !present.contains(tunnel) {
             let Underlay { local, port, device } = underlay.clone();
-            let (name, vni, mtu) = (tunnel.clone(), spec.vni, network.mtu);
             plan.host(Step::Vxlan {
-                name,
-                vni,
+                name: tunnel.clone(),
+                vni: spec.vni,
                 local,
                 port,
-                mtu,
+                mtu: network.mtu,
                 lower: device,
             });
         }
@@ -146,7 +164,9 @@ pub(crate) fn network_plan(network: &OverlayRecord, underlay: &Underlay, present
         }
         // Without a VXLAN interface here, remote tasks must be reached through the route of the daemon that has it.
         if network.tunnel.is_some() {
-            network.subnet_routes().for_each(|route| plan.host(Step::Route(route)));
+            for route in network.subnet_routes() {
+                plan.host(Step::Route(route));
+            }
         }
     }
     plan
@@ -159,18 +179,20 @@ pub(crate) fn network_removal(network: &OverlayRecord) -> NetworkPlan {
 }
 
 /// Adds the steps that create a bridge. `host_has_ipv6` says whether the host itself uses IPv6 on it; the bridge
-/// forwards IPv6 either way.
+/// forwards IPv6 either way. Its MAC address is derived from `address`.
 fn bridge_steps(
     plan: &mut NetworkPlan,
-    (bridge, host_has_ipv6): (&str, bool),
-    address_and_mtu: (IpAddr, u32),
+    bridge: &str,
+    host_has_ipv6: bool,
+    address: IpAddr,
+    mtu: u32,
     present: &BTreeSet<String>,
 ) {
     if !present.contains(bridge) {
         plan.host(Step::Bridge {
             name: bridge.to_owned(),
-            mac: MacAddress::from_ip(address_and_mtu.0),
-            mtu: address_and_mtu.1,
+            mac: MacAddress::from_ip(address),
+            mtu,
         });
     }
     let setting = |name: &str, value| Step::Setting {

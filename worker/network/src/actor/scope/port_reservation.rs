@@ -18,6 +18,7 @@ use super::DataPath;
 use crate::error::protocol_name;
 use crate::firewall::PortKey;
 use crate::limits::RESERVED_PORTS_MAX;
+use crate::notifications::publish;
 use crate::ports::{BoundAt, HeldPort, bound_at, hold, is_docker_port, is_free, ports_in_use};
 use crate::{HostPort, NetworkError};
 
@@ -46,7 +47,8 @@ struct PortConflict {
 
 impl PortConflict {
     fn warn(&self, (protocol, port): PortKey) {
-        let (protocol, holder) = (protocol_name(protocol), &self.holder);
+        let protocol = protocol_name(protocol);
+        let holder = &self.holder;
         match &self.at {
             BoundAt::Everywhere => {
                 tracing::warn!(
@@ -78,7 +80,8 @@ impl PortConflict {
 
     /// Describes the conflict for the node's status. Returns `None` if it affects only loopback addresses.
     fn describe(&self, (protocol, port): PortKey) -> Option<String> {
-        let (protocol, holder) = (protocol_name(protocol), &self.holder);
+        let protocol = protocol_name(protocol);
+        let holder = &self.holder;
         match &self.at {
             BoundAt::Everywhere => Some(format!("{port}/{protocol} ({holder})")),
             BoundAt::Addresses(addresses) => {
@@ -128,11 +131,6 @@ impl PortReservations {
             .map(|(key, _)| *key)
     }
 
-    /// Releases a port so that a container can publish it exclusively.
-    pub(super) fn release(&mut self, key: PortKey) {
-        self.reserved.remove(&key);
-    }
-
     /// Returns how long the port has been free, starting the clock if necessary.
     fn free_for(&mut self, key: PortKey) -> Duration {
         self.free_since.entry(key).or_insert_with(Instant::now).elapsed()
@@ -144,61 +142,86 @@ impl PortReservations {
         self.reserved.retain(|key, _| desired.contains(key));
         self.free_since.retain(|key, _| desired.contains(key));
         let mut taken = BTreeMap::new();
-        for key in desired.iter().filter(|(protocol, _)| *protocol != PortProtocol::Sctp) {
-            let is_known = self.free_since.contains_key(key) || self.taken.contains_key(key);
-            if self.reserved.contains_key(key) || (grace.is_none() && is_known) {
-                taken.extend(self.taken.get(key).map(|holder| (*key, holder.clone())));
-                continue;
-            }
-            let (protocol, published) = *key;
-            match hold(&mut HostPort {
-                protocol,
-                published,
-                target: published,
-                host_ip: None,
-            }) {
-                Ok(held) if grace.is_some_and(|grace| self.free_for(*key) >= grace) => {
-                    drop(self.reserved.insert(*key, held))
-                }
-                Ok(_) => {
-                    self.free_for(*key);
-                    let awaited = self.taken.get(key).filter(|conflict| !conflict.is_docker);
-                    taken.extend(awaited.map(|conflict| (*key, conflict.clone())));
-                }
-                Err(NetworkError::PortTaken { holder, .. }) => {
-                    self.free_since.remove(key);
-                    let known = self.taken.get(key).filter(|known| known.holder == holder);
-                    let is_migrating = self.migration_marker.as_ref().is_some_and(|marker| marker.exists());
-                    let is_docker = is_migrating
-                        && known.map_or_else(|| is_docker_port(protocol, published), |known| known.is_docker);
-                    taken.insert(
-                        *key,
-                        PortConflict {
-                            at: bound_at(protocol, published),
-                            holder,
-                            is_docker,
-                        },
-                    );
-                }
-                // The port is still forwarded.
-                Err(error) => {
-                    tracing::debug!(
-                        published,
-                        error = &error as &dyn std::error::Error,
-                        "failed to reserve a published port"
-                    );
-                }
+        for &key in desired.iter().filter(|(protocol, _)| *protocol != PortProtocol::Sctp) {
+            let is_known = self.free_since.contains_key(&key) || self.taken.contains_key(&key);
+            let is_due = grace.is_some() || !is_known;
+            let needs_check = is_due && !self.reserved.contains_key(&key);
+            let conflict = if needs_check {
+                self.try_reserve(key, grace)
+            } else {
+                self.taken.get(&key).cloned()
+            };
+            if let Some(conflict) = conflict {
+                taken.insert(key, conflict);
             }
         }
-        for (key, taken) in taken.iter().filter(|(key, taken)| self.taken.get(key) != Some(taken)) {
-            taken.warn(*key);
-        }
-        let conflicts: BTreeSet<String> = taken.iter().filter_map(|(key, taken)| taken.describe(*key)).collect();
-        self.conflicts
-            .send_if_modified(|known| std::mem::replace(known, conflicts.clone()) != conflicts);
-        let differs = taken != self.taken;
+        self.report(&taken);
+        let has_changed = taken != self.taken;
         self.taken = taken;
-        differs
+        has_changed
+    }
+
+    /// Binds a port, and keeps it if it has been free for at least `grace`. Returns the conflict that the port has now.
+    fn try_reserve(&mut self, key: PortKey, grace: Option<Duration>) -> Option<PortConflict> {
+        let (protocol, published) = key;
+        let mut port = HostPort {
+            protocol,
+            published,
+            target: published,
+            host_ip: None,
+        };
+        match hold(&mut port) {
+            Ok(held) => {
+                let free_for = self.free_for(key);
+                if grace.is_some_and(|grace| free_for >= grace) {
+                    self.reserved.insert(key, held);
+                    return None;
+                }
+                // The previous holder may be restarting, so its conflict lasts for the grace period. Docker's does not.
+                self.taken.get(&key).filter(|conflict| !conflict.is_docker).cloned()
+            }
+            Err(NetworkError::PortTaken { holder, .. }) => {
+                self.free_since.remove(&key);
+                let is_docker = self.is_held_by_migrating_docker(key, &holder);
+                Some(PortConflict {
+                    at: bound_at(protocol, published),
+                    holder,
+                    is_docker,
+                })
+            }
+            // The port is still forwarded.
+            Err(error) => {
+                tracing::debug!(
+                    published,
+                    error = &error as &dyn std::error::Error,
+                    "failed to reserve a published port"
+                );
+                None
+            }
+        }
+    }
+
+    fn is_held_by_migrating_docker(&self, key: PortKey, holder: &str) -> bool {
+        let is_migrating = self.migration_marker.as_ref().is_some_and(|marker| marker.exists());
+        if !is_migrating {
+            return false;
+        }
+        let (protocol, port) = key;
+        match self.taken.get(&key) {
+            Some(known) if known.holder == holder => known.is_docker,
+            _ => is_docker_port(protocol, port),
+        }
+    }
+
+    /// Logs the conflicts that are new, and publishes all of them for the node's status.
+    fn report(&self, taken: &BTreeMap<PortKey, PortConflict>) {
+        for (key, conflict) in taken {
+            if self.taken.get(key) != Some(conflict) {
+                conflict.warn(*key);
+            }
+        }
+        let descriptions = taken.iter().filter_map(|(key, conflict)| conflict.describe(*key));
+        publish(&self.conflicts, descriptions.collect());
     }
 }
 
@@ -206,7 +229,8 @@ impl DataPath<'_> {
     /// Returns the published ports to reserve. Of a large range, it returns only those that some socket has, so that
     /// their conflicts are found.
     fn ports_to_bind(&self) -> BTreeSet<PortKey> {
-        let (mut keys, mut in_use) = (BTreeSet::new(), BTreeMap::new());
+        let mut keys = BTreeSet::new();
+        let mut in_use = BTreeMap::new();
         for (protocol, ports) in self.published_ports() {
             if ports.len() <= RESERVED_PORTS_MAX {
                 keys.extend(ports.keys().map(|port| (protocol, *port)));
@@ -230,22 +254,31 @@ impl DataPath<'_> {
     }
 
     /// Forwards the ports that Docker has freed.
-    pub(super) fn take_over_from_docker(&mut self) -> Result<(), NetworkError> {
+    pub(in crate::actor) fn take_over_from_docker(&mut self) -> Result<(), NetworkError> {
         let has_freed = self
             .port_reservations
             .taken_by_docker()
             .any(|(protocol, port)| is_free(protocol, port));
-        if has_freed && self.reserve_published_ports() {
-            self.update_rules()
-        } else {
-            Ok(())
+        if has_freed {
+            self.reserve_published_ports()?;
         }
+        Ok(())
     }
 
-    /// Reserves the ports that services publish. Returns whether the set of conflicts changed.
-    pub(super) fn reserve_published_ports(&mut self) -> bool {
+    /// Reserves the ports that services publish, and updates the table if that changes the set of conflicts.
+    pub(super) fn reserve_published_ports(&mut self) -> Result<(), NetworkError> {
         let desired = self.ports_to_bind();
-        self.port_reservations
-            .reconcile(&desired, Some(self.config.port_grace_period))
+        let conflicts_changed = self
+            .port_reservations
+            .reconcile(&desired, Some(self.config.port_grace_period));
+        if conflicts_changed {
+            self.update_rules()?;
+        }
+        Ok(())
+    }
+
+    /// Releases a service's reservation of a port, so that a container can publish it exclusively.
+    pub(in crate::actor) fn release_service_port(&mut self, port: &HostPort) {
+        self.port_reservations.reserved.remove(&(port.protocol, port.published));
     }
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use shoal_proto::model::NetworkId;
 
 use super::DataPath;
-use super::verify::Trigger;
+use crate::actor::differences::Trigger;
 use crate::config::Mechanism;
 use crate::ebpf::Notifier;
 use crate::executor::Executor;
@@ -104,16 +104,16 @@ impl VipState {
         inherited: BTreeSet<String>,
         executor: &mut Executor,
     ) -> Result<Self, NetworkError> {
-        let rules = || Box::new(nftables::NftablesTranslator::new(directory.to_owned(), scope));
+        let with_nftables = || Box::new(nftables::NftablesTranslator::new(directory.to_owned(), scope));
         let translator: Box<dyn VipTranslator> = match mechanism {
-            Mechanism::Nftables => rules(),
+            Mechanism::Nftables => with_nftables(),
             Mechanism::Ebpf => Box::new(ebpf::EbpfTranslator::open(directory, executor)?),
             Mechanism::Auto => match ebpf::EbpfTranslator::open(directory, executor) {
                 Ok(translator) => Box::new(translator),
                 Err(error) => {
                     let error = &error as &dyn std::error::Error;
                     tracing::info!(error, "eBPF is unavailable; translating virtual IPs with nftables");
-                    rules()
+                    with_nftables()
                 }
             },
         };
@@ -131,16 +131,16 @@ impl VipState {
 
     /// Waits until a namespace needs additional rules. Cancel safe.
     pub(super) async fn update_needed(&mut self) -> std::io::Result<()> {
-        match self.notifier.as_mut().filter(|_| self.desired.vips_known) {
-            Some(notifier) => notifier.notified().await,
-            None => std::future::pending().await,
+        match &mut self.notifier {
+            Some(notifier) if self.desired.vips_known => notifier.notified().await,
+            _ => std::future::pending().await,
         }
     }
 }
 
 impl DataPath<'_> {
     /// Sets the backends of all virtual IPs in every namespace.
-    pub(super) fn set_virtual_services(&mut self, services: &[VirtualService]) -> Result<(), NetworkError> {
+    pub(in crate::actor) fn set_virtual_services(&mut self, services: &[VirtualService]) -> Result<(), NetworkError> {
         let mut vips: BTreeMap<NetworkId, Vips> = BTreeMap::new();
         for service in services {
             // A backend in the other IP family is not reachable through this address.
@@ -170,7 +170,7 @@ impl DataPath<'_> {
     }
 
     /// Reapplies the virtual IPs after a notification. If this fails, the next verification retries.
-    pub(super) fn reapply_vips(&mut self) {
+    pub(in crate::actor) fn reapply_vips(&mut self) {
         if let Err(error) = self
             .vip_state
             .translator
@@ -184,9 +184,8 @@ impl DataPath<'_> {
     }
 
     /// Redirects port 53 to a container's DNS sockets, which are opened on first use.
-    pub(super) fn open_resolver(&mut self, container: &str) -> Result<Arc<ResolverSockets>, NetworkError> {
-        let unknown = || NetworkError::UnknownEndpoint(container.to_owned());
-        let layout = &self.all_endpoints.get(container).ok_or_else(unknown)?.layout;
+    pub(in crate::actor) fn open_resolver(&mut self, container: &str) -> Result<Arc<ResolverSockets>, NetworkError> {
+        let layout = &self.all_endpoints.require(container)?.layout;
         let failed = |source| NetworkError::Kernel {
             step: format!("open the resolver of {container}"),
             source,
@@ -212,7 +211,7 @@ impl DataPath<'_> {
     }
 
     /// Forgets a container whose namespace is being removed.
-    pub(super) fn forget_vip_namespace(&mut self, container: &str) {
+    pub(in crate::actor) fn forget_vip_namespace(&mut self, container: &str) {
         self.vip_state.desired.inherited.remove(container);
         let netns = self.vip_state.desired.namespaces.remove(container);
         self.vip_state
@@ -221,7 +220,7 @@ impl DataPath<'_> {
     }
 
     /// After a restart, forgets the namespaces that belong to no existing endpoint.
-    pub(super) fn prune_vip_namespaces(&mut self) {
+    pub(in crate::actor) fn prune_vip_namespaces(&mut self) {
         let namespaces = self.endpoints().map(|record| &record.layout.namespace);
         let cookies: Result<BTreeSet<u64>, _> = namespaces.map(|namespace| namespace_cookie(namespace)).collect();
         match cookies {
@@ -231,7 +230,7 @@ impl DataPath<'_> {
     }
 
     /// Sets up ping replies for virtual IPs on the current overlay bridges.
-    pub(super) fn update_ping_responders(&mut self) {
+    pub(in crate::actor) fn update_ping_responders(&mut self) {
         let overlays: Vec<&OverlayRecord> = self
             .networks
             .values()
@@ -243,14 +242,14 @@ impl DataPath<'_> {
     }
 
     /// Returns the virtual IPs programmed in the kernel for each container that has a resolver.
-    pub(super) fn programmed_vips(&mut self) -> Result<BTreeMap<String, Vips>, NetworkError> {
+    pub(in crate::actor) fn programmed_vips(&mut self) -> Result<BTreeMap<String, Vips>, NetworkError> {
         self.vip_state
             .translator
             .read_back(&self.vip_state.desired, self.executor)
     }
 
     /// Verifies and repairs the virtual IP translations. Returns the differences found.
-    pub(super) fn verify_vips(&mut self, trigger: Trigger) -> Result<Vec<String>, NetworkError> {
+    pub(in crate::actor) fn verify_vips(&mut self, trigger: Trigger) -> Result<Vec<String>, NetworkError> {
         if !self.vip_state.desired.vips_known {
             return Ok(Vec::new());
         }
@@ -260,7 +259,7 @@ impl DataPath<'_> {
     }
 
     /// Removes the translation backend during teardown.
-    pub(super) fn remove_vips(&mut self) -> Result<(), NetworkError> {
+    pub(in crate::actor) fn remove_vips(&mut self) -> Result<(), NetworkError> {
         self.vip_state.translator.remove()
     }
 
@@ -286,13 +285,14 @@ impl DesiredVips {
 
 /// Returns the virtual IPs that have backends now but had none before.
 fn newly_backed_vips(previous: &BTreeMap<NetworkId, Vips>, now: &BTreeMap<NetworkId, Vips>) -> Vec<IpAddr> {
-    let had_tasks = |network, vip| {
-        let tasks = previous.get(network).and_then(|vips| vips.get(vip));
-        tasks.is_some_and(|tasks| !tasks.is_empty())
-    };
-    let served = now
-        .iter()
-        .flat_map(|(network, vips)| vips.iter().map(move |(vip, tasks)| (network, vip, tasks)));
-    let newly_backed = served.filter(|(network, vip, tasks)| !tasks.is_empty() && !had_tasks(network, vip));
-    newly_backed.map(|(_, vip, _)| *vip).collect()
+    let mut newly_backed = Vec::new();
+    for (network, vips) in now {
+        for (vip, tasks) in vips {
+            let previous_tasks = previous.get(network).and_then(|vips| vips.get(vip));
+            if !tasks.is_empty() && previous_tasks.is_none_or(Vec::is_empty) {
+                newly_backed.push(*vip);
+            }
+        }
+    }
+    newly_backed
 }

@@ -8,7 +8,7 @@ use std::error::Error;
 use std::io;
 
 use super::DataPath;
-use super::start::kernel;
+use crate::error::kernel;
 use crate::firewall::{COUNTER_SETS, PortKey, counter_chains, counter_rules, counter_table};
 use crate::limits::COUNTED_PORTS_MAX;
 use crate::netlink::{FoundChain, element_counters};
@@ -29,7 +29,9 @@ impl DataPath<'_> {
                 "metrics cover only {COUNTED_PORTS_MAX} published ports; the largest ranges are cut short"
             );
         }
-        if let Some(Err(error)) = self.mesh.counters().map(|map| map.set_ports(&ports)) {
+        if let Some(map) = self.mesh.counters()
+            && let Err(error) = map.set_ports(&ports)
+        {
             tracing::warn!(
                 error = &error as &dyn Error,
                 "failed to set up the eBPF counters of published ports"
@@ -54,10 +56,12 @@ impl DataPath<'_> {
     }
 
     /// Reads the counters from the kernel.
-    pub(super) fn read_counters(&mut self) -> Result<BTreeMap<PortKey, PortCounters>, NetworkError> {
+    pub(in crate::actor) fn read_counters(&mut self) -> Result<BTreeMap<PortKey, PortCounters>, NetworkError> {
         let failed = || kernel("read the counters of published ports");
-        let counted = self.mesh.counters().map(|map| map.read()).transpose();
-        let mut counted = counted.map_err(io::Error::other).map_err(failed())?.unwrap_or_default();
+        let mut counted = match self.mesh.counters() {
+            Some(map) => map.read().map_err(io::Error::other).map_err(failed())?,
+            None => BTreeMap::new(),
+        };
         let table = counter_table(&self.tag.table());
         let [connections, received, sent] =
             COUNTER_SETS.map(|set| element_counters(self.executor.firewall(), &table, set).map_err(failed()));
@@ -85,11 +89,8 @@ impl DataPath<'_> {
         let table = self.tag.table();
         let mut present: Vec<BTreeSet<PortKey>> = Vec::new();
         for set in COUNTER_SETS {
-            present.push(
-                element_counters(self.executor.firewall(), &counter_table(&table), set)?
-                    .into_keys()
-                    .collect(),
-            );
+            let counters = element_counters(self.executor.firewall(), &counter_table(&table), set)?;
+            present.push(counters.into_keys().collect());
         }
         if ports.is_empty() && present.iter().all(BTreeSet::is_empty) {
             return Ok(());

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::super::verify::{Trigger, compare};
 use super::{ContainerNetns, DesiredVips, VipTranslator, Vips};
+use crate::actor::differences::{Trigger, compare};
 use crate::ebpf::{EbpfError, Notifier, remove_programs, remove_vip_programs};
 use crate::executor::Executor;
 use crate::firewall::{ResolverPorts, Transaction, redirect_dns, vip_changes, vip_table};
@@ -50,6 +50,7 @@ impl VipUpdate {
         }
     }
 
+    /// Returns the transactions that turn a table with the virtual IPs `old` into one with the new ones.
     fn steps_from(&mut self, old: Arc<Vips>) -> &[Transaction] {
         if self.old != old {
             self.steps = vip_changes(&old, &self.new);
@@ -99,16 +100,16 @@ impl NftablesTranslator {
         executor: &mut Executor,
     ) -> std::io::Result<()> {
         let vips = Arc::clone(&update.new);
-        if let Some(applied) = self
-            .applied
-            .remove(container)
-            .filter(|applied| applied.resolver == netns.resolver)
+        // Until the update succeeds, the table's contents are unknown.
+        let applied = self.applied.remove(container);
+        if let Some(applied) = applied
+            && applied.resolver == netns.resolver
         {
             let steps = update.steps_from(applied.vips);
-            if steps
+            let committed = steps
                 .iter()
-                .all(|step| executor.commit_inside(container, &netns.namespace, step).is_ok())
-            {
+                .try_for_each(|step| executor.commit_inside(container, &netns.namespace, step));
+            if committed.is_ok() {
                 let generation = applied.generation.map(|known| known.wrapping_add(steps.len() as u32));
                 self.applied.insert(
                     container.to_owned(),

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 
 use shoal_proto::model::NetworkId;
 
-use super::super::verify::{Trigger, compare};
 use super::nftables::NftablesTranslator;
 use super::{ContainerNetns, DesiredVips, VipTranslator, Vips};
+use crate::actor::differences::{Trigger, compare};
 use crate::ebpf::{
     EbpfError, NetnsEntry, NetworkNumber, Notifier, TableChange, TablePlan, VipBackends, VipPrograms, VipTables,
     remove_programs,
@@ -117,10 +117,10 @@ impl EbpfTranslator {
         let found = executor.routes.find_link(&network.bridge);
         let found = found.map_err(|source| NetworkError::Kernel { step: step(), source })?;
         let Some(link) = found else { return Ok(None) };
-        let mac = MacAddress::from_ip(network.spec.node_address.unwrap_or(network.spec.subnet.address));
+        let mac = network.host_mac();
         if self.ping_responders.get(&link.index) != Some(&(mac, network.spec.id)) {
             let number = NetworkNumber::from_id(network.spec.id);
-            let attached = self.programs.attach_responder((&link.name, link.index), mac, number);
+            let attached = self.programs.attach_responder(&link.name, link.index, mac, number);
             attached.map_err(|error| NetworkError::Kernel {
                 step: step(),
                 source: io::Error::other(error),
@@ -226,8 +226,12 @@ impl VipTranslator for EbpfTranslator {
             match self.attach_ping_responder(network, executor) {
                 Ok(index) => indices.extend(index),
                 Err(error) => {
-                    let (bridge, error) = (&network.bridge, &error as &dyn std::error::Error);
-                    tracing::warn!(bridge, error, "virtual IPs on this network will not answer ping");
+                    let error = &error as &dyn std::error::Error;
+                    tracing::warn!(
+                        bridge = network.bridge,
+                        error,
+                        "virtual IPs on this network will not answer ping"
+                    );
                 }
             }
         }
@@ -248,7 +252,8 @@ impl VipTranslator for EbpfTranslator {
     ) -> Result<Vec<String>, NetworkError> {
         let read = || failed("read the virtual IP maps");
         let found = self.programs.vips().map_err(read())?;
-        let (actual, backends) = (found.sets(), backend_map(desired));
+        let actual = found.sets();
+        let backends = backend_map(desired);
         let mut differences = Vec::new();
         if actual != backends {
             let tasks = |all: &VipBackends| all.iter().map(|(vip, (_, tasks))| (*vip, tasks.clone())).collect();
@@ -280,15 +285,18 @@ impl VipTranslator for EbpfTranslator {
         let read = || failed("read the virtual IP maps");
         let backends = self.programs.vips().map_err(read())?.sets();
         let entries = self.programs.namespaces().map_err(read())?;
-        let of_container = |(container, netns): (&String, &ContainerNetns)| {
+        let mut by_container = BTreeMap::new();
+        for (container, netns) in &desired.namespaces {
             let registered = netns.cookie.and_then(|cookie| entries.get(&cookie));
-            let reached = backends.iter().filter_map(|(vip, (network, tasks))| {
-                registered.filter(|netns| netns.networks.contains(network))?;
-                Some((*vip, tasks.clone()))
-            });
-            (container.clone(), reached.collect())
-        };
-        Ok(desired.namespaces.iter().map(of_container).collect())
+            let mut reachable = Vips::new();
+            for (vip, (network, tasks)) in &backends {
+                if registered.is_some_and(|entry| entry.networks.contains(network)) {
+                    reachable.insert(*vip, tasks.clone());
+                }
+            }
+            by_container.insert(container.clone(), reachable);
+        }
+        Ok(by_container)
     }
 
     fn notifier(&self) -> Result<Option<Notifier>, NetworkError> {
@@ -305,12 +313,14 @@ impl VipTranslator for EbpfTranslator {
 
 /// Converts the desired virtual IPs to their map representation.
 fn backend_map(desired: &DesiredVips) -> VipBackends {
-    let of_network = |(network, vips): (&NetworkId, &Vips)| {
+    let mut backends = VipBackends::new();
+    for (network, vips) in &desired.vips {
         let number = NetworkNumber::from_id(*network);
-        let to_entry = move |(vip, tasks): (&IpAddr, &Vec<IpAddr>)| (*vip, (number, tasks.clone()));
-        vips.iter().map(to_entry).collect::<Vec<_>>()
-    };
-    desired.vips.iter().flat_map(of_network).collect()
+        for (vip, tasks) in vips {
+            backends.insert(*vip, (number, tasks.clone()));
+        }
+    }
+    backends
 }
 
 /// Returns a namespace's map entry: its resolver and the networks it may reach.

@@ -7,14 +7,17 @@
 use std::collections::BTreeSet;
 
 use super::DataPath;
-use super::start::link_names;
 use crate::NetworkError;
+use crate::actor::host_links::link_names;
 use crate::firewall::{loopback_reply_rules, loopback_reply_table};
 use crate::netlink::FoundChain;
 
-/// The bridges in the kernel's table, or `None` if that is unknown.
+/// The known contents of the table.
 #[derive(Debug, Default)]
-pub(super) struct Ipv6LoopbackNat(Option<BTreeSet<String>>);
+pub(super) struct Ipv6LoopbackNat {
+    /// The bridges in the kernel's table, or `None` if that is unknown.
+    bridges: Option<BTreeSet<String>>,
+}
 
 impl DataPath<'_> {
     /// Updates the table to match the existing bridges.
@@ -23,7 +26,7 @@ impl DataPath<'_> {
         if !bridged_packets_are_filtered() {
             desired.clear();
         }
-        if self.loopback_nat.0.as_ref() == Some(&desired) {
+        if self.loopback_nat.bridges.as_ref() == Some(&desired) {
             return Ok(());
         }
         // A bridge that does not exist yet is added by the next update.
@@ -37,8 +40,8 @@ impl DataPath<'_> {
         let table = loopback_reply_table(&self.tag.table());
         let own = found.iter().filter(|chain| chain.table == table && chain.uses == 1);
         let actual: BTreeSet<String> = own.map(|chain| chain.name.clone()).collect();
-        if self.loopback_nat.0.as_ref() != Some(&actual) {
-            self.loopback_nat.0 = None;
+        if self.loopback_nat.bridges.as_ref() != Some(&actual) {
+            self.loopback_nat.bridges = None;
         }
     }
 
@@ -47,17 +50,17 @@ impl DataPath<'_> {
     }
 
     fn apply_loopback_nat(&mut self, bridges: BTreeSet<String>) -> Result<(), NetworkError> {
-        if self.loopback_nat.0.as_ref() == Some(&bridges) {
+        if self.loopback_nat.bridges.as_ref() == Some(&bridges) {
             return Ok(());
         }
-        self.loopback_nat.0 = None;
+        self.loopback_nat.bridges = None;
         self.executor
             .commit(&loopback_reply_rules(&self.tag.table(), &bridges))
             .map_err(|failure| NetworkError::Kernel {
                 step: "install the rules for replies to ::1".to_owned(),
                 source: failure.error,
             })?;
-        self.loopback_nat.0 = Some(bridges);
+        self.loopback_nat.bridges = Some(bridges);
         Ok(())
     }
 }

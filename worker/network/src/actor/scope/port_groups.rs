@@ -14,7 +14,8 @@ pub(super) fn port_groups(
     services: &[PublishedService],
     node: NodeId,
 ) -> Result<BTreeMap<PortKey, PortGroup>, NetworkError> {
-    let (mut groups, mut seen) = (BTreeMap::new(), BTreeSet::new());
+    let mut groups = BTreeMap::new();
+    let mut seen = BTreeSet::new();
     for service in services {
         let mut by_protocol: BTreeMap<PortProtocol, BTreeMap<u16, u16>> = BTreeMap::new();
         for port in &service.ports {

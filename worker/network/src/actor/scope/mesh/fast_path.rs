@@ -1,37 +1,47 @@
 //! Fills the maps of the eBPF fast path, which moves frames between the ports of overlay bridges and encapsulates them.
+//!
+//! A *station* is a MAC address on a bridge. The maps lead from each station to its port, or to the host that has it.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use nix::net::if_::if_nametoindex;
 
 use super::{bridged_packets_are_filtered, failed};
-use crate::actor::DataPath;
-use crate::actor::start::underlay_link;
+use crate::actor::host_links::underlay_link;
+use crate::actor::scope::DataPath;
 use crate::ebpf::{AttachPoint, ContainerPort, DirectClients, FastPath, Hosts, IS_HOST, PortKind, Tunnel};
-use crate::plan::{Interface, InterfaceRole};
-use crate::{AttachmentNetwork, MacAddress, NetworkError, NetworkKind};
+use crate::plan::{Interface, OverlayRecord};
+use crate::{AttachmentNetwork, MacAddress, NetworkError};
+
+/// What the fast path should look like.
+#[derive(Default)]
+struct DesiredFastPath {
+    maps: FastPath,
+    /// The names of the bridge ports that need the program.
+    ports: BTreeSet<String>,
+}
 
 impl DataPath<'_> {
     /// Updates the eBPF fast path, which redirects frames between bridge ports without passing through the bridge. It
     /// is used if eBPF forwards published ports (it is cheaper), if bridged frames would pass through the host
     /// firewall, or for the ingress network, whose replies must return to the host that forwarded the request.
     pub(in crate::actor) fn update_fast_path(&mut self) -> Result<(), NetworkError> {
-        let filtered =
-            (self.mesh.firewall.drops_by_default || self.mesh.firewall.has_rules) && bridged_packets_are_filtered();
-        let routes_replies = self.preserves_client_ip
-            && self
-                .networks
-                .values()
-                .any(|network| network.spec.kind == NetworkKind::Ingress);
-        let needed = self.mesh.active || filtered || routes_replies;
-        if self.mesh.programs.is_none() || (!needed && self.mesh.fast_path == FastPath::default()) {
+        let has_firewall = self.mesh.firewall.drops_by_default || self.mesh.firewall.has_rules;
+        let frames_are_filtered = has_firewall && bridged_packets_are_filtered();
+        let routes_replies = self.preserves_client_ip && self.ingress_networks().next().is_some();
+        let is_needed = self.mesh.active || frames_are_filtered || routes_replies;
+        let stays_empty = !is_needed && self.mesh.fast_path == FastPath::default();
+        if !self.mesh.has_programs() || stays_empty {
             return Ok(());
         }
-        let (fast_path, names) = if needed {
+        let DesiredFastPath {
+            maps: fast_path,
+            ports: names,
+        } = if is_needed {
             self.desired_fast_path()?
         } else {
-            Default::default()
+            DesiredFastPath::default()
         };
         let Some(programs) = &mut self.mesh.programs else {
             return Ok(());
@@ -87,18 +97,18 @@ impl DataPath<'_> {
         let mut hosts = Hosts::new();
         for network in self.networks.values() {
             let bridge = if_nametoindex(network.bridge.as_str()).unwrap_or_default();
-            let encapsulates = self
-                .mesh
-                .fast_path
-                .tunnels
-                .get(&bridge)
-                .is_some_and(|tunnel| tunnel.host.is_some());
-            let peers = self.peers.get(&network.spec.id).into_iter().flatten();
-            let peers = peers.filter(|(_, host)| encapsulates && self.needs_no_fallback(**host));
-            hosts.extend(peers.filter_map(|(address, host)| match host {
-                IpAddr::V4(host) => Some(((bridge, MacAddress::from_ip(*address)), *host)),
-                IpAddr::V6(_) => None,
-            }));
+            let tunnel = self.mesh.fast_path.tunnels.get(&bridge);
+            let encapsulates = tunnel.is_some_and(|tunnel| tunnel.host.is_some());
+            if !encapsulates {
+                continue;
+            }
+            for (address, host) in self.overlays.peers_of(network.spec.id).into_iter().flatten() {
+                if let IpAddr::V4(host_ipv4) = host
+                    && self.needs_no_fallback(*host)
+                {
+                    hosts.insert((bridge, MacAddress::from_ip(*address)), *host_ipv4);
+                }
+            }
         }
         hosts
     }
@@ -110,10 +120,10 @@ impl DataPath<'_> {
         };
         let mut missing = Vec::new();
         for name in &self.mesh.fast_path_ports {
-            if !programs
+            let was_attached = programs
                 .attach(name, AttachPoint::Port)
-                .map_err(failed("attach an eBPF program to a bridge port"))?
-            {
+                .map_err(failed("attach an eBPF program to a bridge port"))?;
+            if !was_attached {
                 missing.push(format!(
                     "interface {name}: the eBPF program for bridged frames was missing"
                 ));
@@ -122,69 +132,73 @@ impl DataPath<'_> {
         Ok(missing)
     }
 
-    /// Returns the fast-path map contents for all overlay bridges, and the names of their ports.
-    fn desired_fast_path(&mut self) -> Result<(FastPath, BTreeSet<String>), NetworkError> {
+    /// Returns the fast path for all overlay bridges.
+    fn desired_fast_path(&mut self) -> Result<DesiredFastPath, NetworkError> {
+        let source = self.encapsulation_source()?;
+        let mut desired = DesiredFastPath::default();
+        for network in self.networks.values() {
+            self.add_network(&mut desired, network, source);
+        }
+        for interface in self.all_endpoints.interfaces() {
+            if self.is_on_tunnel(interface)
+                && let Some(port) = port_with_tunnel(&desired.maps, interface)
+            {
+                desired.maps.add(port);
+                desired.ports.insert(interface.link.clone());
+            }
+        }
+        Ok(desired)
+    }
+
+    /// Returns the source address of the packets that eBPF encapsulates, or `None` if the VXLAN interfaces must do
+    /// that.
+    fn encapsulation_source(&mut self) -> Result<Option<Ipv4Addr>, NetworkError> {
         let address = self.swarm.data_path_addr;
         let is_local_address = underlay_link(self.executor, address)?.is_some();
-        let underlay = match address {
+        Ok(match address {
             IpAddr::V4(address) if is_local_address && !self.mesh.firewall.ipsec => Some(address),
             _ => None,
+        })
+    }
+
+    /// Adds a network's VXLAN interface and its hosts, unless one of its interfaces has been deleted.
+    fn add_network(&self, desired: &mut DesiredFastPath, network: &OverlayRecord, source: Option<Ipv4Addr>) {
+        let Some(name) = &network.tunnel else { return };
+        let Some(link) = link_index(name) else { return };
+        let Some(bridge) = link_index(&network.bridge) else {
+            return;
         };
-        // A deleted interface has no index.
-        let index = |name: &str| if_nametoindex(name).ok();
-        let (mut fast_path, mut names) = (FastPath::default(), BTreeSet::new());
-        for network in self.networks.values() {
-            let tunnel = network.tunnel.as_ref().and_then(|name| Some((name, index(name)?)));
-            let (Some(bridge), Some((name, tunnel))) = (index(&network.bridge), tunnel) else {
-                continue;
-            };
-            let own = MacAddress::from_ip(network.spec.node_address.unwrap_or(network.spec.subnet.address));
-            let host = underlay.filter(|_| !network.spec.encrypted);
-            let (vni, port) = (network.spec.vni, network.spec.data_path_port);
-            let direct_clients = if self.mesh.active {
-                DirectClients::Ebpf
-            } else {
-                DirectClients::Nftables
-            };
-            let is_mesh = network.spec.kind == NetworkKind::Ingress;
-            let kind = if is_mesh {
-                PortKind::MeshTunnel(direct_clients)
-            } else {
-                PortKind::Tunnel
-            };
-            fast_path.ports.insert(tunnel, (bridge, kind));
-            fast_path.tunnels.insert(
-                bridge,
-                Tunnel {
-                    link: tunnel,
-                    vni,
-                    host,
-                    port,
-                    kind,
-                },
-            );
-            fast_path.stations.insert((bridge, own), 0);
-            if let Some(hosts) = self.mesh.other_hosts.as_ref().filter(|_| is_mesh) {
-                let hosts = hosts
-                    .iter()
-                    .copied()
-                    .map(MacAddress::from_ip)
-                    .chain([MacAddress([0; 6])]);
-                fast_path
-                    .stations
-                    .extend(hosts.map(|host| ((bridge | IS_HOST, host), 0)));
-            }
-            names.insert(name.clone());
-        }
-        let interfaces = self.all_endpoints.values().flat_map(|record| &record.layout.interfaces);
-        for interface in interfaces.filter(|interface| self.is_on_tunnel(interface)) {
-            let port = container_port(interface).filter(|port| fast_path.tunnels.contains_key(&port.station.0));
-            if let Some(port) = port {
-                fast_path.add(port);
-                names.insert(interface.link.clone());
+        let kind = if !network.is_ingress() {
+            PortKind::Tunnel
+        } else if self.mesh.active {
+            PortKind::MeshTunnel(DirectClients::Ebpf)
+        } else {
+            PortKind::MeshTunnel(DirectClients::Nftables)
+        };
+        let tunnel = Tunnel {
+            link,
+            vni: network.spec.vni,
+            host: if network.spec.encrypted { None } else { source },
+            port: network.spec.data_path_port,
+            kind,
+        };
+        desired.maps.ports.insert(link, (bridge, kind));
+        desired.maps.tunnels.insert(bridge, tunnel);
+        desired.maps.stations.insert((bridge, network.host_mac()), 0);
+        if network.is_ingress()
+            && let Some(hosts) = &self.mesh.other_hosts
+        {
+            // The all-zero address tells the program that the list of hosts is known.
+            let macs = hosts
+                .iter()
+                .copied()
+                .map(MacAddress::from_ip)
+                .chain([MacAddress([0; 6])]);
+            for mac in macs {
+                desired.maps.stations.insert((bridge | IS_HOST, mac), 0);
             }
         }
-        Ok((fast_path, names))
+        desired.ports.insert(name.clone());
     }
 
     /// Adds a new container's interfaces, in time that does not depend on the number of containers.
@@ -193,8 +207,7 @@ impl DataPath<'_> {
             if !self.is_on_tunnel(interface) {
                 continue;
             }
-            let port =
-                container_port(interface).filter(|port| self.mesh.fast_path.tunnels.contains_key(&port.station.0));
+            let port = port_with_tunnel(&self.mesh.fast_path, interface);
             let (Some(port), Some(programs)) = (port, &mut self.mesh.programs) else {
                 return self.update_fast_path();
             };
@@ -212,7 +225,8 @@ impl DataPath<'_> {
     /// Removes the interfaces of a container that is no longer among the endpoints, before they are deleted.
     pub(in crate::actor) fn remove_from_fast_path(&mut self, interfaces: &[Interface]) -> Result<(), NetworkError> {
         for interface in interfaces {
-            if !self.mesh.fast_path_ports.remove(&interface.link) && !self.is_on_tunnel(interface) {
+            let had_program = self.mesh.fast_path_ports.remove(&interface.link);
+            if !had_program && !self.is_on_tunnel(interface) {
                 continue;
             }
             // The container may have deleted the interface, or a newer one may have its address.
@@ -239,19 +253,23 @@ impl DataPath<'_> {
 
 /// Returns `None` if the interface or its bridge has been deleted.
 fn container_port(interface: &Interface) -> Option<ContainerPort> {
-    let index = |name: &str| if_nametoindex(name).ok();
     Some(ContainerPort {
         station: (
-            index(&interface.bridge)?,
+            link_index(&interface.bridge)?,
             MacAddress::from_ip(interface.address.address),
         ),
-        link: index(&interface.link)?,
-        tracks_return_path: matches!(
-            interface.role,
-            InterfaceRole::Ingress {
-                tracks_return_path: true,
-                ..
-            }
-        ),
+        link: link_index(&interface.link)?,
+        tracks_return_path: interface.tracks_return_path(),
     })
+}
+
+/// Returns the interface's port if the fast path has the tunnel of its bridge.
+fn port_with_tunnel(fast_path: &FastPath, interface: &Interface) -> Option<ContainerPort> {
+    let port = container_port(interface)?;
+    fast_path.tunnels.contains_key(&port.bridge()).then_some(port)
+}
+
+/// Returns `None` if the interface has been deleted.
+fn link_index(name: &str) -> Option<u32> {
+    if_nametoindex(name).ok()
 }
