@@ -32,12 +32,11 @@ pub struct CleanupReport {
 impl CleanupReport {
     /// Records the error, if there is one, of an attempt to do `what`.
     fn check<T>(&mut self, what: &str, result: Result<T, impl Error>) -> Option<T> {
-        result
-            .map_err(|error| {
-                self.failed
-                    .push(format!("failed to {what}: {}", shoal_fs::chain(&error)))
-            })
-            .ok()
+        if let Err(error) = &result {
+            self.failed
+                .push(format!("failed to {what}: {}", shoal_fs::chain(error)));
+        }
+        result.ok()
     }
 
     fn record(&mut self, object: String, result: Result<(), impl Error>) {
@@ -61,7 +60,8 @@ pub fn clean_up(exec_root: &Path) -> CleanupReport {
             .map(|address| format!("floating address {address}")),
     );
     for scope in [NetworkScope::Swarm, NetworkScope::Local] {
-        let (tag, directory) = (config.tag(scope), config.directory(scope));
+        let tag = config.tag(scope);
+        let directory = config.directory(scope);
         let files = StateFiles::new(directory.clone());
         let failures = report.failed.len();
         remove_links(tag, &files, &mut report);
@@ -73,10 +73,8 @@ pub fn clean_up(exec_root: &Path) -> CleanupReport {
                 remove_programs(&directory),
             );
         }
-        for path in report
-            .check("list network namespaces", files.namespace_files())
-            .unwrap_or_default()
-        {
+        let namespaces = report.check("list network namespaces", files.namespace_files());
+        for path in namespaces.unwrap_or_default() {
             report.record(
                 format!("network namespace {}", path.display()),
                 unmount_namespace(&path),
@@ -108,7 +106,9 @@ fn remove_links(tag: Tag, files: &StateFiles, report: &mut CleanupReport) {
         .into_iter()
         .map(|link| link.name)
         .partition(|name| tag.owns_link(name) || custom.contains(name));
-    others.iter().for_each(|name| detach_from_link(name, tag));
+    for name in &others {
+        detach_from_link(name, tag);
+    }
     let mut perform = |step: Step| {
         let done = routes.queue(&step, 0, None).and_then(|()| routes.flush());
         done.map_err(|failure| failure.error)
@@ -187,10 +187,10 @@ fn restore_forwarding(exec_root: &Path, family: IpFamily, report: &mut CleanupRe
         } else {
             "ipv6/conf/all/forwarding"
         };
-        if !links
+        let has_docker = links
             .iter()
-            .any(|link| link.name.starts_with("docker") || is_docker_bridge(&link.name))
-        {
+            .any(|link| link.name.starts_with("docker") || is_docker_bridge(&link.name));
+        if !has_docker {
             let disabled = fs::write(Path::new("/proc/sys/net").join(setting), "0");
             let Some(()) = report.check("disable forwarding", disabled) else {
                 return;

@@ -128,7 +128,8 @@ impl Executor {
     /// Checks that a macvlan or ipvlan interface can be created on `parent`. Tests this in a throwaway namespace.
     pub(super) fn test_parent(&mut self, parent: &str, sharing: LinkSharing, mtu: u32) -> io::Result<()> {
         let mut scratch = self.spares.take()?;
-        let (inside, parent) = ("try".to_owned(), parent.to_owned());
+        let inside = "try".to_owned();
+        let parent = parent.to_owned();
         let step = Step::Subinterface {
             parent,
             sharing,

@@ -1,4 +1,4 @@
-//! This host's floating addresses. The worker core decides which it has and announces.
+//! This host's floating addresses. The worker core decides which of them it holds and announces.
 //!
 //! They have a thread of their own, so that a failover does not wait for the network actor. It runs only while the host
 //! has an address. The routing mesh and the proxy answer on every local address, so neither is told. Invariant: only an
@@ -26,14 +26,16 @@ use holder::{Holder, Wanted};
 #[derive(Debug)]
 pub struct FloatingAddresses {
     exec_root: PathBuf,
-    shared: Arc<Mutex<Shared>>,
+    mailbox: Arc<Mutex<Mailbox>>,
     error: watch::Sender<Option<String>>,
 }
 
+/// How changes get to the thread.
 #[derive(Debug, Default)]
-struct Shared {
+struct Mailbox {
     /// A change that the thread has not seen yet.
     next: Option<Wanted>,
+    /// `None` while no thread runs.
     thread: Option<Thread>,
 }
 
@@ -42,7 +44,7 @@ impl FloatingAddresses {
     pub fn new(exec_root: PathBuf) -> Self {
         Self {
             exec_root,
-            shared: Arc::default(),
+            mailbox: Arc::default(),
             error: watch::Sender::default(),
         }
     }
@@ -74,19 +76,19 @@ impl FloatingAddresses {
         announced: BTreeSet<IpAddr>,
         heard: Box<dyn Fn(IpAddr) + Send>,
     ) {
-        let mut shared = lock(&self.shared);
-        shared.next = Some(Wanted { roles, announced });
-        if let Some(thread) = &shared.thread {
+        let mut mailbox = lock(&self.mailbox);
+        mailbox.next = Some(Wanted { roles, announced });
+        if let Some(thread) = &mailbox.thread {
             return thread.unpark();
         }
         let holder = Holder::new(self.exec_root.clone());
-        let state = Arc::clone(&self.shared);
+        let thread_mailbox = Arc::clone(&self.mailbox);
         let error = self.error.clone();
-        match std::thread::Builder::new()
+        let spawned = std::thread::Builder::new()
             .name("floating".to_owned())
-            .spawn(move || run(holder, &state, &error, &heard))
-        {
-            Ok(thread) => shared.thread = Some(thread.thread().clone()),
+            .spawn(move || run(holder, &thread_mailbox, &error, &heard));
+        match spawned {
+            Ok(thread) => mailbox.thread = Some(thread.thread().clone()),
             Err(error) => report(
                 &self.error,
                 Err(failed("start the thread for floating addresses")(error)),
@@ -95,13 +97,20 @@ impl FloatingAddresses {
     }
 }
 
-fn run(mut holder: Holder, shared: &Arc<Mutex<Shared>>, error: &watch::Sender<Option<String>>, heard: &dyn Fn(IpAddr)) {
+/// The thread. It ends once there is nothing to hold or to retry, or its owner has been dropped.
+fn run(
+    mut holder: Holder,
+    mailbox: &Arc<Mutex<Mailbox>>,
+    error: &watch::Sender<Option<String>>,
+    heard: &dyn Fn(IpAddr),
+) {
     loop {
-        let is_dropped = Arc::strong_count(shared) == 1;
-        let mut state = lock(shared);
+        let is_dropped = Arc::strong_count(mailbox) == 1;
+        let mut state = lock(mailbox);
+        let is_finished = holder.wants_nothing() && error.borrow().is_none();
         if let Some(wanted) = state.next.take() {
             holder.want(wanted);
-        } else if is_dropped || (holder.wants_nothing() && error.borrow().is_none()) {
+        } else if is_dropped || is_finished {
             state.thread = None;
             return;
         }
@@ -113,6 +122,7 @@ fn run(mut holder: Holder, shared: &Arc<Mutex<Shared>>, error: &watch::Sender<Op
     }
 }
 
+/// Publishes and logs the outcome of a refresh, if it differs from the last one.
 fn report(last: &watch::Sender<Option<String>>, outcome: Result<(), NetworkError>) {
     let error = outcome.err().map(|error| shoal_fs::chain(&error));
     if *last.borrow() != error {
@@ -145,8 +155,8 @@ pub fn floating_addresses() -> BTreeSet<IpAddr> {
         .collect()
 }
 
-fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(mailbox: &Mutex<Mailbox>) -> MutexGuard<'_, Mailbox> {
+    mailbox.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn failed(step: &str) -> impl FnOnce(io::Error) -> NetworkError {

@@ -108,7 +108,8 @@ fn links() -> Vec<FoundLink> {
         .unwrap_or_default()
 }
 
-/// A node that has a tunnel has no such clash. For any other host, the swarm's port is unknown.
+/// Looks for another program's interface with the ingress network's VXLAN ID. If Shoal has its own, there is no clash.
+/// Otherwise the swarm's port is unknown, so every port counts.
 fn check_vxlan_ids() -> HostCheck {
     let links = links();
     let has_tunnel = links
@@ -136,12 +137,7 @@ fn check_forwarding(chains: &[FoundChain]) -> Option<HostCheck> {
     if !has_setting("bridge/bridge-nf-call-iptables", "0") {
         affected.push("between containers on one network, because br_netfilter is loaded");
     }
-    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    if release
-        .split(['.', '-'])
-        .map_while(|number| number.parse::<u32>().ok())
-        .lt([6, 7])
-    {
+    if is_kernel_older_than([6, 7]) {
         affected.push(
             "from containers to other hosts, if this kernel has no backport of the eBPF route lookup of Linux 6.7",
         );
@@ -163,19 +159,26 @@ fn check_forwarding(chains: &[FoundChain]) -> Option<HostCheck> {
     })
 }
 
+/// Compares the running kernel with a major and minor version.
+fn is_kernel_older_than(version: [u32; 2]) -> bool {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    let numbers = release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok());
+    numbers.lt(version)
+}
+
 fn check_kernel(scratch: &mut Namespace) -> Vec<HostCheck> {
-    let (mac, mtu) = (MacAddress([2, 0, 0, 0, 0, 1]), DEFAULT_UNDERLAY_MTU);
+    let mac = MacAddress([2, 0, 0, 0, 0, 1]);
+    let mtu = DEFAULT_UNDERLAY_MTU;
     let bridge = Step::Bridge {
         name: "bridge0".to_owned(),
         mac,
         mtu,
     };
-    let (name, inside) = ("veth0".to_owned(), "veth1".to_owned());
     let veth = Step::Veth {
-        name,
+        name: "veth0".to_owned(),
         bridge: "bridge0".to_owned(),
         port: Port::Learning,
-        inside,
+        inside: "veth1".to_owned(),
         index: 100,
         mac,
         mtu,
@@ -282,15 +285,16 @@ fn check_port(chains: &[FoundChain], tables: &[FoundTable], key @ (protocol, por
         chains.iter().any(|chain| chain.input && chain.drops_by_policy) || tables.iter().any(ends_with_deny);
     let accepts = |FoundRule { conditions, verdict }: &FoundRule| {
         let names_port = |ports: &Vec<RangeInclusive<u16>>| ports.iter().any(|range| range.contains(&port));
-        *verdict == FoundVerdict::Accept
-            && conditions
-                .protocols
-                .as_ref()
-                .is_none_or(|protocols| protocols.contains(&protocol))
-            && conditions
-                .ports
-                .as_ref()
-                .map_or(conditions.path.sources.is_some(), names_port)
+        let has_protocol = conditions
+            .protocols
+            .as_ref()
+            .is_none_or(|protocols| protocols.contains(&protocol));
+        // A rule that admits certain sources on all ports is probably meant for the other nodes.
+        let has_port = conditions
+            .ports
+            .as_ref()
+            .map_or(conditions.path.sources.is_some(), names_port);
+        *verdict == FoundVerdict::Accept && has_protocol && has_port
     };
     let is_accepted = tables
         .iter()
@@ -299,8 +303,10 @@ fn check_port(chains: &[FoundChain], tables: &[FoundTable], key @ (protocol, por
         .any(accepts);
     let problem = if is_denied {
         Some("a rule denies the port")
+    } else if denies_by_default && !is_accepted {
+        Some("input is denied by default, and no rule accepts the port")
     } else {
-        (denies_by_default && !is_accepted).then_some("input is denied by default, and no rule accepts the port")
+        None
     };
     let subject = CheckSubject::Port(protocol, port);
     let port = format!("{port}/{}", protocol_name(protocol));

@@ -66,7 +66,8 @@ mod tests {
                 },
             )
         };
-        let (tcp, udp) = (PortProtocol::Tcp, PortProtocol::Udp);
+        let tcp = PortProtocol::Tcp;
+        let udp = PortProtocol::Udp;
         let counted = counted_ports(&[group(tcp, 1000, 20_000), group(tcp, 30_000, 30_001), group(udp, 53, 53)].into());
         assert_eq!(counted.len(), COUNTED_PORTS_MAX);
         for port in [(tcp, 1000), (tcp, 30_000), (tcp, 30_001), (udp, 53)] {

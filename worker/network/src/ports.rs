@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::errno::Errno;
 use nix::sys::socket::{
@@ -49,6 +49,7 @@ pub(super) fn is_free(protocol: PortProtocol, port: u16) -> bool {
     try_hold_families(protocol, None, port).is_ok()
 }
 
+/// Binds a port on `address`, or else on all addresses of both IP families. Returns the sockets and the port number.
 fn try_hold_families(protocol: PortProtocol, address: Option<IpAddr>, port: u16) -> Result<(Vec<OwnedFd>, u16), Errno> {
     let (held, chosen) = try_hold(
         protocol,
@@ -59,7 +60,8 @@ fn try_hold_families(protocol: PortProtocol, address: Option<IpAddr>, port: u16)
         match try_hold(protocol, SocketAddr::from((Ipv6Addr::UNSPECIFIED, chosen))) {
             // The host may have no IPv6.
             Err(Errno::EAFNOSUPPORT | Errno::EADDRNOTAVAIL) => {}
-            ipv6 => sockets.push(ipv6?.0),
+            Err(error) => return Err(error),
+            Ok((ipv6, _)) => sockets.push(ipv6),
         }
     }
     Ok((sockets, chosen))
@@ -89,11 +91,11 @@ fn try_hold(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16
         // Lingering connections of an earlier listener must not block the bind. An active listener still does.
         setsockopt(&held, sockopt::ReuseAddr, &true)?;
     }
-    bind(std::os::fd::AsRawFd::as_raw_fd(&held), &SockaddrStorage::from(address))?;
+    bind(held.as_raw_fd(), &SockaddrStorage::from(address))?;
     if kind == SockType::Stream {
         setsockopt(&held, sockopt::ReuseAddr, &false)?;
     }
-    let bound: SockaddrStorage = getsockname(std::os::fd::AsRawFd::as_raw_fd(&held))?;
+    let bound: SockaddrStorage = getsockname(held.as_raw_fd())?;
     let chosen = bound
         .as_sockaddr_in()
         .map(nix::sys::socket::SockaddrIn::port)
@@ -269,9 +271,14 @@ fn sockets_with(protocol: PortProtocol, port: u16) -> Vec<FoundSocket> {
 }
 
 fn server_sockets(protocol: PortProtocol) -> Vec<FoundSocket> {
-    // TCP sockets that listen, and UDP sockets without a peer.
+    /// The states of a TCP socket that listens, and of a UDP socket without a peer.
     const LISTENING: &str = "0A";
     const WITHOUT_PEER: &str = "07";
+    let state = if protocol == PortProtocol::Udp {
+        WITHOUT_PEER
+    } else {
+        LISTENING
+    };
     let tables = match protocol {
         PortProtocol::Udp => ["udp", "udp6"],
         PortProtocol::Tcp | PortProtocol::Sctp => ["tcp", "tcp6"],
@@ -280,27 +287,26 @@ fn server_sockets(protocol: PortProtocol) -> Vec<FoundSocket> {
     for table in tables {
         // A kernel without IPv6 has no IPv6 table.
         let listing = fs::read_to_string(format!("/proc/thread-self/net/{table}")).unwrap_or_default();
-        found.extend(listing.lines().skip(1).filter_map(|line| {
-            let fields: Vec<&str> = line.split_whitespace().collect();
-            let (address, port) = fields.get(1)?.split_once(':')?;
-            let port = u16::from_str_radix(port, 16).ok()?;
-            let state = if protocol == PortProtocol::Udp {
-                WITHOUT_PEER
-            } else {
-                LISTENING
-            };
-            let holds = fields.get(3) == Some(&state);
-            let field = |index: usize| fields.get(index).map(|field| (*field).to_owned());
-            let found = || {
-                Some(FoundSocket {
-                    address: address.to_owned(),
-                    port,
-                    user: field(7)?,
-                    inode: field(9)?,
-                })
-            };
-            if holds { found() } else { None }
-        }));
+        let rows = listing.lines().skip(1);
+        found.extend(rows.filter_map(|row| parse_socket(row, state)));
     }
     found
+}
+
+/// Parses a row of a socket table. Returns `None` unless the socket is in the `wanted_state`.
+fn parse_socket(row: &str, wanted_state: &str) -> Option<FoundSocket> {
+    let fields: Vec<&str> = row.split_whitespace().collect();
+    let [_, local, _, state, _, _, _, user, _, inode, ..] = fields[..] else {
+        return None;
+    };
+    if state != wanted_state {
+        return None;
+    }
+    let (address, port) = local.split_once(':')?;
+    Some(FoundSocket {
+        address: address.to_owned(),
+        port: u16::from_str_radix(port, 16).ok()?,
+        user: user.to_owned(),
+        inode: inode.to_owned(),
+    })
 }

@@ -60,7 +60,7 @@ struct ProbeTargets {
 }
 
 #[derive(Debug)]
-struct Actor<I> {
+struct ProbeActor<I> {
     networks: Networks,
     targets: watch::Receiver<ProbeTargets>,
     inputs: mpsc::Sender<I>,
@@ -100,7 +100,7 @@ impl Prober {
     pub fn spawn<I: From<PathFaults> + Send + 'static>(networks: Networks, inputs: mpsc::Sender<I>) -> Self {
         let (targets, receiver) = watch::channel(ProbeTargets::default());
         let token = rand::rng().next_u64();
-        let actor = Actor {
+        let actor = ProbeActor {
             tunnel_unreachable: networks.unreachable_peers(),
             tunnel_blocked: networks.tunnel_blocked(),
             port_conflicts: networks.port_conflicts(),
@@ -124,8 +124,10 @@ impl Prober {
 
     /// Sets the hosts to probe and the network to use. Without a network, incoming probes are not answered either.
     pub fn set(&self, network: Option<NetworkId>, hosts: BTreeMap<NodeId, ProbedHost>) {
-        self.targets
-            .send_modify(|targets| (targets.network, targets.hosts) = (network, hosts));
+        self.targets.send_modify(|targets| {
+            targets.network = network;
+            targets.hosts = hosts;
+        });
     }
 
     /// Notifies the prober that this host's address has changed.
@@ -134,7 +136,7 @@ impl Prober {
     }
 }
 
-impl<I: From<PathFaults>> Actor<I> {
+impl<I: From<PathFaults>> ProbeActor<I> {
     async fn run(mut self) {
         let mut ticker = interval(PROBE_PERIOD);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -216,7 +218,8 @@ impl<I: From<PathFaults>> Actor<I> {
     }
 
     fn tunnel_unreachable_nodes(&self) -> BTreeSet<NodeId> {
-        let (targets, unreachable) = (self.targets.borrow(), self.tunnel_unreachable.borrow());
+        let targets = self.targets.borrow();
+        let unreachable = self.tunnel_unreachable.borrow();
         targets
             .hosts
             .iter()
@@ -227,7 +230,8 @@ impl<I: From<PathFaults>> Actor<I> {
 
     /// Returns whether there are hosts to probe or sockets to open.
     fn has_work(&self) -> bool {
-        !self.liveness.is_idle() || (self.sockets.is_none() && self.targets.borrow().network.is_some())
+        let needs_sockets = self.sockets.is_none() && self.targets.borrow().network.is_some();
+        !self.liveness.is_idle() || needs_sockets
     }
 
     fn update_targets(&mut self) {
@@ -236,13 +240,13 @@ impl<I: From<PathFaults>> Actor<I> {
             hosts,
             address_changes,
         } = self.targets.borrow_and_update().clone();
-        let has_moved = std::mem::replace(&mut self.address_changes, address_changes) != address_changes;
-        if has_moved
-            || self
-                .sockets
-                .as_ref()
-                .is_some_and(|sockets| Some(sockets.network) != network)
-        {
+        let has_moved = self.address_changes != address_changes;
+        self.address_changes = address_changes;
+        let has_other_network = self
+            .sockets
+            .as_ref()
+            .is_some_and(|sockets| Some(sockets.network) != network);
+        if has_moved || has_other_network {
             self.sockets = None;
         }
         self.liveness.set_hosts(
@@ -284,49 +288,22 @@ impl<I: From<PathFaults>> Actor<I> {
             }
         }
         for step in self.path_mtus.tick() {
-            let done = match step {
-                PathStep::Probe {
-                    node,
-                    to,
-                    frame,
-                    length,
-                } => path.send_to_node(node, (to.host, to.mac), &frame.encode(), length),
-                PathStep::SetMtu {
-                    node,
-                    host,
-                    mtu,
-                    is_new,
-                } => {
-                    if is_new {
-                        tracing::info!(%host, mtu, "the path MTU to a host is lower than the interface MTU");
-                    }
-                    path.set_node_path_mtu(node, host, mtu)
-                }
-            };
-            if let Err(error) = done {
-                tracing::trace!(?step, %error, "failed to probe or set a path MTU");
-            }
+            perform_path_step(path, step);
         }
         self.ticks += 1;
         if let Some(tcp) = tcp
-            .as_mut()
-            .filter(|_| self.ticks.is_multiple_of(TCP_PROBE_INTERVAL_TICKS))
+            && self.ticks.is_multiple_of(TCP_PROBE_INTERVAL_TICKS)
         {
             tcp.round(&watched(&self.targets.borrow().hosts).collect());
         }
-        let Some(checksum) = checksum
-            .as_ref()
-            .filter(|_| self.ticks.is_multiple_of(CHECKSUM_PROBE_INTERVAL_TICKS))
-        else {
-            return;
-        };
-        for (to, frame, with_checksum) in self.checksums.round() {
-            if let Err(error) =
-                checksum
-                    .get_ref()
-                    .send(checksum.get_ref().peer_addr(to), &frame.encode(), with_checksum)
-            {
-                tracing::trace!(%to, with_checksum, %error, "failed to send a probe");
+        if let Some(checksum) = checksum
+            && self.ticks.is_multiple_of(CHECKSUM_PROBE_INTERVAL_TICKS)
+        {
+            let socket = checksum.get_ref();
+            for (to, frame, with_checksum) in self.checksums.round() {
+                if let Err(error) = socket.send(socket.peer_addr(to), &frame.encode(), with_checksum) {
+                    tracing::trace!(%to, with_checksum, %error, "failed to send a probe");
+                }
             }
         }
     }
@@ -341,7 +318,9 @@ impl<I: From<PathFaults>> Actor<I> {
         }
         for node in self.liveness.unreachable_nodes() {
             let host = self.targets.borrow().hosts.get(&node).map(|host| host.host);
-            host.into_iter().for_each(|host| self.fallback_ports.suspect(host));
+            if let Some(host) = host {
+                self.fallback_ports.suspect(host);
+            }
         }
         for (host, port, frame) in self.fallback_ports.round() {
             self.send_port_probe(host, port, frame);
@@ -390,14 +369,11 @@ impl<I: From<PathFaults>> Actor<I> {
         if port == ProbePort::Fallback {
             self.fallback_ports.suspect(host);
         }
-        self.send_port_probe(
-            host,
-            port,
-            Frame {
-                kind: FrameKind::PortReply,
-                ..frame
-            },
-        );
+        let reply = Frame {
+            kind: FrameKind::PortReply,
+            ..frame
+        };
+        self.send_port_probe(host, port, reply);
     }
 
     /// Applies the workarounds for the detected faults. Checksum offload is never re-enabled once it has failed,
@@ -496,15 +472,13 @@ impl<I: From<PathFaults>> Actor<I> {
         for (frame, from) in received.unwrap_or_default() {
             if frame.kind == FrameKind::Pong {
                 self.checksums.on_reply(from.ip(), &frame);
-            } else if let Err(error) = socket.get_ref().send(
-                from,
-                &Frame {
-                    kind: FrameKind::Pong,
-                    ..frame
-                }
-                .encode(),
-                false,
-            ) {
+                continue;
+            }
+            let reply = Frame {
+                kind: FrameKind::Pong,
+                ..frame
+            };
+            if let Err(error) = socket.get_ref().send(from, &reply.encode(), false) {
                 tracing::trace!(%from, %error, "failed to send a probe reply");
             }
         }
@@ -530,6 +504,31 @@ impl Sockets {
             tcp,
             fallback,
         })
+    }
+}
+
+fn perform_path_step(path: &mut PathSocket, step: PathStep) {
+    let done = match step {
+        PathStep::Probe {
+            node,
+            to,
+            frame,
+            length,
+        } => path.send_to_node(node, (to.host, to.mac), &frame.encode(), length),
+        PathStep::SetMtu {
+            node,
+            host,
+            mtu,
+            is_new,
+        } => {
+            if is_new {
+                tracing::info!(%host, mtu, "the path MTU to a host is lower than the interface MTU");
+            }
+            path.set_node_path_mtu(node, host, mtu)
+        }
+    };
+    if let Err(error) = done {
+        tracing::trace!(?step, %error, "failed to probe or set a path MTU");
     }
 }
 

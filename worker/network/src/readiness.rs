@@ -31,17 +31,18 @@ pub async fn await_listeners(namespace: &Path, ports: &BTreeSet<u16>, limit: Dur
     let deadline = Instant::now() + limit;
     let namespace = namespace.to_owned();
     let mut listeners = spawn_blocking(move || Listeners::open(&namespace)).await??;
-    let (mut pause, mut settled) = (LISTEN_PAUSE_FIRST, false);
+    let mut pause = LISTEN_PAUSE_FIRST;
+    let mut has_waited_for_second_family = false;
     loop {
         // The kernel replies synchronously, so this does not block the thread.
         let readiness = PortReadiness::from_listeners(ports, &listeners.ports()?);
         let is_over = readiness.closed.is_empty() || Instant::now() >= deadline;
         // A program with one socket per IP family opens them one after the other.
-        let may_follow = readiness.listening.only_family().is_some() && !settled;
+        let may_follow = readiness.listening.only_family().is_some() && !has_waited_for_second_family;
         if is_over && !may_follow {
             return Ok(readiness);
         }
-        settled = is_over;
+        has_waited_for_second_family = is_over;
         sleep(if is_over { LISTEN_SETTLE } else { pause }).await;
         pause = (pause + pause / 16).min(LISTEN_PAUSE_MAX);
     }

@@ -25,7 +25,7 @@ pub(super) const LOCAL_BRIDGE_IPV6: Cidr = Cidr {
 /// Returns the first subnet of `pools` that overlaps none of `taken`.
 pub(super) fn free_subnet(pools: &[AddressPool], taken: &[Cidr]) -> Option<Cidr> {
     pools.iter().find_map(|pool| {
-        let mut start = pool.base.bounds().0;
+        let (mut start, _) = pool.base.bounds();
         // An IPv6 pool can hold billions of subnets, so each step skips all that one taken range covers.
         loop {
             let candidate = Cidr {
@@ -35,7 +35,9 @@ pub(super) fn free_subnet(pools: &[AddressPool], taken: &[Cidr]) -> Option<Cidr>
             let Some(other) = taken.iter().find(|other| candidate.overlaps(other)) else {
                 return Some(candidate);
             };
-            start = candidate.bounds().1.max(other.bounds().1).checked_add(1)?;
+            let (_, candidate_end) = candidate.bounds();
+            let (_, taken_end) = other.bounds();
+            start = candidate_end.max(taken_end).checked_add(1)?;
         }
     })
 }
@@ -44,10 +46,13 @@ pub(super) fn free_subnet(pools: &[AddressPool], taken: &[Cidr]) -> Option<Cidr>
 /// `None` unless that is a host address in an IPv4 subnet with room for a container.
 pub(super) fn gateway(subnet: Cidr) -> Option<Cidr> {
     let (lowest, highest) = subnet.bounds();
-    let number = Cidr::host(subnet.address).bounds().0.max(lowest.checked_add(1)?);
+    let number = number_of(subnet.address).max(lowest.checked_add(1)?);
     let is_usable = subnet.address.is_ipv4() && (1..=30).contains(&subnet.prefix) && number < highest;
+    if !is_usable {
+        return None;
+    }
     Some(Cidr {
-        address: subnet.address_from_bits(number).filter(|_| is_usable)?,
+        address: subnet.address_from_bits(number)?,
         prefix: subnet.prefix,
     })
 }
@@ -60,13 +65,12 @@ pub(super) fn next_in_range(
     taken: &BTreeSet<IpAddr>,
     last: Option<IpAddr>,
 ) -> Option<IpAddr> {
-    let ((lowest, highest), (first, end)) = (subnet.bounds(), range.unwrap_or(subnet).bounds());
+    let (lowest, highest) = subnet.bounds();
+    let (range_first, range_last) = range.unwrap_or(subnet).bounds();
     // Exclude the network and broadcast addresses.
-    let (first, end) = (
-        first.max(lowest.checked_add(1)?),
-        end.min(highest.checked_sub(1)?).checked_add(1)?,
-    );
-    let start = last.map_or(first, |last| Cidr::host(last).bounds().0.saturating_add(1));
+    let first = range_first.max(lowest.checked_add(1)?);
+    let end = range_last.min(highest.checked_sub(1)?).checked_add(1)?;
+    let start = last.map_or(first, |last| number_of(last).saturating_add(1));
     let start = if (first..end).contains(&start) { start } else { first };
     let free = |number: u128| {
         subnet
@@ -74,6 +78,12 @@ pub(super) fn next_in_range(
             .filter(|address| !taken.contains(address))
     };
     (start..end).chain(first..start).find_map(free)
+}
+
+/// Returns an address as a number, like the bounds of a subnet.
+fn number_of(address: IpAddr) -> u128 {
+    let (number, _) = Cidr::host(address).bounds();
+    number
 }
 
 #[cfg(test)]

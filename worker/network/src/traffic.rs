@@ -68,7 +68,8 @@ fn traffic(protocols: &str, links: &str) -> TaskTraffic {
         .map(|value| value.parse().unwrap_or(0));
     let tcp: BTreeMap<&str, u64> = names.zip(values).collect();
     let count = |name: &str| tcp.get(name).copied().unwrap_or(0);
-    let (mut bytes_received, mut bytes_sent) = (0, 0);
+    let mut bytes_received = 0;
+    let mut bytes_sent = 0;
     for (_, received, sent) in link_bytes(links).filter(|(name, ..)| *name != "lo") {
         bytes_received += received;
         bytes_sent += sent;

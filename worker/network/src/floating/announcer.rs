@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddrV6, UdpSocket};
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 
 use nix::sys::socket::{
@@ -21,10 +22,21 @@ const ADVERTISEMENT_HEADER: [u8; 8] = [136, 0, 0, 0, 0x20, 0, 0, 0];
 const TARGET_MAC_OPTION: [u8; 2] = [2, 1];
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
+/// The fields of an ARP packet.
+const ARP_SENDER_MAC: Range<usize> = 8..14;
+const ARP_SENDER_ADDRESS: Range<usize> = 14..18;
+const ARP_TARGET_ADDRESS: Range<usize> = 24..28;
+
+/// The fields of a neighbour advertisement.
+const ICMP_TYPE: Range<usize> = 0..1;
+const ADVERTISED_ADDRESS: Range<usize> = 8..24;
+const ADVERTISED_MAC: Range<usize> = 26..32;
+
 /// The announcements of one address on one interface.
 #[derive(Debug)]
 pub(super) struct Announcer {
     socket: Socket,
+    /// This host's announcement.
     message: Vec<u8>,
 }
 
@@ -91,17 +103,33 @@ impl Announcer {
             if received.is_err() {
                 break;
             }
-            let same = |bytes: std::ops::Range<usize>| packet[bytes.clone()] == self.message[bytes];
-            heard = heard.max(match self.socket {
-                // The sender's address and MAC address, then the target's address.
-                Socket::Arp(_) if !same(14..18) || same(8..14) => Heard::Nothing,
-                Socket::Arp(_) if same(24..28) => Heard::Announcement,
-                Socket::Arp(_) => Heard::Request,
-                // The type, the target, and its MAC address.
-                Socket::Icmpv6(..) if same(0..1) && same(8..24) && !same(26..32) => Heard::Announcement,
-                Socket::Icmpv6(..) => Heard::Nothing,
-            });
+            heard = heard.max(self.claim_in(&packet));
         }
         heard
+    }
+
+    /// Finds out what a packet claims by comparing its fields with those of this host's announcement.
+    fn claim_in(&self, packet: &[u8]) -> Heard {
+        let is_same = |field: Range<usize>| packet[field.clone()] == self.message[field];
+        match self.socket {
+            Socket::Arp(_) => {
+                let is_from_other_holder = is_same(ARP_SENDER_ADDRESS) && !is_same(ARP_SENDER_MAC);
+                if !is_from_other_holder {
+                    Heard::Nothing
+                } else if is_same(ARP_TARGET_ADDRESS) {
+                    Heard::Announcement
+                } else {
+                    Heard::Request
+                }
+            }
+            Socket::Icmpv6(..) => {
+                let advertises_address = is_same(ICMP_TYPE) && is_same(ADVERTISED_ADDRESS);
+                if advertises_address && !is_same(ADVERTISED_MAC) {
+                    Heard::Announcement
+                } else {
+                    Heard::Nothing
+                }
+            }
+        }
     }
 }

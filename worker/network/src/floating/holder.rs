@@ -1,4 +1,7 @@
 //! Adds, restores, announces and removes floating addresses, and passes connections on during a handover.
+//!
+//! A *refresh* brings the kernel in line with the wanted addresses and announces them. After a change, every tick
+//! refreshes for a while (a *burst*), and later only one tick in each period.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,6 +19,7 @@ use crate::netlink::{Channel, FoundLink, RouteChannel, commit};
 use crate::state::StateFiles;
 use crate::{NetworkError, Tag, tag_of_link};
 
+/// The addresses that this host should have, and those of them that it should announce.
 #[derive(Debug, Default)]
 pub(super) struct Wanted {
     pub(super) roles: BTreeMap<IpAddr, FloatingRole>,
@@ -37,12 +41,18 @@ pub(super) struct Holder {
     exec_root: PathBuf,
     tag: Tag,
     wanted: Wanted,
-    /// Since the last change, or the last claim of another host.
+    /// The ticks since the last change, or the last claim of another host.
     ticks: u64,
-    /// Each address's interface. Only Ethernet has announcements.
-    held: BTreeMap<IpAddr, (FoundLink, Option<Announcer>)>,
+    held: BTreeMap<IpAddr, HeldAddress>,
     /// The next hops in the nftables tables. `None` if unknown, because an earlier daemon may have left tables.
     next_hops: Option<NextHops>,
+}
+
+#[derive(Debug)]
+struct HeldAddress {
+    link: FoundLink,
+    /// `None` unless the interface is Ethernet.
+    announcer: Option<Announcer>,
 }
 
 impl Holder {
@@ -77,14 +87,15 @@ impl Holder {
             FLOATING_BURST_TICKS
         };
         let is_due = self.ticks < burst || self.ticks.is_multiple_of(FLOATING_PERIOD_TICKS);
-        let outcome = is_due.then(|| self.refresh());
+        let outcome = if is_due { Some(self.refresh()) } else { None };
         self.ticks += 1;
-        for (address, (_, announcer)) in &self.held {
-            let claim = announcer.as_ref().map_or(Heard::Nothing, Announcer::listen);
+        for (address, held) in &self.held {
+            let claim = held.announcer.as_ref().map_or(Heard::Nothing, Announcer::listen);
             if claim == Heard::Announcement {
                 heard(*address);
             }
             if claim != Heard::Nothing {
+                // Start another burst, to contradict the other host.
                 self.ticks = 1;
             }
         }
@@ -99,65 +110,74 @@ impl Holder {
         }
         let found = routes.owned_addresses().map_err(failed("list addresses"))?;
         let mut outcome = Ok(());
-        for one in found
-            .iter()
-            .filter(|one| one.is_of(self.tag) && !self.wanted.roles.contains_key(&one.address))
-        {
-            tracing::info!(address = %one.address, "releasing a floating address");
-            let step = format!("remove the floating address {}", one.address);
-            outcome = outcome.and(routes.remove_floating(one).map_err(failed(&step)));
+        for owned in &found {
+            let is_wanted = self.wanted.roles.contains_key(&owned.address);
+            if is_wanted || !owned.is_of(self.tag) {
+                continue;
+            }
+            tracing::info!(address = %owned.address, "releasing a floating address");
+            let step = format!("remove the floating address {}", owned.address);
+            outcome = outcome.and(routes.remove_floating(owned).map_err(failed(&step)));
         }
         for address in self.wanted.roles.keys().copied().collect::<Vec<_>>() {
-            let index = found.iter().find(|one| one.address == address).map(|one| one.link);
+            let present_on = found
+                .iter()
+                .find(|owned| owned.address == address)
+                .map(|owned| owned.link);
             let step = format!("hold the floating address {address}");
-            outcome = outcome.and(self.hold(&mut routes, address, index).map_err(failed(&step)));
+            outcome = outcome.and(self.hold(&mut routes, address, present_on).map_err(failed(&step)));
         }
         outcome
     }
 
-    /// `index` is the interface that already has the address.
-    fn hold(&mut self, routes: &mut RouteChannel, address: IpAddr, index: Option<u32>) -> io::Result<()> {
+    /// Adds an address if it is missing, and announces it. `present_on` is the interface that already has the address.
+    fn hold(&mut self, routes: &mut RouteChannel, address: IpAddr, present_on: Option<u32>) -> io::Result<()> {
         // A deleted address returns to its interface, whose routes may not be back yet.
-        let known = index.or(self.held.get(&address).map(|(link, _)| link.index));
-        let link = match known.map(|index| routes.link_by_index(index)).transpose()?.flatten() {
+        let known_index = present_on.or(self.held.get(&address).map(|held| held.link.index));
+        let known_link = match known_index {
+            Some(index) => routes.link_by_index(index)?,
+            None => None,
+        };
+        let link = match known_link {
             Some(link) => link,
             None => self.choose_link(routes, address)?,
         };
-        if index.is_none() {
+        let is_new = present_on.is_none();
+        if is_new {
             routes.add_floating(address, &link, self.tag)?;
             tracing::info!(%address, interface = link.name, "added a floating address");
         }
-        if self.held.get(&address).is_none_or(|(before, _)| *before != link) {
-            let announcer = link
-                .mac
-                .map(|mac| Announcer::open(address, link.index, mac))
-                .transpose()?;
-            self.held.insert(address, (link, announcer));
+        if self.held.get(&address).is_none_or(|held| held.link != link) {
+            let announcer = match link.mac {
+                Some(mac) => Some(Announcer::open(address, link.index, mac)?),
+                None => None,
+            };
+            self.held.insert(address, HeldAddress { link, announcer });
         }
         // The kernel needs a moment to accept packets for a new IPv6 address, and the previous holder still serves.
-        let is_early = index.is_none() && self.wanted.handovers().any(|(moving, _)| moving == address);
-        match self.held.get(&address) {
-            Some((_, Some(announcer))) if self.wanted.announced.contains(&address) && !is_early => announcer.announce(),
-            Some(_) | None => Ok(()),
+        let is_early = is_new && self.wanted.handovers().any(|(moving, _)| moving == address);
+        if is_early || !self.wanted.announced.contains(&address) {
+            return Ok(());
         }
+        let announcer = self.held.get(&address).and_then(|held| held.announcer.as_ref());
+        announcer.map_or(Ok(()), Announcer::announce)
     }
 
     /// Returns the interface of the address's subnet, else that of the default route, else that of the data path.
     fn choose_link(&self, routes: &mut RouteChannel, address: IpAddr) -> io::Result<FoundLink> {
-        if let Some(link) = routes
-            .link_towards(address)?
-            .filter(|link| tag_of_link(&link.name).is_none())
+        // A link with a tag is one of Shoal's own bridges.
+        if let Some(link) = routes.link_towards(address)?
+            && tag_of_link(&link.name).is_none()
         {
             return Ok(link);
         }
         let state = StateFiles::new(self.exec_root.clone())
             .load()
             .map_err(io::Error::other)?;
-        let link = state
-            .data_path_addr
-            .map(|own| routes.link_of_address(own))
-            .transpose()?
-            .flatten();
+        let link = match state.data_path_addr {
+            Some(data_path_addr) => routes.link_of_address(data_path_addr)?,
+            None => None,
+        };
         link.ok_or_else(|| io::Error::other("no interface has its subnet, a default route or the data path address"))
     }
 
@@ -181,9 +201,9 @@ impl Holder {
         let tables = IpFamily::BOTH.map(|family| floating_rules(&self.tag.table(), family, &next_hops));
         self.next_hops = Some(next_hops);
         let mut channel = Channel::open(NETLINK_NETFILTER)?;
-        tables
-            .iter()
-            .try_for_each(|table| commit(&mut channel, table))
-            .map_err(|rejection| rejection.error)
+        for table in &tables {
+            commit(&mut channel, table).map_err(|rejection| rejection.error)?;
+        }
+        Ok(())
     }
 }

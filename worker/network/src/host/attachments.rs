@@ -37,11 +37,10 @@ struct State {
 
 impl Attachments {
     pub(super) fn new(assignments: watch::Sender<Arc<AssignmentSet>>) -> Self {
-        let (published, in_swarm) = Default::default();
         Self {
             assignments,
-            published,
-            in_swarm,
+            published: watch::Sender::default(),
+            in_swarm: watch::Sender::default(),
             state: Mutex::default(),
         }
     }
@@ -76,8 +75,9 @@ impl Attachments {
             for (id, StandaloneAttachment { spec: request, .. }) in kept {
                 let before = state.requests.len();
                 state.requests.retain(|_, other| !is_same(other, request));
+                let had_request = state.requests.len() < before;
                 // After the restore, a container without a request is known not to need one.
-                if !state.is_restored || state.requests.len() < before {
+                if !state.is_restored || had_request {
                     state.requests.insert(*id, request.clone());
                 }
             }
@@ -125,20 +125,21 @@ impl Attachments {
 
     pub(super) fn rename(&self, container: &str, name: &str) {
         self.update(|state| {
-            let requests = state
-                .requests
-                .values_mut()
-                .filter(|request| request.container == container);
-            requests
-                .filter_map(|request| request.names.first_mut())
-                .for_each(|first| name.clone_into(first));
+            for request in state.requests.values_mut() {
+                if request.container == container
+                    && let Some(first) = request.names.first_mut()
+                {
+                    name.clone_into(first);
+                }
+            }
         });
     }
 
     /// Returns the container's address and the network's definition, and waits for the managers if it has no address yet.
     /// The request is withdrawn if they reject it or do not reply in time.
     pub(super) async fn allocate(&self, request: AttachmentSpec) -> Result<(Cidr, NetworkPlanInput), HostNetworkError> {
-        let (container, network) = (request.container.clone(), request.network);
+        let container = request.container.clone();
+        let network = request.network;
         let reason = match timeout(ALLOCATION_TIMEOUT, self.await_decision(request)).await {
             Ok(decision) => match decision? {
                 (AttachmentAllocation::Allocated(address), Some(definition)) => return Ok((address, definition)),
@@ -156,6 +157,8 @@ impl Attachments {
         Err(HostNetworkError::AttachFailed { network, reason })
     }
 
+    /// Sends a request, and waits until it is no longer pending. Also returns the network's definition, if this node
+    /// has it.
     async fn await_decision(
         &self,
         request: AttachmentSpec,
@@ -179,12 +182,11 @@ impl Attachments {
             .wait_for(|set| decision(set) != AttachmentAllocation::Pending)
             .await
             .map_err(stopped)?;
-        Ok((
-            decision(&set),
-            set.networks
-                .get(&network)
-                .map(|assignment| NetworkPlanInput::from_assignment(network, assignment)),
-        ))
+        let definition = set
+            .networks
+            .get(&network)
+            .map(|assignment| NetworkPlanInput::from_assignment(network, assignment));
+        Ok((decision(&set), definition))
     }
 
     /// Changes the state, and publishes the requests if they changed.
@@ -198,6 +200,7 @@ impl Attachments {
     }
 }
 
-fn is_same(one: &AttachmentSpec, other: &AttachmentSpec) -> bool {
-    (&one.container, one.network) == (&other.container, other.network)
+/// Returns whether two requests are for the same container and network.
+fn is_same(left: &AttachmentSpec, right: &AttachmentSpec) -> bool {
+    left.container == right.container && left.network == right.network
 }

@@ -80,18 +80,17 @@ impl DriverOptions {
                     value.parse().map_err(|_| invalid("use an IPv6 address of the host"))?,
                 )),
                 "com.docker.network.container_iface_prefix" => {
-                    if value.len() > 13
-                        || !value
-                            .bytes()
-                            .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-                    {
+                    let has_valid_characters = value
+                        .bytes()
+                        .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+                    if value.len() > 13 || !has_valid_characters {
                         return Err(invalid("use at most 13 letters, digits, hyphens and underscores"));
                     }
                     parsed.interface_prefix = (!matches!(value.as_str(), "" | "eth")).then(|| value.clone());
                 }
                 // Docker sets this to true on its default bridge only, so false changes nothing.
                 "com.docker.network.bridge.default_bridge" if !flag()? => {}
-                _ if parsed.parse_mtu(key, value)? => {}
+                "com.docker.network.driver.mtu" | "com.docker.network.mtu" => parsed.mtu = parse_mtu(key, value)?,
                 _ if !has_meaning(key) => parsed.ignored.push(key.clone()),
                 _ => return Err(invalid("the bridge driver does not support this option; remove it")),
             }
@@ -101,8 +100,10 @@ impl DriverOptions {
 
     fn parse_macvlan_or_ipvlan(spec: &LocalNetworkSpec) -> Result<Self, HostNetworkError> {
         let mut parsed = Self::default();
-        let (mut parent, mut mac_mode) = ("", MacvlanMode::default());
-        let (mut ip_mode, mut ipvlan_flag) = (IpvlanMode::default(), IpvlanFlag::default());
+        let mut parent = "";
+        let mut mac_mode = MacvlanMode::default();
+        let mut ip_mode = IpvlanMode::default();
+        let mut ipvlan_flag = IpvlanFlag::default();
         let is_macvlan = spec.driver == LocalDriver::Macvlan;
         for (key, value) in &spec.options {
             let invalid = |remedy: &str| invalid(key, value, remedy);
@@ -133,7 +134,7 @@ impl DriverOptions {
                         _ => return Err(invalid("use bridge, private or vepa")),
                     }
                 }
-                _ if parsed.parse_mtu(key, value)? => {}
+                "com.docker.network.driver.mtu" | "com.docker.network.mtu" => parsed.mtu = parse_mtu(key, value)?,
                 _ if !has_meaning(key) => parsed.ignored.push(key.clone()),
                 _ => {
                     let driver = spec.driver.name();
@@ -160,30 +161,18 @@ impl DriverOptions {
         }
         Ok(parsed)
     }
-
-    /// Parses the option if it is the MTU, and returns whether it was.
-    fn parse_mtu(&mut self, key: &str, value: &str) -> Result<bool, HostNetworkError> {
-        if !matches!(key, "com.docker.network.driver.mtu" | "com.docker.network.mtu") {
-            return Ok(false);
-        }
-        let mtu: u32 = value
-            .parse()
-            .map_err(|_| invalid(key, value, "use a number of bytes"))?;
-        self.mtu = (mtu != 0).then_some(mtu);
-        Ok(true)
-    }
 }
 
 /// Whether a driver supports this option with this value.
 #[must_use]
 pub fn supports_option(driver: LocalDriver, key: &str, value: &str) -> bool {
     let options = [(key.to_owned(), value.to_owned())].into();
-    DriverOptions::parse(&LocalNetworkSpec {
+    let spec = LocalNetworkSpec {
         driver,
         options,
         ..LocalNetworkSpec::default()
-    })
-    .is_ok_and(|parsed| parsed.ignored.is_empty())
+    };
+    DriverOptions::parse(&spec).is_ok_and(|parsed| parsed.ignored.is_empty())
 }
 
 /// Returns the options that are stored but have no effect.
@@ -205,6 +194,14 @@ fn has_meaning(key: &str) -> bool {
 
 fn invalid(key: &str, value: &str, remedy: &str) -> HostNetworkError {
     HostNetworkError::invalid(format!("option {key}"), value, remedy)
+}
+
+/// Parses an MTU option, in which 0 means the default.
+fn parse_mtu(key: &str, value: &str) -> Result<Option<u32>, HostNetworkError> {
+    let mtu: u32 = value
+        .parse()
+        .map_err(|_| invalid(key, value, "use a number of bytes"))?;
+    Ok((mtu != 0).then_some(mtu))
 }
 
 #[cfg(test)]
@@ -274,7 +271,8 @@ mod tests {
 
     #[test]
     fn macvlan_and_ipvlan_modes_are_parsed_or_rejected() {
-        let (macvlan, ipvlan) = (LocalDriver::Macvlan, LocalDriver::Ipvlan);
+        let macvlan = LocalDriver::Macvlan;
+        let ipvlan = LocalDriver::Ipvlan;
         let medium = |driver, internal, options: &[(&str, &str)]| match parse(driver, internal, options).unwrap().medium
         {
             LocalMedium::Shared(link) => format!("{} {}", link.parent, link.sharing),

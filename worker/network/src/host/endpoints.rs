@@ -138,43 +138,45 @@ impl HostNetworks {
         previous_namespace: Option<PathBuf>,
     ) -> Result<ContainerEndpoint, HostNetworkError> {
         let configs = &self.enabled(configs);
+        let requests = self.port_requests(configs, ports);
+        let mut ports: Vec<HostPort> = requests.iter().map(first_choice).collect();
+        loop {
+            let attempt = self.try_open_endpoint(
+                container,
+                configs,
+                ports.clone(),
+                nameservers.clone(),
+                previous_namespace.clone(),
+            );
+            let error = match attempt.await {
+                Ok(endpoint) => return Ok(endpoint),
+                Err(error) => error,
+            };
+            if let HostNetworkError::Kernel(NetworkError::PortTaken { port, protocol, .. }) = &error {
+                let has_next_port = next_choice(&mut ports, &requests, (*protocol, *port));
+                if has_next_port {
+                    continue;
+                }
+            }
+            self.close_endpoint(container.id).await?;
+            return Err(name_endpoint(error, container));
+        }
+    }
+
+    /// Returns the ports to publish. Those without a host address get that of the network with the highest gateway
+    /// priority. As in Docker, a container that is only on internal networks publishes no ports.
+    fn port_requests(&self, configs: &[EndpointConfig], ports: &[PortRequest]) -> Vec<PortRequest> {
         let external = configs
             .iter()
             .filter_map(|config| Some((config, self.external_access(config.network)?)));
-        // As in Docker, a container that is only on internal networks publishes no ports.
-        let requests: Vec<PortRequest> = match external.min_by_key(|(config, _)| Reverse(config.gateway_priority)) {
-            Some((_, ExternalAccess { host_ip })) => ports
-                .iter()
-                .map(|port| PortRequest {
-                    host_ip: port.host_ip.or(host_ip),
-                    ..*port
-                })
-                .collect(),
-            None => Vec::new(),
+        let Some((_, access)) = external.min_by_key(|(config, _)| Reverse(config.gateway_priority)) else {
+            return Vec::new();
         };
-        let mut ports: Vec<HostPort> = requests.iter().map(first_choice).collect();
-        loop {
-            match self
-                .try_open_endpoint(
-                    container,
-                    configs,
-                    ports.clone(),
-                    nameservers.clone(),
-                    previous_namespace.clone(),
-                )
-                .await
-            {
-                Err(HostNetworkError::Kernel(NetworkError::PortTaken { port, protocol, .. }))
-                    if next_choice(&mut ports, &requests, (protocol, port)) => {}
-                Err(error) => {
-                    return self
-                        .close_endpoint(container.id)
-                        .await
-                        .and(Err(name_endpoint(error, container)));
-                }
-                Ok(endpoint) => return Ok(endpoint),
-            }
-        }
+        let with_host_ip = |port: &PortRequest| PortRequest {
+            host_ip: port.host_ip.or(access.host_ip),
+            ..*port
+        };
+        ports.iter().map(with_host_ip).collect()
     }
 
     /// Removes a container's endpoint, if it has one. Its ports, DNS names and local addresses are free when this returns.
@@ -187,20 +189,24 @@ impl HostNetworks {
             self.running().await?.resolver.detach(container).await;
             local.networks.remove_endpoint(container).await?;
         }
-        let networks: Vec<AttachmentNetwork> = {
-            let mut state = self.state();
-            state.gateway_users.remove(container);
-            state
-                .members
-                .iter_mut()
-                .filter_map(|(id, members)| members.remove(container).map(|_| *id))
-                .collect()
-        };
-        networks
-            .into_iter()
-            .for_each(|network| self.publish("disconnect", network, Some(container)));
+        for network in self.remove_member(container) {
+            self.publish("disconnect", network, Some(container));
+        }
         self.update_dns(container);
         Ok(())
+    }
+
+    /// Removes a container from the members of all networks, and returns those that it was on.
+    fn remove_member(&self, container: &str) -> Vec<AttachmentNetwork> {
+        let mut state = self.state();
+        state.gateway_users.remove(container);
+        let mut networks = Vec::new();
+        for (network, members) in &mut state.members {
+            if members.remove(container).is_some() {
+                networks.push(*network);
+            }
+        }
+        networks
     }
 
     /// Replaces the links of a container on the default bridge. They last as long as its endpoint.
@@ -337,13 +343,16 @@ impl HostNetworks {
     ) -> Result<ContainerEndpoint, HostNetworkError> {
         self.check_service_ports(&host_ports)?;
         let local = self.local().await?;
-        let (mut attachments, mut overlays) = (Vec::new(), Vec::new());
+        let mut attachments = Vec::new();
+        let mut overlays = Vec::new();
         for config in configs {
             let (attachment, overlay) = self.attachment(container, config).await?;
             attachments.push(attachment);
             overlays.extend(overlay);
         }
-        attachments.extend(self.needs_gateway(configs).then(Attachment::gateway_bridge));
+        if self.needs_gateway(configs) {
+            attachments.push(Attachment::gateway_bridge());
+        }
         let container_id = container.id.to_owned();
         let request = EndpointRequest {
             container_id,
@@ -354,9 +363,9 @@ impl HostNetworks {
             previous_namespace,
         };
         let endpoint = local.networks.create_endpoint_on(overlays, request).await?;
-        configs
-            .iter()
-            .for_each(|config| self.publish("connect", config.network, Some(container.id)));
+        for config in configs {
+            self.publish("connect", config.network, Some(container.id));
+        }
         self.register(container, configs, &endpoint).await?;
         let interfaces = self.interfaces(&endpoint, configs);
         Ok(ContainerEndpoint {
@@ -390,13 +399,12 @@ impl HostNetworks {
             name,
             sysctls: settings,
         } = config.interface_options()?;
-        let (extra_addresses, mac, gateway_priority) = (config.link_local.clone(), config.mac, config.gateway_priority);
         let options = InterfaceOptions {
-            extra_addresses,
-            mac,
+            extra_addresses: config.link_local.clone(),
+            mac: config.mac,
             name,
             settings,
-            gateway_priority,
+            gateway_priority: config.gateway_priority,
             ..InterfaceOptions::default()
         };
         let mut attachment = Attachment {
@@ -406,13 +414,8 @@ impl HostNetworks {
         };
         if let Some(request) = config.attachment_request(container, None) {
             let (address, overlay) = self.inner.attachments.allocate(request).await?;
-            return Ok((
-                Attachment {
-                    address: Some(address),
-                    ..attachment
-                },
-                Some(overlay),
-            ));
+            attachment.address = Some(address);
+            return Ok((attachment, Some(overlay)));
         }
         if let AttachmentNetwork::Local(_) = config.network {
             // The actor adds the network's prefix length.
@@ -452,7 +455,7 @@ impl HostNetworks {
         external.peek().is_some() && external.all(|config| matches!(config.network, AttachmentNetwork::Overlay(_)))
     }
 
-    /// Returns the new endpoint if it changed.
+    /// Adds the hidden interface on the default bridge if it is needed. Returns the new endpoint if it changed.
     async fn add_missing_gateway(
         &self,
         container: &str,
@@ -462,16 +465,12 @@ impl HostNetworks {
         if has_gateway || !self.needs_gateway(configs) {
             return Ok(None);
         }
-        Ok(Some(
-            self.local()
-                .await?
-                .networks
-                .connect(container, Attachment::gateway_bridge())
-                .await?,
-        ))
+        let networks = &self.local().await?.networks;
+        let endpoint = networks.connect(container, Attachment::gateway_bridge()).await?;
+        Ok(Some(endpoint))
     }
 
-    /// Returns the new endpoint if it changed.
+    /// Removes the hidden interface if it is no longer needed. Returns the new endpoint if it changed.
     async fn remove_unused_gateway(
         &self,
         container: &str,
@@ -564,7 +563,6 @@ impl HostNetworks {
             };
             let id = network.id().map_or_else(|| "bridge".to_owned(), |id| id.to_string());
             let name = self.name_of(network).unwrap_or_else(|| id.clone());
-            let (aliases, mac) = (config.aliases.clone(), config.mac);
             Some(ContainerInterface {
                 network: id,
                 name,
@@ -572,8 +570,8 @@ impl HostNetworks {
                 ipv6,
                 gateway,
                 ipv6_gateway,
-                aliases,
-                mac,
+                aliases: config.aliases.clone(),
+                mac: config.mac,
             })
         };
         endpoint.addresses.iter().filter_map(interface).collect()

@@ -155,15 +155,12 @@ impl HostNetworks {
     /// # Errors
     /// Fails if the settings cannot be applied, which should stop the daemon from starting.
     pub async fn apply_bridge_settings(&self) -> Result<(), HostNetworkError> {
-        let BridgeSettings {
-            has_default_network, ..
-        } = *self.settings();
-        if *self.settings()
-            != (BridgeSettings {
-                has_default_network,
-                ..BridgeSettings::default()
-            })
-        {
+        // `--bridge none` alone is no reason to create the bridge.
+        let defaults = BridgeSettings {
+            has_default_network: self.settings().has_default_network,
+            ..BridgeSettings::default()
+        };
+        if *self.settings() != defaults {
             self.local().await?;
         }
         Ok(())
@@ -187,7 +184,7 @@ impl HostNetworks {
     pub fn list(&self) -> Vec<LocalNetworkView> {
         let state = self.state();
         let mut all: Vec<LocalNetworkView> = state.networks.values().map(|record| state.view(record)).collect();
-        all.sort_by(|one, other| one.record.spec.name.cmp(&other.record.spec.name));
+        all.sort_by(|left, right| left.record.spec.name.cmp(&right.record.spec.name));
         all
     }
 
@@ -241,12 +238,12 @@ impl HostNetworks {
     ) -> Result<LocalNetworkRecord, HostNetworkError> {
         spec.check()?;
         let _creating = self.inner.creating.lock().await;
-        if self
+        let is_name_taken = self
             .state()
             .networks
             .values()
-            .any(|existing| existing.spec.name == spec.name)
-        {
+            .any(|existing| existing.spec.name == spec.name);
+        if is_name_taken {
             return Err(HostNetworkError::NameTaken(spec.name));
         }
         let spec = match &spec.config_from {
@@ -269,10 +266,12 @@ impl HostNetworks {
             None
         };
         let has_ipv6_pools = !self.inner.config.bridges.pools(false).is_empty();
-        let ipv6 = match spec.needs_subnet(false) {
-            true if has_ipv6_pools => Some(local.free_subnet(false, taken).await?),
-            true => Some(random_ipv6_subnet(rand::random())),
-            false => None,
+        let ipv6 = if !spec.needs_subnet(false) {
+            None
+        } else if has_ipv6_pools {
+            Some(local.free_subnet(false, taken).await?)
+        } else {
+            Some(random_ipv6_subnet(rand::random()))
         };
         let subnets = spec.subnets(ipv4, ipv6);
         let record = LocalNetworkRecord::new(id, now(), spec, &subnets);
@@ -294,11 +293,8 @@ impl HostNetworks {
         let LocalNetworkView { record, members } = self.find(reference)?;
         if !members.is_empty() {
             let user = |(id, member): (&String, &LocalMember)| {
-                format!(
-                    "name:{:?} id:\"{}\"",
-                    member.names.first().map_or("", String::as_str),
-                    &id[..id.len().min(12)]
-                )
+                let name = member.names.first().map_or("", String::as_str);
+                format!("name:{name:?} id:\"{id:.12}\"")
             };
             let users: Vec<String> = members.iter().map(user).collect();
             return Err(HostNetworkError::InUse {
@@ -356,6 +352,7 @@ impl HostNetworks {
             .collect()
     }
 
+    /// Reports a network event for `docker events`.
     fn publish(&self, action: &'static str, network: AttachmentNetwork, container: Option<&str>) {
         let (id, driver) = match network {
             AttachmentNetwork::Bridge => ("bridge".to_owned(), "bridge"),
@@ -396,11 +393,10 @@ impl HostNetworks {
                 .chain(member.ipv6)
                 .map(|own| own.address)
                 .collect();
-            let (network_name, names) = (record.spec.name.clone(), member.names.clone());
             Some(LocalNames {
                 network: record.id,
-                network_name,
-                names,
+                network_name: record.spec.name.clone(),
+                names: member.names.clone(),
                 addresses,
             })
         });
@@ -435,10 +431,9 @@ impl HostNetworks {
                 Err(error) => Err(error),
             };
             if let Err(error) = created {
-                let (network, error) = (&record.spec.name, &error as &dyn std::error::Error);
                 tracing::warn!(
-                    network,
-                    error,
+                    network = record.spec.name,
+                    error = &error as &dyn std::error::Error,
                     "failed to create a local network; its containers cannot start"
                 );
             }

@@ -57,9 +57,13 @@ pub(super) fn first_choice(request: &PortRequest) -> HostPort {
 
 /// Replaces the port `taken` with the next one in its range. Returns false if the range is exhausted.
 pub(super) fn next_choice(ports: &mut [HostPort], requests: &[PortRequest], taken: (PortProtocol, u16)) -> bool {
-    let mut both = ports.iter_mut().zip(requests).rev();
-    let found = both.find(|(port, request)| (port.protocol, port.published) == taken && request.last > port.published);
-    found.map(|(port, _)| port.published += 1).is_some()
+    for (port, request) in ports.iter_mut().zip(requests).rev() {
+        if (port.protocol, port.published) == taken && port.published < request.last {
+            port.published += 1;
+            return true;
+        }
+    }
+    false
 }
 
 #[cfg(test)]

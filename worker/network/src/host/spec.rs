@@ -161,7 +161,8 @@ impl LocalNetworkSpec {
         let all = ipv4.map(chosen).into_iter().chain(specified).chain(ipv6.map(chosen));
         let subnets = all.filter_map(|IpamConfig { subnet, range, gateway }| {
             let subnet = subnet.network();
-            let gateway = gateway.or_else(|| subnet.address_from_bits(subnet.bounds().0 + 1))?;
+            let (network_address, _) = subnet.bounds();
+            let gateway = gateway.or_else(|| subnet.address_from_bits(network_address + 1))?;
             Some(LocalSubnet { subnet, range, gateway })
         });
         subnets.collect()
@@ -177,13 +178,12 @@ impl LocalNetworkRecord {
         // The stored format keeps the first subnet's range in the spec.
         let range = first.map_or(spec.range, |first| first.range);
         let spec = LocalNetworkSpec { range, ..spec };
-        let (subnet, gateway) = (first.map(|first| first.subnet), first.map(|first| first.gateway));
         Self {
             id,
             created_at,
             spec,
-            subnet,
-            gateway,
+            subnet: first.map(|first| first.subnet),
+            gateway: first.map(|first| first.gateway),
             extra_subnets,
         }
     }
@@ -203,8 +203,11 @@ impl LocalNetworkRecord {
     pub(super) fn gateway_for(&self, ipv4: bool) -> Option<IpAddr> {
         let is_isolated =
             self.spec.internal || DriverOptions::parse(&self.spec).is_ok_and(|options| options.excludes_host());
-        let mut own = self.subnets().filter(|part| part.subnet.address.is_ipv4() == ipv4);
-        own.next().map(|part| part.gateway).filter(|_| !is_isolated)
+        if is_isolated {
+            return None;
+        }
+        let part = self.subnets().find(|part| part.subnet.address.is_ipv4() == ipv4)?;
+        Some(part.gateway)
     }
 
     /// The desired state for the network actor.

@@ -41,7 +41,8 @@ impl HostNetworks {
     /// Fails if the gateway bridge, its firewall rules or the state files cannot be set up.
     pub async fn join_swarm(&self, config: SwarmConfig) -> Result<SwarmNetworks, NetworkError> {
         let running = self.running().await?;
-        let (node, resolver) = (config.node_id, running.resolver.clone());
+        let node = config.node_id;
+        let resolver = running.resolver.clone();
         let networks = running.actor.open_swarm(config, self.subnets()).await?;
         resolver.set_swarm_zones(None);
         Ok(SwarmNetworks {
@@ -173,11 +174,11 @@ impl SwarmNetworks {
         &self,
         attachment: &HostAttachment,
     ) -> Result<(LocalNetwork, Option<IpAddr>), HostNetworkError> {
-        let (id, spec) = (attachment.network, self.instance_spec(attachment)?);
-        let subnets = spec.subnets(
-            self.missing_subnet(id, &spec, true).await?,
-            self.missing_subnet(id, &spec, false).await?,
-        );
+        let id = attachment.network;
+        let spec = self.instance_spec(attachment)?;
+        let ipv4 = self.missing_subnet(id, &spec, true).await?;
+        let ipv6 = self.missing_subnet(id, &spec, false).await?;
+        let subnets = spec.subnets(ipv4, ipv6);
         for taken in self.host.subnets() {
             if let Some(own) = subnets.iter().find(|own| own.subnet.overlaps(&taken)) {
                 return Err(NetworkError::Overlap {
@@ -228,7 +229,7 @@ impl SwarmNetworks {
             return Ok(None);
         }
         if self.host.settings().pools(ipv4).is_empty() {
-            // The ID is random.
+            // Only IPv6 can lack pools. The network's ID is random, so it can serve as the random part of the subnet.
             let bits = id
                 .to_string()
                 .bytes()
@@ -252,7 +253,8 @@ impl SwarmNetworks {
     ) -> Result<Endpoint, NetworkError> {
         let container = request.container_id.clone();
         let endpoint = self.networks.create_endpoint(request).await?;
-        self.serve_dns(&container, &endpoint, task).await.map(|()| endpoint)
+        self.serve_dns(&container, &endpoint, task).await?;
+        Ok(endpoint)
     }
 
     /// Removes a task's endpoint.
@@ -342,9 +344,19 @@ fn virtual_ips(network: NetworkId, named: Option<&NamedNetwork>, service: &Netwo
             .flat_map(|task| dual_stack(task.address).map(move |own| (own, task)))
     };
     // If no task listens on an IP version, all remain backends, so that clients are refused at once.
-    let has_listener = [true, false].map(|ipv4| all().any(|(own, task)| own.is_ipv4() == ipv4 && listens(&own, task)));
-    let backends = all().filter(|(own, task)| listens(own, task) || !has_listener[usize::from(own.is_ipv6())]);
-    let tasks: Vec<IpAddr> = backends.map(|(own, _)| own).collect();
+    let has_ipv4_listener = all().any(|(address, task)| address.is_ipv4() && listens(&address, task));
+    let has_ipv6_listener = all().any(|(address, task)| address.is_ipv6() && listens(&address, task));
+    let mut tasks = Vec::new();
+    for (address, task) in all() {
+        let has_listener = if address.is_ipv4() {
+            has_ipv4_listener
+        } else {
+            has_ipv6_listener
+        };
+        if listens(&address, task) || !has_listener {
+            tasks.push(address);
+        }
+    }
     let vips = service.vip.into_iter().flat_map(dual_stack);
     vips.map(|address| VirtualService {
         network,

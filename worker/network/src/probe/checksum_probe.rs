@@ -16,15 +16,16 @@ use crate::limits::{CHECKSUM_PROBE_REPEATS, CHECKSUM_ROUNDS_MISSED};
 pub(super) struct ChecksumProbes {
     token: u64,
     round: u64,
-    hosts: BTreeMap<NodeId, Host>,
+    hosts: BTreeMap<NodeId, HostRounds>,
 }
 
 #[derive(Debug)]
-struct Host {
+struct HostRounds {
     address: IpAddr,
-    /// Whether the datagram without a checksum, and the one with, got a reply in this round.
-    answered: [bool; 2],
-    /// The number of consecutive rounds in which only the one without a checksum did.
+    /// Whether the datagram with a checksum got a reply in this round.
+    answered_with_checksum: bool,
+    answered_without_checksum: bool,
+    /// The number of consecutive rounds in which only the datagram without a checksum got a reply.
     missed: u64,
 }
 
@@ -45,9 +46,10 @@ impl ChecksumProbes {
             let known = before.remove(&node).filter(|host| host.address == address);
             self.hosts.insert(
                 node,
-                known.unwrap_or(Host {
+                known.unwrap_or(HostRounds {
                     address,
-                    answered: [false; 2],
+                    answered_with_checksum: false,
+                    answered_without_checksum: false,
                     missed: 0,
                 }),
             );
@@ -59,24 +61,24 @@ impl ChecksumProbes {
         self.round += 1;
         let mut datagrams = Vec::new();
         for host in self.hosts.values_mut() {
-            host.missed = match std::mem::take(&mut host.answered) {
-                [_, true] => 0,
-                [true, false] => host.missed + 1,
-                [false, false] => host.missed,
-            };
-            let checksummed = std::iter::repeat_n(true, if host.missed > 0 { CHECKSUM_PROBE_REPEATS } else { 1 });
-            datagrams.extend(checksummed.chain([false]).map(|with_checksum| {
+            if host.answered_with_checksum {
+                host.missed = 0;
+            } else if host.answered_without_checksum {
+                host.missed += 1;
+            }
+            host.answered_with_checksum = false;
+            host.answered_without_checksum = false;
+            let repeats = if host.missed > 0 { CHECKSUM_PROBE_REPEATS } else { 1 };
+            for with_checksum in std::iter::repeat_n(true, repeats).chain([false]) {
+                // The lowest bit tells the two kinds apart in the reply.
                 let sequence = self.round << 1 | u64::from(with_checksum);
-                (
-                    host.address,
-                    Frame {
-                        kind: FrameKind::Ping,
-                        token: self.token,
-                        sequence,
-                    },
-                    with_checksum,
-                )
-            }));
+                let frame = Frame {
+                    kind: FrameKind::Ping,
+                    token: self.token,
+                    sequence,
+                };
+                datagrams.push((host.address, frame, with_checksum));
+            }
         }
         datagrams
     }
@@ -84,8 +86,12 @@ impl ChecksumProbes {
     /// Records a host's reply.
     pub(super) fn on_reply(&mut self, from: IpAddr, frame: &Frame) {
         let is_current = frame.token == self.token && frame.sequence >> 1 == self.round;
-        if let Some(host) = self.hosts.values_mut().find(|host| is_current && host.address == from) {
-            host.answered[usize::from(frame.sequence & 1 == 1)] = true;
+        if is_current && let Some(host) = self.hosts.values_mut().find(|host| host.address == from) {
+            if frame.sequence & 1 == 1 {
+                host.answered_with_checksum = true;
+            } else {
+                host.answered_without_checksum = true;
+            }
         }
     }
 

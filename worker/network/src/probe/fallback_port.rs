@@ -62,7 +62,8 @@ impl FallbackPorts {
             self.suspect_next_hosts();
         }
         self.round += 1;
-        let (round, mut probes) = (self.round, Vec::new());
+        let round = self.round;
+        let mut probes = Vec::new();
         let frame = Frame {
             kind: FrameKind::PortProbe,
             token: self.token,
@@ -73,10 +74,13 @@ impl FallbackPorts {
             if probe.fallback_replies >= FALLBACK_REPLIES_REQUIRED
                 && round <= probe.fallback_reply_at + FALLBACK_EXPIRY_ROUNDS
             {
-                (probe.active_at, probe.lasts_until) = (Some(round), round + FALLBACK_EXPIRY_ROUNDS);
+                probe.active_at = Some(round);
+                probe.lasts_until = round + FALLBACK_EXPIRY_ROUNDS;
             }
             probes.push((*host, ProbePort::Standard, frame));
-            probes.extend((probe.unanswered > 0).then_some((*host, ProbePort::Fallback, frame)));
+            if probe.unanswered > 0 {
+                probes.push((*host, ProbePort::Fallback, frame));
+            }
             probe.unanswered += 1;
         }
         probes
@@ -90,7 +94,9 @@ impl FallbackPorts {
             .range((self.cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
         let next: Vec<IpAddr> = rest.take(FALLBACK_PEERS_PER_ROUND).copied().collect();
         self.cursor = next.last().copied();
-        next.into_iter().for_each(|host| self.suspect(host));
+        for host in next {
+            self.suspect(host);
+        }
     }
 
     /// Returns whether this prober sent the frame.
@@ -100,15 +106,22 @@ impl FallbackPorts {
 
     /// Records a host's reply.
     pub(super) fn on_reply(&mut self, host: IpAddr, port: ProbePort, frame: &Frame) {
-        let Some(probe) = self.suspects.get_mut(&host).filter(|_| frame.token == self.token) else {
+        if !self.is_own(frame) {
+            return;
+        }
+        let Some(probe) = self.suspects.get_mut(&host) else {
             return;
         };
         match port {
-            ProbePort::Standard => (probe.unanswered, probe.fallback_replies) = (0, 0),
+            ProbePort::Standard => {
+                probe.unanswered = 0;
+                probe.fallback_replies = 0;
+            }
             // When a host comes back, it replies to all queued probes at once and in any order. Count one per round.
             ProbePort::Fallback if probe.fallback_reply_at == self.round => {}
             ProbePort::Fallback => {
-                (probe.fallback_replies, probe.fallback_reply_at) = (probe.fallback_replies + 1, self.round)
+                probe.fallback_replies += 1;
+                probe.fallback_reply_at = self.round;
             }
         }
     }

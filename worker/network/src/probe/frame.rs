@@ -41,7 +41,8 @@ impl Frame {
             FrameKind::PortProbe => 5,
             FrameKind::PortReply => 6,
         };
-        let (token, sequence) = (self.token.to_be_bytes(), self.sequence.to_be_bytes());
+        let token = self.token.to_be_bytes();
+        let sequence = self.sequence.to_be_bytes();
         [&MAGIC[..], &[kind, 0, 0, 0], &token, &sequence].concat()
     }
 

@@ -24,11 +24,11 @@ pub(super) struct Liveness {
     last_tick: Option<Instant>,
     /// Whether any host has replied since the last tick.
     any_reply: bool,
-    hosts: BTreeMap<NodeId, Host>,
+    hosts: BTreeMap<NodeId, WatchedHost>,
 }
 
 #[derive(Debug)]
-struct Host {
+struct WatchedHost {
     mac: MacAddress,
     /// The number of ticks since its last reply.
     missed: u64,
@@ -40,7 +40,7 @@ struct Host {
     daemon_missed: u64,
 }
 
-impl Host {
+impl WatchedHost {
     fn is_unreachable(&self) -> bool {
         self.missed > PROBES_MISSED + self.delay
     }
@@ -63,7 +63,7 @@ impl Liveness {
         let mut before = std::mem::take(&mut self.hosts);
         for (node, mac) in hosts {
             let known = before.remove(&node).filter(|host| host.mac == mac);
-            let fresh = || Host {
+            let fresh = || WatchedHost {
                 mac,
                 missed: 0,
                 answered: self.sequence,
@@ -96,21 +96,23 @@ impl Liveness {
         let probes_daemons = self.sequence.is_multiple_of(DAEMON_PROBE_INTERVAL_TICKS);
         let mut probes = Vec::new();
         for host in self.hosts.values_mut() {
-            host.missed += u64::from(!stalled);
-            host.daemon_missed += u64::from(probes_daemons && !stalled);
+            if !stalled {
+                host.missed += 1;
+                if probes_daemons {
+                    host.daemon_missed += 1;
+                }
+            }
             if host.is_unreachable() {
                 host.daemon_missed = 0;
             }
             probes.push((host.mac, frame));
             if probes_daemons {
-                probes.push((
-                    host.mac,
-                    Frame {
-                        kind: FrameKind::MtuProbe,
-                        token: !self.token,
-                        ..frame
-                    },
-                ));
+                let daemon_probe = Frame {
+                    kind: FrameKind::MtuProbe,
+                    token: !self.token,
+                    ..frame
+                };
+                probes.push((host.mac, daemon_probe));
             }
         }
         probes
@@ -118,11 +120,8 @@ impl Liveness {
 
     /// Records a reply to a path MTU probe, if it was one of those for the host's daemon.
     pub(super) fn on_daemon_reply(&mut self, from: MacAddress, frame: &Frame) {
-        if let Some(host) = self
-            .hosts
-            .values_mut()
-            .find(|host| frame.token == !self.token && host.mac == from)
-        {
+        let is_daemon_probe = frame.token == !self.token;
+        if is_daemon_probe && let Some(host) = self.hosts.values_mut().find(|host| host.mac == from) {
             host.daemon_missed = 0;
         }
     }
@@ -131,7 +130,10 @@ impl Liveness {
     pub(super) fn on_reply(&mut self, from: MacAddress, frame: &Frame) {
         let is_ours = frame.token == self.token && frame.sequence <= self.sequence;
         let host = self.hosts.values_mut().find(|host| host.mac == from);
-        if let Some(host) = host.filter(|host| is_ours && frame.sequence > host.answered) {
+        if let Some(host) = host
+            && is_ours
+            && frame.sequence > host.answered
+        {
             self.any_reply = true;
             host.answered = frame.sequence;
             host.delay = (self.sequence - frame.sequence).min(PROBES_MISSED);
@@ -253,7 +255,8 @@ mod tests {
     #[test]
     fn late_ticks_count_if_other_hosts_reply() {
         let mut fixture = Fixture::new();
-        let (other, other_mac) = (NodeId::from_random(3), MacAddress([2, 66, 10, 0, 0, 3]));
+        let other = NodeId::from_random(3);
+        let other_mac = MacAddress([2, 66, 10, 0, 0, 3]);
         fixture
             .liveness
             .set_hosts(vec![(NodeId::from_random(2), MAC), (other, other_mac)]);

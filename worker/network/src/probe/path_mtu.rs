@@ -126,13 +126,12 @@ impl PathMtus {
     /// Advances by one tick and returns the actions to take.
     pub(super) fn tick(&mut self) -> Vec<PathStep> {
         self.tick += 1;
-        let every = PMTU_CHECK_INTERVAL_TICKS.max(self.paths.len() as u64 / PMTU_CHECKS_PER_TICK);
+        let interval = PMTU_CHECK_INTERVAL_TICKS.max(self.paths.len() as u64 / PMTU_CHECKS_PER_TICK);
         let mut steps = Vec::new();
         for (node, path) in &mut self.paths {
             let before = path.mtu;
-            if path.conclude(self.tick, (self.link_mtu, every))
-                && let Some(mtu) = path.mtu.filter(|mtu| *mtu < self.link_mtu)
-            {
+            let is_measured = path.conclude(self.tick, self.link_mtu, interval);
+            if is_measured && let Some(mtu) = path.mtu.filter(|mtu| *mtu < self.link_mtu) {
                 steps.push(PathStep::SetMtu {
                     node: *node,
                     host: path.to.host,
@@ -171,7 +170,9 @@ impl PathMtus {
 
     /// Records a host's reply.
     pub(super) fn on_reply(&mut self, from: MacAddress, frame: &Frame) {
-        let (tick, length) = (frame.sequence >> 16, frame.sequence as u16);
+        // A probe's sequence number has its tick above its length.
+        let tick = frame.sequence >> 16;
+        let length = frame.sequence as u16;
         let trial = self
             .paths
             .values_mut()
@@ -204,12 +205,13 @@ impl PathMtus {
 }
 
 impl Path {
-    /// Ends the trial if it is over. Returns whether it determined the path MTU.
-    fn conclude(&mut self, now: u64, (link_mtu, every): (u16, u64)) -> bool {
+    /// Ends the trial if it is over, and schedules the next one after `interval` ticks. Returns whether it determined
+    /// the path MTU.
+    fn conclude(&mut self, now: u64, link_mtu: u16, interval: u64) -> bool {
         let Some(trial) = self.trial.take_if(|trial| trial.is_over(now)) else {
             return false;
         };
-        self.due = now + every;
+        self.due = now + interval;
         let confirmed = trial.goal == Goal::Confirm && trial.missing().next().is_none();
         match trial.arrived {
             // No reply at all says nothing about the MTU.
@@ -234,13 +236,12 @@ impl Path {
             .find(|length| *length > known)
             .unwrap_or(link_mtu)
             .min(link_mtu);
-        self.trial = Some(
-            if longer > known && self.count.is_multiple_of(PMTU_RAISE_INTERVAL_CHECKS) {
-                Trial::new(Goal::Increase, vec![longer], now)
-            } else {
-                Trial::new(Goal::Confirm, vec![PATH_MTU_SHORT, known], now)
-            },
-        );
+        let tries_longer = longer > known && self.count.is_multiple_of(PMTU_RAISE_INTERVAL_CHECKS);
+        self.trial = Some(if tries_longer {
+            Trial::new(Goal::Increase, vec![longer], now)
+        } else {
+            Trial::new(Goal::Confirm, vec![PATH_MTU_SHORT, known], now)
+        });
     }
 }
 

@@ -54,7 +54,8 @@ impl TcpProbes {
         }
         self.failed.retain(|node, _| hosts.contains_key(node));
         for (&node, &address) in hosts {
-            let (own, to) = (self.own.ip(), SocketAddr::new(address, self.own.port()));
+            let own = self.own.ip();
+            let to = SocketAddr::new(address, self.own.port());
             self.trials.spawn(boxed(async move { (node, trial(own, to).await) }));
         }
     }

@@ -61,72 +61,54 @@ pub(super) fn answer(query: &[u8], zones: &Zones, asker: Asker<'_>, transport: T
     if question.query_class() != DNSClass::IN {
         return Verdict::Forward;
     }
-    let name = question.name().to_ascii();
-    let on = asker.networks;
-    // A name without a dot may belong to a service. That is unknown until the records arrive from the managers or from
-    // disk.
-    let unknown = || {
-        let may_be_ours = name.trim_end_matches('.').split('.').count() < 2 || name.starts_with("tasks.");
-        if may_be_ours {
-            reply.error_response(ResponseCode::ServFail)
-        } else {
-            Verdict::Forward
-        }
-    };
     if question.query_type() == RecordType::PTR {
-        let address = address_of(question.name());
-        let owner = address
-            .and_then(|address| zones.reverse(on, address))
-            .and_then(|name| Name::from_ascii(name).ok());
-        return owner.map_or(Verdict::Forward, |owner| {
-            reply.records(question, TTL_TASK, vec![RData::PTR(PTR(owner))])
-        });
-    }
-    // A task's host name may also be a real domain, so only its address records are answered here.
-    let by_hostname = || {
-        zones
-            .find_host(on, &name)
-            .filter(|_| question.query_type().is_ip_addr())
-    };
-    let for_anyone = || {
-        let records = zones
-            .find_linked(asker.links, &name)
-            .or_else(|| zones.find(on, &name))
-            .or_else(by_hostname)?;
-        Some(Found {
-            own: None,
-            records: Some(records),
-        })
-    };
-    let Some(found) = asker
-        .task
-        .and_then(|task| zones.find_own(on, task, &name))
-        .or_else(for_anyone)
-    else {
-        return if zones.any_pending(on) {
-            unknown()
-        } else {
-            Verdict::Forward
+        return match reverse_name(zones, asker, question) {
+            Some(name) => reply.records(question, TTL_TASK, vec![RData::PTR(PTR(name))]),
+            None => Verdict::Forward,
         };
-    };
-    let addresses = found.records.into_iter().flat_map(|records| &records.addresses);
-    let mut data: Vec<RData> = addresses
-        .filter_map(|address| record_data(*address, question.query_type()))
-        .collect();
-    if !data.is_empty() {
-        let by = shift % data.len();
-        data.rotate_left(by);
     }
-    let mut ttl = found.records.map_or(TTL_TASK, |records| records.ttl);
-    if let Some(own) = found
-        .own
-        .and_then(|address| record_data(address, question.query_type()))
+    let name = question.name().to_ascii();
+    if let Some(found) = find(zones, asker, &name, question.query_type()) {
+        return reply.addresses(question, found, shift);
+    }
+    // Whether such a name belongs to a service is unknown until the records arrive from the managers or from disk.
+    if zones.any_pending(asker.networks) && may_be_service(&name) {
+        return reply.error_response(ResponseCode::ServFail);
+    }
+    Verdict::Forward
+}
+
+/// Looks a name up among the task's own names, the container's links, the networks' names and the tasks' host names, in
+/// that order.
+fn find<'a>(zones: &'a Zones, asker: Asker<'_>, name: &str, wanted: RecordType) -> Option<Found<'a>> {
+    if let Some(task) = asker.task
+        && let Some(found) = zones.find_own(asker.networks, task, name)
     {
-        data.retain(|other| *other != own);
-        data.insert(0, own);
-        ttl = TTL_TASK;
+        return Some(found);
     }
-    reply.records(question, ttl, data)
+    let mut records = zones
+        .find_linked(asker.links, name)
+        .or_else(|| zones.find(asker.networks, name));
+    // A task's host name may also be a real domain, so only its address records are answered here.
+    if records.is_none() && wanted.is_ip_addr() {
+        records = zones.find_host(asker.networks, name);
+    }
+    records.map(|records| Found {
+        own: None,
+        records: Some(records),
+    })
+}
+
+/// Returns the name of the container or service whose address a PTR question asks for.
+fn reverse_name(zones: &Zones, asker: Asker<'_>, question: &Query) -> Option<Name> {
+    let address = address_of(question.name())?;
+    let name = zones.reverse(asker.networks, address)?;
+    Name::from_ascii(name).ok()
+}
+
+fn may_be_service(name: &str) -> bool {
+    let is_single_label = !name.trim_end_matches('.').contains('.');
+    is_single_label || name.starts_with("tasks.")
 }
 
 /// Returns whether an upstream response is NXDOMAIN.
@@ -172,9 +154,10 @@ pub(super) fn is_answer_to(query: &[u8], answer: &[u8]) -> bool {
             .is_some_and(|own| own.eq_ignore_ascii_case(question))
     };
     let has_no_question = header[4..6] == [0, 0];
-    query.starts_with(&header[..2])
-        && header[2] & RESPONSE != 0
-        && (has_no_question || question_of(query).is_some_and(repeats))
+    let has_same_id = query.starts_with(&header[..2]);
+    let is_response = header[2] & RESPONSE != 0;
+    let fits_question = has_no_question || question_of(query).is_some_and(repeats);
+    has_same_id && is_response && fits_question
 }
 
 /// The bytes of a message's first question: its name, type and class.
@@ -211,16 +194,13 @@ pub(super) fn relay(query: &[u8], response: Vec<u8>, transport: Transport) -> Ve
 pub(super) fn search_queries(query: &[u8], domains: &[String]) -> Vec<Vec<u8>> {
     let in_domain = |domain: &String| {
         let mut message = Message::from_vec(query).ok()?;
-        let question = message.queries.first_mut();
-        let question =
-            question.filter(|question| question.name().num_labels() == 1 && question.query_type().is_ip_addr())?;
-        question.set_name(
-            question
-                .name()
-                .clone()
-                .append_domain(&Name::from_ascii(domain).ok()?)
-                .ok()?,
-        );
+        let question = message.queries.first_mut()?;
+        if question.name().num_labels() != 1 || !question.query_type().is_ip_addr() {
+            return None;
+        }
+        let domain = Name::from_ascii(domain).ok()?;
+        let full_name = question.name().clone().append_domain(&domain).ok()?;
+        question.set_name(full_name);
         message.to_vec().ok()
     };
     domains.iter().filter_map(in_domain).collect()
@@ -228,14 +208,13 @@ pub(super) fn search_queries(query: &[u8], domains: &[String]) -> Vec<Vec<u8>> {
 
 /// Answers `query` with the response to one of its [`search_queries`], as an alias. `None` if that name does not exist.
 pub(super) fn search_result(query: &[u8], response: &[u8], transport: Transport) -> Option<Verdict> {
-    let (message, response) = (Message::from_vec(query).ok()?, Message::from_vec(response).ok()?);
+    let message = Message::from_vec(query).ok()?;
+    let response = Message::from_vec(response).ok()?;
     if response.metadata.response_code != ResponseCode::NoError {
         return None;
     }
-    let (short, full) = (
-        message.queries.first()?.name().clone(),
-        response.queries.first()?.name().clone(),
-    );
+    let short = message.queries.first()?.name().clone();
+    let full = response.queries.first()?.name().clone();
     let reply = Reply {
         message: &message,
         transport,
@@ -258,6 +237,23 @@ impl Reply<'_> {
         let mut answer = self.begin();
         answer.metadata.response_code = code;
         self.finish(answer)
+    }
+
+    /// Answers with the addresses of the wanted type, rotated by `shift`. The asking task's own address comes first.
+    fn addresses(&self, question: &Query, found: Found<'_>, shift: usize) -> Verdict {
+        let wanted = question.query_type();
+        let addresses = found.records.into_iter().flat_map(|records| &records.addresses);
+        let mut data: Vec<RData> = addresses.filter_map(|address| record_data(*address, wanted)).collect();
+        if let Some(offset) = shift.checked_rem(data.len()) {
+            data.rotate_left(offset);
+        }
+        let mut ttl = found.records.map_or(TTL_TASK, |records| records.ttl);
+        if let Some(own) = found.own.and_then(|address| record_data(address, wanted)) {
+            data.retain(|other| *other != own);
+            data.insert(0, own);
+            ttl = TTL_TASK;
+        }
+        self.records(question, ttl, data)
     }
 
     /// Builds an authoritative response. Empty `data` means that the name exists but has no records of this type.

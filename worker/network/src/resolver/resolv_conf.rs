@@ -43,7 +43,11 @@ impl ResolvConf {
             let mut words = line.split(['#', ';']).next().unwrap_or_default().split_whitespace();
             match words.next() {
                 Some("nameserver") => servers.extend(words.next().and_then(server)),
-                Some("options") => words.for_each(|option| options.set(option)),
+                Some("options") => {
+                    for option in words {
+                        options.set(option);
+                    }
+                }
                 _ => {}
             }
         }

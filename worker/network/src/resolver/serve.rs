@@ -29,7 +29,7 @@ use super::zones::{AskingTask, LinkAlias, LocalNames, Zones};
 #[derive(Debug, Clone)]
 pub(crate) struct Resolver {
     commands: mpsc::Sender<Command>,
-    shared: Arc<Shared>,
+    state: Arc<ResolverState>,
 }
 
 /// What one container is allowed to resolve.
@@ -37,7 +37,7 @@ pub(crate) struct Resolver {
 pub(crate) struct Scope {
     /// The container's networks, in lookup order.
     pub(crate) networks: Vec<NetworkId>,
-    /// They take precedence over the networks' names.
+    /// The aliases of the container's legacy links, which take precedence over the networks' names.
     pub(crate) links: Vec<LinkAlias>,
     /// `None` for a standalone container.
     pub(crate) task: Option<AskingTask>,
@@ -53,8 +53,9 @@ enum Command {
     Detach(String),
 }
 
+/// What the handle and all containers' lookups share.
 #[derive(Debug)]
-struct Shared {
+struct ResolverState {
     zones: watch::Sender<Zones>,
     upstream: Upstream,
     /// Counts responses, to rotate the order of addresses.
@@ -75,29 +76,29 @@ impl Resolver {
         let (commands, inbox) = mpsc::channel(COMMANDS);
         let mut zones = Zones::default();
         zones.set_swarm(None);
-        let shared = Arc::new(Shared {
+        let state = Arc::new(ResolverState {
             zones: watch::Sender::new(zones),
             upstream,
             rotation: AtomicUsize::new(0),
         });
         let server = Server {
             inbox,
-            shared: Arc::clone(&shared),
+            state: Arc::clone(&state),
             containers: HashMap::new(),
             serving: JoinSet::new(),
         };
         shoal_spawn::spawn(server.run());
-        Self { commands, shared }
+        Self { commands, state }
     }
 
     /// Replaces the records of the swarm's networks. `None` means that they are not known yet.
     pub(crate) fn set_swarm_zones(&self, swarm: Option<Zones>) {
-        self.shared.zones.send_modify(|zones| zones.set_swarm(swarm));
+        self.state.zones.send_modify(|zones| zones.set_swarm(swarm));
     }
 
     /// Replaces a standalone container's records on local networks.
     pub(crate) fn set_local_names(&self, container: &str, names: Vec<LocalNames>) {
-        self.shared.zones.send_modify(|zones| zones.set_local(container, names));
+        self.state.zones.send_modify(|zones| zones.set_local(container, names));
     }
 
     /// Starts serving a container, replacing its previous scope.
@@ -120,7 +121,7 @@ impl Resolver {
 
 struct Server {
     inbox: mpsc::Receiver<Command>,
-    shared: Arc<Shared>,
+    state: Arc<ResolverState>,
     containers: HashMap<String, AbortHandle>,
     serving: JoinSet<()>,
 }
@@ -154,21 +155,18 @@ impl Server {
                 };
                 let lookup = Arc::new(ContainerLookup {
                     failures: UpstreamFailures::default(),
-                    shared: Arc::clone(&self.shared),
+                    state: Arc::clone(&self.state),
                     scope,
                     sockets,
                 });
-                let (queries, connections) = (JoinSet::new(), JoinSet::new());
-                let served = self.serving.spawn(boxed(
-                    Container {
-                        udp,
-                        tcp,
-                        lookup,
-                        queries,
-                        connections,
-                    }
-                    .run(),
-                ));
+                let server = Container {
+                    udp,
+                    tcp,
+                    lookup,
+                    queries: JoinSet::new(),
+                    connections: JoinSet::new(),
+                };
+                let served = self.serving.spawn(boxed(server.run()));
                 if let Some(before) = self.containers.insert(container, served) {
                     before.abort();
                 }
@@ -184,7 +182,7 @@ impl Server {
 
 /// Resolves the queries of one container.
 struct ContainerLookup {
-    shared: Arc<Shared>,
+    state: Arc<ResolverState>,
     scope: Scope,
     /// The container's own servers are queried from the sockets' namespace, because they may be reachable only on its
     /// networks.
@@ -195,8 +193,8 @@ struct ContainerLookup {
 impl ContainerLookup {
     /// Answers from the local records.
     fn resolve_local(&self, query: &[u8], transport: Transport) -> Verdict {
-        let shift = self.shared.rotation.fetch_add(1, Ordering::Relaxed);
-        let zones = self.shared.zones.borrow();
+        let shift = self.state.rotation.fetch_add(1, Ordering::Relaxed);
+        let zones = self.state.zones.borrow();
         let asker = Asker {
             networks: &self.scope.networks,
             links: &self.scope.links,
@@ -213,8 +211,8 @@ impl ContainerLookup {
     /// If `server` is a virtual IP, returns its backends in rotating order, because virtual IPs are translated only for
     /// containers. Otherwise returns `server` itself.
     fn server_addresses(&self, server: IpAddr) -> Vec<IpAddr> {
-        let mut tasks = self.shared.zones.borrow().vip_backends(&self.scope.networks, server);
-        let Some(offset) = self.shared.rotation.load(Ordering::Relaxed).checked_rem(tasks.len()) else {
+        let mut tasks = self.state.zones.borrow().vip_backends(&self.scope.networks, server);
+        let Some(offset) = self.state.rotation.load(Ordering::Relaxed).checked_rem(tasks.len()) else {
             return vec![server];
         };
         tasks.rotate_left(offset);
@@ -224,7 +222,7 @@ impl ContainerLookup {
     /// Resolves a name that no container has. Like the host, it tries a name without a dot in the search domains first.
     async fn forward(&self, query: &[u8], transport: Transport) -> Verdict {
         // Until the records of its networks are known, an upstream NXDOMAIN may be wrong for a local name.
-        let is_known = !self.shared.zones.borrow().any_pending(&self.scope.networks);
+        let is_known = !self.state.zones.borrow().any_pending(&self.scope.networks);
         for searched in search_queries(query, &self.sockets.search_domains()) {
             let Some(response) = self.query_upstream(&searched, transport).await else {
                 return failure(query, transport);
@@ -253,7 +251,7 @@ impl ContainerLookup {
                 )
             }
         };
-        self.shared
+        self.state
             .upstream
             .forward(query, servers, &self.failures, transport)
             .await
@@ -261,14 +259,9 @@ impl ContainerLookup {
 
     /// Waits until the records of the container's networks have arrived, or for [`RECORDS_WAIT`].
     async fn await_records(&self) {
-        let mut zones = self.shared.zones.subscribe();
-        drop(
-            timeout(
-                RECORDS_WAIT,
-                zones.wait_for(|zones| !zones.any_pending(&self.scope.networks)),
-            )
-            .await,
-        );
+        let mut zones = self.state.zones.subscribe();
+        let arrival = zones.wait_for(|zones| !zones.any_pending(&self.scope.networks));
+        drop(timeout(RECORDS_WAIT, arrival).await);
     }
 }
 
@@ -317,7 +310,9 @@ impl Container {
             Verdict::Drop => {}
             Verdict::Forward if self.queries.len() >= QUERIES_PER_CONTAINER => {}
             Verdict::Forward => {
-                let (udp, lookup, query) = (Arc::clone(&self.udp), Arc::clone(&self.lookup), query.to_vec());
+                let udp = Arc::clone(&self.udp);
+                let lookup = Arc::clone(&self.lookup);
+                let query = query.to_vec();
                 self.queries.spawn(boxed(async move {
                     if let Verdict::Answer(bytes) = lookup.forward(&query, Transport::Udp).await {
                         send(&udp, &bytes, client).await;
@@ -389,7 +384,9 @@ mod tests {
 
     impl Fixture {
         async fn new() -> Self {
-            let (any, table, namespace) = ("127.0.0.1:0", DnsSockets::default(), Path::new("/proc/self/ns/net"));
+            let any = "127.0.0.1:0";
+            let table = DnsSockets::default();
+            let namespace = Path::new("/proc/self/ns/net");
             let (udp, tcp) = (
                 std::net::UdpSocket::bind(any).unwrap(),
                 std::net::TcpListener::bind(any).unwrap(),
@@ -397,7 +394,8 @@ mod tests {
             let client = UdpSocket::bind(any).await.unwrap();
             client.connect(udp.local_addr().unwrap()).await.unwrap();
             table.inherit("c", namespace, udp.into(), tcp.into()).unwrap();
-            let (sockets, upstream) = (table.open("c", namespace).unwrap(), NameServer::start().await);
+            let sockets = table.open("c", namespace).unwrap();
+            let upstream = NameServer::start().await;
             let resolver = Resolver::with_upstream(Upstream::new("/nonexistent".into(), vec![upstream.address()]));
             let scope = Scope {
                 networks: vec![network(1)],

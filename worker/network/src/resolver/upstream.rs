@@ -32,6 +32,7 @@ pub(super) struct Upstream {
     resolv_conf: PathBuf,
     /// The daemon's servers, which replace those in `resolv_conf`.
     configured: Vec<SocketAddr>,
+    /// The contents of `resolv_conf`, and when they were read.
     host: Mutex<Option<(Instant, ResolvConf)>>,
     /// Recent NXDOMAIN responses.
     negative_cache: Mutex<NegativeCache>,
@@ -54,6 +55,12 @@ pub(super) enum Servers {
 /// NXDOMAIN responses with their time, keyed by server and question, because another server may know the name.
 type NegativeCache = HashMap<(SocketAddr, Vec<u8>), (Instant, Vec<u8>)>;
 
+/// The NXDOMAIN response of the most preferred server so far.
+struct Nxdomain {
+    rank: usize,
+    response: Vec<u8>,
+}
+
 /// One query to one server.
 #[derive(Debug)]
 struct Exchange {
@@ -69,13 +76,12 @@ struct Exchange {
 impl Upstream {
     /// Containers without servers of their own use `configured` or, if it is empty, those in `resolv_conf`.
     pub(super) fn new(resolv_conf: PathBuf, configured: Vec<SocketAddr>) -> Self {
-        let (host, negative_cache, rotation) = Default::default();
         Self {
             resolv_conf,
             configured,
-            host,
-            negative_cache,
-            rotation,
+            host: Mutex::default(),
+            negative_cache: Mutex::default(),
+            rotation: AtomicUsize::default(),
         }
     }
 
@@ -110,7 +116,11 @@ impl Upstream {
         let exchange = |server: SocketAddr| Exchange {
             server,
             // A loopback server is always the host's, even if the container configured it.
-            container: container.clone().filter(|_| !server.ip().is_loopback()),
+            container: if server.ip().is_loopback() {
+                None
+            } else {
+                container.clone()
+            },
             query: query.to_vec(),
             transport: if options.tcp_only { Transport::Tcp } else { transport },
             options,
@@ -124,24 +134,29 @@ impl Upstream {
     /// client is about to give up, because an earlier server may know private names. SERVFAIL and REFUSED come last.
     async fn race(&self, exchanges: Vec<Exchange>, options: Options) -> Option<Vec<u8>> {
         let stagger = options.timeout / UPSTREAM_STAGGER;
-        let (mut next_at, patience) = (Instant::now(), Instant::now() + options.timeout - stagger);
+        let mut next_at = Instant::now();
+        let gives_up_at = Instant::now() + options.timeout - stagger;
+        // A server's rank is its position in the order of preference.
         let mut queued = exchanges.into_iter().enumerate();
-        let (mut running, mut unanswered) = (JoinSet::new(), BTreeSet::new());
-        let (mut nxdomain, mut failure) = (None::<(usize, Vec<u8>)>, None);
+        let mut running = JoinSet::new();
+        let mut unanswered = BTreeSet::new();
+        let mut nxdomain: Option<Nxdomain> = None;
+        let mut failure = None;
         let response = loop {
-            let is_final = |(rank, _): &mut (usize, Vec<u8>)| {
-                unanswered.range(..*rank).next().is_none() || Instant::now() >= patience
-            };
-            if let Some((_, response)) = nxdomain.take_if(is_final) {
-                break Some(response);
+            if let Some(best) = &nxdomain {
+                let awaits_earlier_server = unanswered.range(..best.rank).next().is_some();
+                if !awaits_earlier_server || Instant::now() >= gives_up_at {
+                    break nxdomain.map(|best| best.response);
+                }
             }
             let may_start = nxdomain.is_none() && queued.len() > 0;
+            let is_next_due = unanswered.is_empty() || Instant::now() >= next_at;
             if may_start
-                && (unanswered.is_empty() || Instant::now() >= next_at)
+                && is_next_due
                 && let Some((rank, exchange)) = queued.next()
             {
                 match self.cached_nxdomain(exchange.server, &exchange.query) {
-                    Some(known) => nxdomain = Some((rank, known)),
+                    Some(response) => nxdomain = Some(Nxdomain { rank, response }),
                     None => {
                         unanswered.insert(rank);
                         running.spawn(boxed(async move { (rank, exchange.run().await, exchange) }));
@@ -150,9 +165,10 @@ impl Upstream {
                 next_at = Instant::now() + stagger;
                 continue;
             }
+            let wake_at = if may_start { next_at } else { gives_up_at };
             let finished = tokio::select! {
                 finished = running.join_next() => finished,
-                () = sleep_until(if may_start { next_at } else { patience }), if may_start || nxdomain.is_some() => continue,
+                () = sleep_until(wake_at), if may_start || nxdomain.is_some() => continue,
             };
             let Some(Ok((rank, response, exchange))) = finished else {
                 break failure;
@@ -161,9 +177,9 @@ impl Upstream {
             match response {
                 Some(response) if is_nxdomain(&response) => {
                     self.cache_nxdomain(exchange.server, &exchange.query, &response);
-                    nxdomain = nxdomain
-                        .filter(|(earlier, _)| *earlier < rank)
-                        .or(Some((rank, response)));
+                    if nxdomain.as_ref().is_none_or(|best| rank < best.rank) {
+                        nxdomain = Some(Nxdomain { rank, response });
+                    }
                 }
                 Some(response) if !is_server_failure(&response) => break Some(response),
                 response => failure = response.or(failure),
@@ -195,6 +211,7 @@ impl Upstream {
         let cache = self.negative_cache.lock().unwrap_or_else(PoisonError::into_inner);
         let (at, answer) = cache.get(&(server, query.get(HEADER..)?.to_vec()))?;
         let mut answer = answer.clone();
+        // The first two bytes are the query's ID.
         answer.get_mut(..2)?.copy_from_slice(query.get(..2)?);
         (at.elapsed() < NEGATIVE_AGE).then_some(answer)
     }
@@ -238,10 +255,13 @@ impl Exchange {
     async fn run(&self) -> Option<Vec<u8>> {
         let outcome = match self.transport {
             Transport::Udp => self.over_udp().await,
-            Transport::Tcp => timeout(self.options.timeout * self.options.attempts, self.over_tcp())
-                .await
-                .inspect_err(|_| self.failures.record_timeout(self.server))
-                .unwrap_or_else(|elapsed| Err(elapsed.into())),
+            Transport::Tcp => match timeout(self.options.timeout * self.options.attempts, self.over_tcp()).await {
+                Ok(outcome) => outcome,
+                Err(elapsed) => {
+                    self.failures.record_timeout(self.server);
+                    Err(elapsed.into())
+                }
+            },
         };
         match &outcome {
             Ok(_) => self.failures.clear(self.server),
@@ -358,7 +378,8 @@ pub(super) mod tests {
             file.path().to_owned(),
             servers.iter().map(|one| one.address()).collect(),
         );
-        let (query, failures) = (query("example.test.", RecordType::A), UpstreamFailures::default());
+        let query = query("example.test.", RecordType::A);
+        let failures = UpstreamFailures::default();
         Some(
             upstream
                 .forward(&query, Servers::Host, &failures, Transport::Udp)
@@ -370,7 +391,8 @@ pub(super) mod tests {
     async fn a_response_that_arrives_after_the_first_timeout_counts() {
         let slow = NameServer::start().await;
         let serve = async {
-            let (first, _repeated) = (slow.receive().await, slow.receive().await);
+            let first = slow.receive().await;
+            let _repeated = slow.receive().await;
             slow.respond(first, 0).await;
         };
         let servers = [&slow];
@@ -382,7 +404,8 @@ pub(super) mod tests {
 
     #[tokio::test]
     async fn a_slow_first_server_overrules_the_second_ones_nxdomain() {
-        let (slow, public) = (NameServer::start().await, NameServer::start().await);
+        let slow = NameServer::start().await;
+        let public = NameServer::start().await;
         let serve = async {
             let first = slow.receive().await;
             public.respond(public.receive().await, 3).await;

@@ -69,7 +69,8 @@ struct Zone {
     names: HashMap<String, Addresses>,
     /// The services that have each name or alias.
     services: HashMap<String, Vec<String>>,
-    /// The tasks' host names and Compose's names for their containers. They apply only if no service, alias or container has the name.
+    /// The tasks' host names and Compose's names for their containers. They apply only if no service, alias or
+    /// container has the name.
     hostnames: HashMap<String, Addresses>,
     reverse: HashMap<IpAddr, String>,
 }
@@ -187,9 +188,10 @@ impl Zones {
         let name = name.trim_end_matches('.').to_lowercase();
         on.iter().filter_map(|id| self.zone(id)).find_map(|zone| {
             let unqualified = || {
-                name.strip_suffix(zone.name.as_str())?
-                    .strip_suffix('.')
-                    .filter(|_| !zone.name.is_empty())
+                if zone.name.is_empty() {
+                    return None;
+                }
+                name.strip_suffix(zone.name.as_str())?.strip_suffix('.')
             };
             names(zone).get(&name).or_else(|| names(zone).get(unqualified()?))
         })
@@ -346,7 +348,8 @@ pub(super) mod tests {
         let task = |(number, address): (usize, &[u8; 4])| {
             let name = format!("{name}.{}.x", number + 1);
             let id = TaskId::from_random(u128::from(address[3]));
-            let (address, node) = (IpAddr::from(*address), NodeId::from_random(1));
+            let address = IpAddr::from(*address);
+            let node = NodeId::from_random(1);
             (
                 id,
                 NetworkTask {
@@ -471,7 +474,9 @@ pub(super) mod tests {
             })
             .collect();
         db.starting = std::mem::take(&mut db.tasks);
-        let (zones, on, address) = (zones_of(db.clone()), [network(1)], IpAddr::from([10, 0, 1, 7]));
+        let zones = zones_of(db.clone());
+        let on = [network(1)];
+        let address = IpAddr::from([10, 0, 1, 7]);
         assert_eq!(zones.find_host(&on, "db-1").unwrap().addresses, [address].into());
         for name in ["db.1.x", &short_container_id(TaskId::from_random(7))] {
             assert_eq!(zones.find(&on, name).unwrap().addresses, [address].into(), "{name}");
@@ -494,7 +499,9 @@ pub(super) mod tests {
 
     #[test]
     fn the_names_of_a_compose_service_resolve_to_its_containers() {
-        let (on, vip, address) = ([network(1)], IpAddr::from([10, 0, 1, 2]), IpAddr::from([10, 0, 1, 7]));
+        let on = [network(1)];
+        let vip = IpAddr::from([10, 0, 1, 2]);
+        let address = IpAddr::from([10, 0, 1, 7]);
         let mut db = NetworkService {
             resolves_to_tasks: true,
             ..service("db", Some([10, 0, 1, 2]), &[[10, 0, 1, 7]])
@@ -520,7 +527,8 @@ pub(super) mod tests {
     fn members_have_names_and_share_aliases() {
         let address = |last: u8| IpAddr::from([10, 93, 1, last]);
         let member = |names: [&str; 2], last| {
-            let (names, addresses) = (names.map(str::to_owned).into(), [address(last)].into());
+            let names = names.map(str::to_owned).into();
+            let addresses = [address(last)].into();
             vec![LocalNames {
                 network: network(1),
                 network_name: "Own".to_owned(),

@@ -3,14 +3,14 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::Command;
 
-use super::fabric::{Fabric, Host, is_dropped, serve, within};
+use super::fabric::{Fabric, TestHost, is_dropped, serve, within};
 use super::local::{greeting, local, on, own_address, port, request};
 use crate::{
     AddressPool, Attachment, AttachmentNetwork, BridgeSettings, Endpoint, LocalNetwork, NetworkConfig, NetworkError,
     Networks,
 };
 
-fn try_start(host: &Host, bridges: BridgeSettings) -> Result<Networks, NetworkError> {
+fn try_start(host: &TestHost, bridges: BridgeSettings) -> Result<Networks, NetworkError> {
     let reserved_subnets = vec!["10.61.0.0/24".parse().unwrap()];
     let config = NetworkConfig {
         bridges,

@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
-use super::fabric::{Fabric, Host, service, task_request, within};
+use super::fabric::{Fabric, TestHost, service, task_request, within};
 use super::local::{local, on, request};
 use crate::{CleanupReport, LocalNetwork, clean_up};
 
-fn kernel_state(host: &Host) -> [String; 5] {
+fn kernel_state(host: &TestHost) -> [String; 5] {
     let links = host
         .ip("-br link")
         .lines()
@@ -40,7 +40,8 @@ async fn cleaning_up_restores_the_host_and_spares_other_software() {
     host.run_nft("add table inet other");
     host.ip("link add br-lan type bridge");
     let before = kernel_state(host);
-    let (swarm, standalone) = (host.start_with_ingress().await, host.start_local(host.config()));
+    let swarm = host.start_with_ingress().await;
+    let standalone = host.start_local(host.config());
     let task = swarm.create_endpoint(task_request(101)).await.unwrap();
     swarm
         .set_services(vec![service(8080, &[101])], Vec::new())

@@ -10,7 +10,7 @@ use shoal_proto::model::{Id, NodeId, PathFaults, ProbedHost};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::fabric::{Fabric, Host, ingress, serve, service, task_address, task_request, within};
+use super::fabric::{Fabric, TestHost, ingress, serve, service, task_address, task_request, within};
 use super::mesh::{at, sample_backends};
 use crate::plan::TunnelDevice;
 use crate::probe::Prober;
@@ -22,11 +22,11 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const LEAK_COUNTER: &str = "table inet wire { chain out { type filter hook postrouting priority 0; \
                             oifname up0 udp dport { 4786, 4787, 4788, 4789 } counter; }; }";
 
-fn node(host: &Host) -> NodeId {
+fn node(host: &TestHost) -> NodeId {
     NodeId::from_random(u128::from(host.number))
 }
 
-fn has_leaked(host: &Host) -> bool {
+fn has_leaked(host: &TestHost) -> bool {
     !host.run_nft("list table inet wire").contains("packets 0 ")
 }
 

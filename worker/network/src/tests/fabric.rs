@@ -23,11 +23,11 @@ static NEXT: AtomicU32 = AtomicU32::new(0);
 /// Hosts joined by a switch: host n has 192.168.77.n.
 pub(super) struct Fabric {
     label: String,
-    pub(super) hosts: Vec<Host>,
+    pub(super) hosts: Vec<TestHost>,
 }
 
 /// A simulated host: a namespace attached to the switch.
-pub(super) struct Host {
+pub(super) struct TestHost {
     pub(super) number: u8,
     pub(super) namespace: PathBuf,
     pub(super) exec_root: PathBuf,
@@ -57,12 +57,12 @@ impl Fabric {
         ip(&format!("netns add {switch}"));
         ip(&format!("-n {switch} link add sw type bridge"));
         ip(&format!("-n {switch} link set sw up"));
-        let hosts = (1..=count).map(|number| Host::new(&label, number)).collect();
+        let hosts = (1..=count).map(|number| TestHost::new(&label, number)).collect();
         Self { label, hosts }
     }
 
     /// Sets the MTU of a host's switch port. Larger packets are dropped silently.
-    pub(super) fn set_port_mtu(&self, host: &Host, bytes: u32) {
+    pub(super) fn set_port_mtu(&self, host: &TestHost, bytes: u32) {
         ip(&format!("-n {}-sw link set p{} mtu {bytes}", self.label, host.number));
     }
 }
@@ -91,7 +91,7 @@ impl Drop for Fabric {
     }
 }
 
-impl Host {
+impl TestHost {
     fn new(label: &str, number: u8) -> Self {
         let name = format!("{label}-{number}");
         ip(&format!("netns add {name}"));

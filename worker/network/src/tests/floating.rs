@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use shoal_proto::model::{FloatingRole, HostBinding};
 
-use super::fabric::{Fabric, Host, connect, query_udp, within};
+use super::fabric::{Fabric, TestHost, connect, query_udp, within};
 use super::mesh::{Mesh, at};
 use crate::{FloatingAddresses, Mechanism, NetworkConfig, bound_addresses, clean_up, floating_addresses};
 
@@ -22,14 +22,14 @@ const HOLD: FloatingRole = FloatingRole::Hold { previous: None };
 const PATIENCE: Duration = Duration::from_secs(10);
 
 struct Node<'a> {
-    host: &'a Host,
+    host: &'a TestHost,
     floating: FloatingAddresses,
     hearing: Sender<IpAddr>,
     heard: Receiver<IpAddr>,
 }
 
 impl<'a> Node<'a> {
-    fn new(host: &'a Host) -> Self {
+    fn new(host: &'a TestHost) -> Self {
         let (hearing, heard) = channel();
         Self {
             host,
@@ -57,7 +57,7 @@ impl<'a> Node<'a> {
     }
 
     /// Waits until the client sends both addresses' packets to this node.
-    fn await_client(&self, client: &Host) {
+    fn await_client(&self, client: &TestHost) {
         let link = self.host.ip("-br link show up0");
         let mac = link.split_whitespace().nth(2).unwrap();
         until(|| {
@@ -77,7 +77,7 @@ fn until(condition: impl Fn() -> bool) {
     }
 }
 
-fn open_connections(client: &Host) -> [TcpStream; 2] {
+fn open_connections(client: &TestHost) -> [TcpStream; 2] {
     within(&client.namespace, || {
         ADDRESSES.map(|address| {
             assert!(query_udp(at(address)).unwrap().starts_with("task"));

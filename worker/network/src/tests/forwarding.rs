@@ -13,7 +13,9 @@ use nix::sys::socket::{
 };
 use nix::sys::time::TimeVal;
 
-use super::fabric::{Fabric, Host, connect, ingress, is_dropped, serve, service, task_address, task_request, within};
+use super::fabric::{
+    Fabric, TestHost, connect, ingress, is_dropped, serve, service, task_address, task_request, within,
+};
 use super::mesh::{Mesh, at, one_socket_via_all_hosts, sample_backends};
 use crate::{Mechanism, NetworkConfig};
 
@@ -37,7 +39,7 @@ async fn mesh(mesh_forwarding: Mechanism) -> Mesh {
     .await
 }
 
-fn filter(host: &Host, rules: &str) {
+fn filter(host: &TestHost, rules: &str) {
     run(&host.namespace, "nft", &[rules]);
 }
 
@@ -248,7 +250,8 @@ async fn long_streams_and_large_datagrams_arrive_intact() {
         within(&mesh.client().namespace, || {
             let (stream, _) = connect(at(host.address())).unwrap();
             let sent: Vec<u8> = (0..4_000_000u32).map(|number| (number / 7) as u8).collect();
-            let (mut reader, mut writer) = (stream.try_clone().unwrap(), stream);
+            let mut reader = stream.try_clone().unwrap();
+            let mut writer = stream;
             let received = std::thread::scope(|scope| {
                 scope.spawn(|| writer.write_all(&sent).unwrap());
                 let mut received = vec![0; sent.len()];
@@ -407,7 +410,8 @@ fn reset(from: u16, to: SocketAddr) {
     );
     let socket = socket(kind.0, kind.1, kind.2, kind.3).unwrap();
     let ports = [from.to_be_bytes(), to.port().to_be_bytes()].concat();
-    let (words, rst) = (5 << 4, 4);
+    let words = 5 << 4;
+    let rst = 4;
     let header = [&ports[..], &[0; 8], &[words, rst], &[0; 6]].concat();
     sendto(
         socket.as_raw_fd(),
@@ -469,7 +473,7 @@ async fn ipsec_policies_are_not_bypassed() {
 }
 
 /// Returns whether a client can reach port 8080 of a host.
-fn is_open(client: &Host, host: &Host) -> bool {
+fn is_open(client: &TestHost, host: &TestHost) -> bool {
     within(&client.namespace, || {
         TcpStream::connect_timeout(&at(host.address()), Duration::from_millis(400))
     })
@@ -479,7 +483,8 @@ fn is_open(client: &Host, host: &Host) -> bool {
 /// One host denies the port with input rules, which DNATed packets never pass through. The other hosts allow it.
 async fn check_host_deny_rules(mesh_forwarding: Mechanism) {
     let mesh = mesh(mesh_forwarding).await;
-    let (host, client) = (&mesh.fabric.hosts[0], mesh.client());
+    let host = &mesh.fabric.hosts[0];
+    let client = mesh.client();
     // Allow VXLAN traffic between the hosts.
     let drops = "table inet g { chain in { type filter hook input priority 5; policy drop; udp dport 4789 accept; ct state established accept; }; }";
     filter(

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use super::fabric::{Fabric, Host, is_dropped, within};
+use super::fabric::{Fabric, TestHost, is_dropped, within};
 use super::local::{local, on, request};
 use crate::{BridgeSettings, LocalNetwork, NetworkConfig, Networks};
 
@@ -32,7 +32,7 @@ fn two_networks() -> Fabric {
     fabric
 }
 
-fn add_veth(host: &Host, name: &str, other: &Host, other_name: &str) {
+fn add_veth(host: &TestHost, name: &str, other: &TestHost, other_name: &str) {
     host.ip(&format!(
         "link add {name} up type veth peer name {other_name} netns {}",
         other.namespace.display()
@@ -40,7 +40,7 @@ fn add_veth(host: &Host, name: &str, other: &Host, other_name: &str) {
     other.ip(&format!("link set {other_name} up"));
 }
 
-fn start(host: &Host, bridges: BridgeSettings) -> Networks {
+fn start(host: &TestHost, bridges: BridgeSettings) -> Networks {
     let config = NetworkConfig {
         bridges,
         verify_period: None,
@@ -58,13 +58,13 @@ fn assert_reaches(from: &Path, to: &str) {
 }
 
 #[track_caller]
-fn assert_dropped(from: &Host, targets: &[&str]) {
+fn assert_dropped(from: &TestHost, targets: &[&str]) {
     for to in targets {
         assert!(is_dropped(&from.namespace, to.parse().unwrap()), "{to} was reached");
     }
 }
 
-fn forwarding(host: &Host) -> [bool; 2] {
+fn forwarding(host: &TestHost) -> [bool; 2] {
     let read = |setting| std::fs::read_to_string(format!("/proc/sys/net/{setting}")).unwrap() == "1\n";
     within(&host.namespace, || {
         ["ipv4/ip_forward", "ipv6/conf/all/forwarding"].map(read)
@@ -74,7 +74,8 @@ fn forwarding(host: &Host) -> [bool; 2] {
 #[tokio::test]
 async fn a_host_routes_between_its_networks_only_if_the_filter_is_turned_off() {
     let fabric = two_networks();
-    let (router, near) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let router = &fabric.hosts[0];
+    let near = &fabric.hosts[1];
     let networks = start(
         router,
         BridgeSettings {
@@ -116,7 +117,8 @@ async fn a_host_routes_between_its_networks_only_if_the_filter_is_turned_off() {
 #[tokio::test]
 async fn an_ip_version_that_the_host_already_forwarded_is_left_alone() {
     let fabric = two_networks();
-    let (router, near) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let router = &fabric.hosts[0];
+    let near = &fabric.hosts[1];
     router.set("ipv4/ip_forward", "1");
     let _networks = start(router, BridgeSettings::default());
     assert_reaches(&near.namespace, FAR_IPV4);

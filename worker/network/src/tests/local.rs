@@ -6,7 +6,7 @@ use std::path::Path;
 
 use shoal_proto::model::{Cidr, Id, NetworkId, PortProtocol};
 
-use super::fabric::{Fabric, Host, connect, serve, within};
+use super::fabric::{Fabric, TestHost, connect, serve, within};
 use crate::{
     Attachment, AttachmentNetwork, Endpoint, EndpointRequest, HostPort, LocalMedium, LocalNetwork, NetworkError,
     Networks,
@@ -14,7 +14,7 @@ use crate::{
 
 const SHORT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
-fn start(host: &Host) -> Networks {
+fn start(host: &TestHost) -> Networks {
     host.start_local(host.config())
 }
 
@@ -76,7 +76,8 @@ pub(super) fn greeting(from: &Path, to: impl Into<SocketAddr>) -> Result<String,
 #[tokio::test]
 async fn bridges_are_isolated_except_for_published_ports() {
     let fabric = Fabric::new(2);
-    let (host, other) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let other = &fabric.hosts[1];
     let networks = start(host);
     for number in [1, 2] {
         networks.ensure_local(local(number)).await.unwrap();
@@ -143,7 +144,8 @@ async fn bridges_are_isolated_except_for_published_ports() {
 #[tokio::test]
 async fn default_drop_firewall_does_not_block_local_networks() {
     let fabric = Fabric::new(2);
-    let (host, other) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let other = &fabric.hosts[1];
     let rules = "table ip filter { chain FORWARD { type filter hook forward priority 0; policy drop; }; }";
     within(&host.namespace, || {
         assert!(std::process::Command::new("nft").arg(rules).status().unwrap().success())
@@ -188,7 +190,8 @@ async fn default_drop_firewall_does_not_block_local_networks() {
 #[tokio::test]
 async fn a_port_on_loopback_is_reachable_only_from_the_host() {
     let fabric = Fabric::new(2);
-    let (host, other) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let other = &fabric.hosts[1];
     let networks = start(host);
     networks.ensure_local(local(1)).await.unwrap();
     let ports = vec![

@@ -17,7 +17,7 @@ use nix::sys::socket::{
 use nix::sys::time::TimeVal;
 
 use super::fabric::{
-    BYE, Fabric, Host, connect, ingress, query_udp, serve, service, task_address, task_request, within,
+    BYE, Fabric, TestHost, connect, ingress, query_udp, serve, service, task_address, task_request, within,
 };
 use crate::{Mechanism, NetworkConfig, Networks, Peer};
 
@@ -61,16 +61,16 @@ impl Mesh {
         }
     }
 
-    pub(super) fn client(&self) -> &Host {
+    pub(super) fn client(&self) -> &TestHost {
         &self.fabric.hosts[3]
     }
 }
 
-fn tasks_of(host: &Host) -> [u8; 2] {
+fn tasks_of(host: &TestHost) -> [u8; 2] {
     [99 + 2 * host.number, 100 + 2 * host.number]
 }
 
-fn peers_of(fabric: &Fabric, host: &Host) -> Vec<Peer> {
+fn peers_of(fabric: &Fabric, host: &TestHost) -> Vec<Peer> {
     let others = fabric.hosts[..3].iter().filter(|other| other.number != host.number);
     others
         .map(|other| other.peer(&tasks_of(other).map(task_address)))
@@ -89,7 +89,8 @@ pub(super) fn sample_backends(
     times: usize,
 ) -> (BTreeMap<String, usize>, Vec<String>) {
     within(namespace, || {
-        let (mut tasks, mut clients) = (BTreeMap::new(), Vec::new());
+        let mut tasks = BTreeMap::new();
+        let mut clients = Vec::new();
         for _ in 0..times {
             for greeting in [SockType::Stream, SockType::Datagram].map(|kind| greeting_from_new_port(kind, address)) {
                 let (task, client) = greeting.split_once(' ').unwrap();
@@ -238,7 +239,8 @@ fn syn_retransmissions() -> u64 {
         .lines()
         .filter(|line| line.starts_with("TcpExt:"))
         .map(str::split_whitespace);
-    let (names, values) = (lines.next().unwrap(), lines.next().unwrap());
+    let names = lines.next().unwrap();
+    let values = lines.next().unwrap();
     names
         .zip(values)
         .find(|(name, _)| *name == "TCPSynRetrans")
@@ -529,7 +531,7 @@ async fn a_task_moves_between_hosts_with_its_address() {
     from.1.remove_endpoint("task101").await.unwrap();
     let endpoint = to.1.create_endpoint(task_request(101)).await.unwrap();
     serve(&endpoint, "moved");
-    let moved = |host: &Host| match host.number {
+    let moved = |host: &TestHost| match host.number {
         1 => host.peer(&[task_address(102)]),
         2 => host.peer(&[task_address(101), task_address(103), task_address(104)]),
         _ => host.peer(&tasks_of(host).map(task_address)),

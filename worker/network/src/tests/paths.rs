@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use shoal_proto::model::{Id, NodeId, PathFaults, ProbedHost};
 use tokio::sync::mpsc;
 
-use super::fabric::{Fabric, Host, ingress, query_udp, within};
+use super::fabric::{Fabric, TestHost, ingress, query_udp, within};
 use super::mesh::{Mesh, at};
 use crate::probe::Prober;
 use crate::{Mechanism, NetworkConfig, NetworkPlanInput, Networks};
@@ -84,7 +84,7 @@ struct ProbingHost {
 }
 
 impl ProbingHost {
-    async fn start(host: &Host, other: &Host) -> Self {
+    async fn start(host: &TestHost, other: &TestHost) -> Self {
         let networks = host.start();
         let (inputs, faults) = mpsc::channel(8);
         let prober = Prober::spawn(networks.clone(), inputs);
@@ -103,13 +103,13 @@ impl ProbingHost {
         probing
     }
 
-    async fn join(&self, other: &Host, spec: NetworkPlanInput) {
+    async fn join(&self, other: &TestHost, spec: NetworkPlanInput) {
         self.networks.ensure_network(spec).await.unwrap();
         self.networks.set_peers(ingress(), vec![other.peer(&[])]).await.unwrap();
     }
 
     /// Waits until exactly these hosts are reported as unreachable.
-    async fn until_unreachable(&mut self, hosts: &[&Host]) {
+    async fn until_unreachable(&mut self, hosts: &[&TestHost]) {
         let unreachable: BTreeSet<NodeId> = hosts.iter().map(|host| node(host)).collect();
         self.until_reported(PathFaults {
             unreachable,
@@ -126,7 +126,7 @@ impl ProbingHost {
     }
 }
 
-fn node(host: &Host) -> NodeId {
+fn node(host: &TestHost) -> NodeId {
     NodeId::from_random(u128::from(host.number))
 }
 

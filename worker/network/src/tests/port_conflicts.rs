@@ -11,7 +11,8 @@ use crate::NetworkConfig;
 #[tokio::test]
 async fn a_host_process_keeps_a_published_port() {
     let fabric = Fabric::new(2);
-    let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let client = &fabric.hosts[1];
     let grace = Duration::from_millis(300);
     let config = NetworkConfig {
         verify_period: None,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use shoal_proto::model::PortProtocol::{Tcp, Udp};
 
-use super::fabric::{Host, connect, service, within};
+use super::fabric::{TestHost, connect, service, within};
 use super::mesh::{Mesh, at};
 use crate::port_traffic::PortCounters;
 use crate::{Mechanism, NetworkConfig, Networks};
@@ -24,7 +24,7 @@ fn counting(mesh_forwarding: Mechanism, config: NetworkConfig) -> NetworkConfig 
 
 /// Sends two datagrams of 3 bytes in a new flow, each of which gets a reply of 500 bytes. Returns that traffic, and the
 /// socket, so that no later flow gets its port.
-fn exchange_datagrams(client: &Host, to: SocketAddr) -> (PortCounters, UdpSocket) {
+fn exchange_datagrams(client: &TestHost, to: SocketAddr) -> (PortCounters, UdpSocket) {
     let (any, headers): (IpAddr, u64) = if to.is_ipv4() {
         ([0; 4].into(), 28)
     } else {
@@ -52,7 +52,9 @@ async fn udp_counters(daemon: &Networks) -> PortCounters {
 
 async fn counts_once_on_the_host_that_the_client_connected_to(mechanism: Mechanism) {
     let mesh = Mesh::with(|config| counting(mechanism, config)).await;
-    let (mut expected, mut connections, mut sockets) = ([PortCounters::default(); 3], [0; 3], Vec::new());
+    let mut expected = [PortCounters::default(); 3];
+    let mut connections = [0; 3];
+    let mut sockets = Vec::new();
     // Each of the two hosts forwards to its own task and to the other's. The second one has `br_netfilter` on.
     for (task, index) in [(101, 0), (101, 1), (103, 0), (103, 1)] {
         mesh.publish(&[task]).await;
@@ -143,7 +145,8 @@ async fn counters_survive_an_upgrade_and_other_ports_and_are_removed_when_counti
 #[tokio::test]
 async fn a_deleted_table_of_counters_is_recreated_and_teardown_removes_it() {
     let mesh = Mesh::with(|config| counting(Mechanism::Nftables, config)).await;
-    let (host, daemon) = (&mesh.fabric.hosts[0], &mesh.daemons[0]);
+    let host = &mesh.fabric.hosts[0];
+    let daemon = &mesh.daemons[0];
     let table = format!("{}-counters", crate::Tag::of_path(&host.exec_root).table());
     host.run_nft(&format!("delete table inet {table}"));
     assert_eq!(daemon.verify().await.unwrap(), Vec::<String>::new());

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use shoal_proto::model::PortProtocol;
 
-use super::fabric::{Fabric, Host, query_udp, serve, service, task_request, within};
+use super::fabric::{Fabric, TestHost, query_udp, serve, service, task_request, within};
 use super::local::request;
 use crate::{Attachment, AttachmentNetwork, HostPort, Mechanism, NetworkConfig, PublishedPort, PublishedService};
 
@@ -27,7 +27,8 @@ fn range(tasks: &[u8]) -> Vec<PublishedService> {
 #[tokio::test]
 async fn ten_thousand_ports_are_forwarded_and_yield_to_host_servers() {
     let fabric = Fabric::new(2);
-    let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let client = &fabric.hosts[1];
     let networks = host.start_with_ingress().await;
     for number in [101, 102] {
         serve(
@@ -75,7 +76,7 @@ async fn a_deny_rule_applies_to_a_whole_range() {
     let networks = host.start_with_ingress().await;
     serve(&networks.create_endpoint(task_request(101)).await.unwrap(), "task101");
     networks.set_services(range(&[101]), Vec::new()).await.unwrap();
-    let query = |client: &Host| within(&client.namespace, || query_udp((host.address(), 20_000).into()));
+    let query = |client: &TestHost| within(&client.namespace, || query_udp((host.address(), 20_000).into()));
     assert!(query(allowed).unwrap().starts_with("task101 "));
     assert_eq!(query(denied).unwrap_err().kind(), ErrorKind::WouldBlock);
     assert!(host.nft().matches("dport").count() < 100);
@@ -109,7 +110,8 @@ fn await_reply(socket: &UdpSocket) {
 #[tokio::test]
 async fn early_udp_senders_reach_services_and_containers() {
     let fabric = Fabric::new(2);
-    let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let client = &fabric.hosts[1];
     let networks = host.start_swarm(NetworkConfig {
         mesh_forwarding: Mechanism::Nftables,
         ..host.config()

@@ -3,28 +3,28 @@
 use std::io::{Read, Write};
 use std::net::SocketAddr;
 
-use super::fabric::{Fabric, Host, connect, serve, within};
+use super::fabric::{Fabric, TestHost, connect, serve, within};
 use super::local::{self, greeting, on, port};
 use super::vip::{overlay, overlay_spec, request, task, vip};
 use crate::{NetworkActor, NetworkError, NetworkScope, Networks, Peer};
 
-fn start(host: &Host) -> NetworkActor {
+fn start(host: &TestHost) -> NetworkActor {
     host.start_actor(host.config(), async |actor| actor)
 }
 
-async fn join(host: &Host, actor: &NetworkActor) -> Networks {
+async fn join(host: &TestHost, actor: &NetworkActor) -> Networks {
     actor
         .open_swarm(host.swarm_config(&host.config()), Vec::new())
         .await
         .unwrap()
 }
 
-fn has_objects(host: &Host, scope: NetworkScope) -> bool {
+fn has_objects(host: &TestHost, scope: NetworkScope) -> bool {
     (host.ip("-o link") + &host.nft()).contains(&host.config().tag(scope).to_string())
 }
 
 /// Creates the overlay network again, and checks that the interface that container `a` kept does not count as part of it.
-async fn assert_overlay_is_unused(host: &Host, other: &Host, swarm: &Networks) {
+async fn assert_overlay_is_unused(host: &TestHost, other: &TestHost, swarm: &Networks) {
     swarm.ensure_network(overlay_spec(overlay(), 1)).await.unwrap();
     let peer = Peer {
         host: other.address().into(),
@@ -51,7 +51,8 @@ async fn assert_overlay_is_unused(host: &Host, other: &Host, swarm: &Networks) {
 #[tokio::test]
 async fn a_restart_adopts_both_scopes_and_leaving_removes_only_the_swarm_scope() {
     let fabric = Fabric::new(2);
-    let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let client = &fabric.hosts[1];
     let actor = start(host);
     let swarm = join(host, &actor).await;
     swarm.ensure_network(overlay_spec(overlay(), 1)).await.unwrap();

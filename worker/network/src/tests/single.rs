@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use shoal_proto::model::{AddressFamilies, Cidr, PortProtocol};
 
 use super::fabric::{
-    Fabric, Host, connect, ingress, ip, query_udp, serve, service, task_address, task_request, within,
+    Fabric, TestHost, connect, ingress, ip, query_udp, serve, service, task_address, task_request, within,
 };
 use crate::ebpf::remove_programs;
 use crate::netlink::{Channel, chains};
@@ -52,7 +52,8 @@ async fn egress_is_masqueraded_to_the_host_address() {
 #[tokio::test]
 async fn a_host_port_answers_on_every_address_of_the_host() {
     let fabric = Fabric::new(2);
-    let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let client = &fabric.hosts[1];
     let networks = host.start();
     let udp = HostPort {
         protocol: PortProtocol::Udp,
@@ -98,7 +99,8 @@ async fn a_host_port_answers_on_every_address_of_the_host() {
 #[tokio::test]
 async fn a_host_port_on_one_address_answers_only_there() {
     let fabric = Fabric::new(2);
-    let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let client = &fabric.hosts[1];
     let networks = host.start();
     let local = HostPort {
         host_ip: Some(Ipv4Addr::LOCALHOST.into()),
@@ -257,7 +259,8 @@ async fn invalid_requests_are_rejected_and_leave_nothing() {
 #[tokio::test]
 async fn a_restart_keeps_connections_and_removes_unadopted_endpoints() {
     let fabric = Fabric::new(2);
-    let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let client = &fabric.hosts[1];
     let networks = host.start_with_ingress().await;
     for number in [101, 102] {
         let mut request = task_request(number);
@@ -394,7 +397,8 @@ async fn teardown_leaves_nothing() {
 #[tokio::test]
 async fn a_flushed_ruleset_is_rebuilt_on_the_next_update() {
     let fabric = Fabric::new(2);
-    let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let client = &fabric.hosts[1];
     let networks = host.start_with_ingress().await;
     let endpoint = networks.create_endpoint(task_request(101)).await.unwrap();
     serve(&endpoint, "task101");
@@ -419,7 +423,8 @@ async fn a_flushed_ruleset_is_rebuilt_on_the_next_update() {
 #[tokio::test]
 async fn a_flushed_ruleset_is_repaired_periodically() {
     let fabric = Fabric::new(2);
-    let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let client = &fabric.hosts[1];
     let mut config = host.config();
     config.verify_period = Some(Duration::from_millis(20));
     let networks = host.start_swarm(config);
@@ -442,7 +447,8 @@ async fn a_flushed_ruleset_is_repaired_periodically() {
 #[tokio::test]
 async fn two_daemons_in_one_namespace_serve_each_others_tasks() {
     let fabric = Fabric::new(2);
-    let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let client = &fabric.hosts[1];
     let mut daemons = Vec::new();
     for number in [11, 12] {
         let mut config = host.config();
@@ -506,7 +512,7 @@ async fn the_bridge_subnet_avoids_routes_and_is_kept() {
 }
 
 /// Returns a host's interfaces, routes, rules and tables, without the parts that change on their own.
-fn snapshot(host: &Host) -> [String; 5] {
+fn snapshot(host: &TestHost) -> [String; 5] {
     let links: Vec<String> = host
         .ip("-o link")
         .lines()

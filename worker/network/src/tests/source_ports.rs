@@ -8,7 +8,7 @@ use std::time::Duration;
 use nix::sys::socket::{setsockopt, sockopt};
 use nix::sys::time::TimeVal;
 
-use super::fabric::{Host, within};
+use super::fabric::{TestHost, within};
 use super::mesh::{Mesh, at, connect_socket, shareable};
 use crate::{Mechanism, NetworkConfig};
 
@@ -38,9 +38,10 @@ async fn check_shared_source_port<const N: usize>(mesh_forwarding: Mechanism, or
     for client in &hosts[..2] {
         for order in orders {
             let entries = order.map(|index| &hosts[index]);
-            let (ipv4, ipv6) = (client.address(), client.address6());
+            let ipv4 = client.address();
+            let ipv6 = client.address6();
             within(&client.namespace, || {
-                check_tcp(ipv4, entries.map(Host::address));
+                check_tcp(ipv4, entries.map(TestHost::address));
                 check_udp(ipv4.into(), entries.map(|host| host.address().into()));
                 check_udp(ipv6.into(), entries.map(|host| host.address6().into()));
             });

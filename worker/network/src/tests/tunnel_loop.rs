@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use super::fabric::{Fabric, Host, ingress, query_udp, serve, task_address, task_request, within};
+use super::fabric::{Fabric, TestHost, ingress, query_udp, serve, task_address, task_request, within};
 use super::mesh::{Mesh, at};
 use super::vip::{overlay, overlay_spec};
 use crate::{Mechanism, NetworkConfig, NetworkPlanInput, Peer, SwarmConfig};
@@ -22,7 +22,7 @@ const VXLAN: &str = "sx";
 const UPLINK: &str = "up0";
 
 impl Links {
-    fn of(host: &Host) -> Self {
+    fn of(host: &TestHost) -> Self {
         Self(File::open(&host.namespace).unwrap())
     }
 
@@ -57,7 +57,7 @@ impl Drop for Links {
     }
 }
 
-fn assert_no_hairpin(host: &Host, tunnels: usize) {
+fn assert_no_hairpin(host: &TestHost, tunnels: usize) {
     let links = host.ip("-d -o link show type vxlan");
     assert_eq!(links.matches("hairpin off").count(), tunnels, "{links}");
 }

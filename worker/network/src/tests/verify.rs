@@ -20,7 +20,8 @@ pub(super) fn nft(namespace: &Path, arguments: &[&str]) -> String {
 #[tokio::test]
 async fn published_ports_and_peer_entries() {
     let fabric = Fabric::new(2);
-    let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let client = &fabric.hosts[1];
     let config = NetworkConfig {
         verify_period: None,
         ..host.config()
@@ -83,7 +84,8 @@ async fn published_ports_and_peer_entries() {
 #[tokio::test]
 async fn links_addresses_neighbours_routes_and_settings() {
     let fabric = Fabric::new(2);
-    let (host, other) = (&fabric.hosts[0], &fabric.hosts[1]);
+    let host = &fabric.hosts[0];
+    let other = &fabric.hosts[1];
     let config = NetworkConfig {
         verify_period: None,
         ..host.config()
@@ -103,7 +105,8 @@ async fn links_addresses_neighbours_routes_and_settings() {
     assert_eq!(networks.verify().await.unwrap(), Vec::<String>::new());
     let links = host.ip("-br link");
     let mut ingress_links = links.split_whitespace().filter(|word| word.ends_with("-1000"));
-    let (one, two) = (ingress_links.next().unwrap(), ingress_links.next().unwrap());
+    let one = ingress_links.next().unwrap();
+    let two = ingress_links.next().unwrap();
     let (tunnel, bridge) = if one.starts_with("sx") { (one, two) } else { (two, one) };
     let cases = [
         (

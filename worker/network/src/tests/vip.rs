@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use shoal_proto::model::{Cidr, Id, NetworkId};
 
-use super::fabric::{Fabric, Host, connect, query_udp, serve, within};
+use super::fabric::{Fabric, TestHost, connect, query_udp, serve, within};
 use crate::{
     Attachment, AttachmentNetwork, EndpointRequest, Mechanism, NetworkConfig, NetworkKind, NetworkPlanInput, Networks,
     VirtualService,
@@ -76,7 +76,7 @@ pub(super) fn request(container: &str, network: NetworkId, address: IpAddr) -> E
     }
 }
 
-pub(super) fn start(host: &Host, vip_translation: Mechanism) -> Networks {
+pub(super) fn start(host: &TestHost, vip_translation: Mechanism) -> Networks {
     let config = NetworkConfig {
         vip_translation,
         verify_period: None,
@@ -111,7 +111,7 @@ impl VipFixture {
         fixture
     }
 
-    pub(super) fn host(&self) -> &Host {
+    pub(super) fn host(&self) -> &TestHost {
         &self.fabric.hosts[0]
     }
 
@@ -346,7 +346,8 @@ async fn a_connected_udp_socket_finds_a_later_backend(translation: Mechanism) {
         if task == 13 {
             fixture.networks.remove_endpoint("t12").await.unwrap();
         }
-        let (begin, name) = (Instant::now(), format!("t{task} "));
+        let begin = Instant::now();
+        let name = format!("t{task} ");
         while !answer().is_some_and(|text| text.starts_with(&name)) {
             assert!(begin.elapsed() < Duration::from_secs(5), "{name}");
         }

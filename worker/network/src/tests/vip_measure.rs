@@ -13,7 +13,7 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::socket::{setsockopt, sockopt};
 use shoal_proto::model::{Cidr, Id, NetworkId};
 
-use super::fabric::{Fabric, Host, within};
+use super::fabric::{Fabric, TestHost, within};
 use crate::{
     Attachment, AttachmentNetwork, EndpointRequest, Mechanism, NetworkConfig, NetworkKind, NetworkPlanInput, Networks,
     VirtualService,
@@ -40,7 +40,7 @@ fn vip(number: u16) -> IpAddr {
     address(128, number)
 }
 
-async fn start(host: &Host, vip_translation: Mechanism) -> Networks {
+async fn start(host: &TestHost, vip_translation: Mechanism) -> Networks {
     let config = NetworkConfig {
         vip_translation,
         ..host.config()
@@ -98,7 +98,8 @@ async fn a_change_in_every_namespace() {
             endpoint(&networks, number).await;
         }
         let before = memory_kib();
-        let (begin, busy) = (Instant::now(), cpu_time());
+        let begin = Instant::now();
+        let busy = cpu_time();
         for number in 1..=NAMESPACES {
             networks.open_resolver(&format!("c{number}")).await.unwrap();
         }
@@ -107,7 +108,8 @@ async fn a_change_in_every_namespace() {
             (cpu_time() - busy) / u32::from(NAMESPACES),
         );
         let mut desired = services();
-        let (begin, busy) = (Instant::now(), cpu_time());
+        let begin = Instant::now();
+        let busy = cpu_time();
         networks.set_services(Vec::new(), desired.clone()).await.unwrap();
         let filling = (begin.elapsed(), cpu_time() - busy);
         // tidy: allow sleep-in-test: the kernel frees memory asynchronously and sends no notification.
@@ -156,13 +158,15 @@ async fn speed_via_vip_and_direct() {
     for mechanism in BOTH {
         let fabric = Fabric::new(1);
         let networks = start(&fabric.hosts[0], mechanism).await;
-        let (client, task) = (endpoint(&networks, 1).await, endpoint(&networks, 2).await);
+        let client = endpoint(&networks, 1).await;
+        let task = endpoint(&networks, 2).await;
         networks.open_resolver("c1").await.unwrap();
         let mut desired = services();
         desired[0].tasks = vec![address(0, 2)];
         networks.set_services(Vec::new(), desired).await.unwrap();
         serve(&task);
-        let (direct, by_vip) = (address(0, 2), vip(1));
+        let direct = address(0, 2);
+        let by_vip = vip(1);
         println!("{mechanism:?}: via virtual IP against direct, medians of {ROUNDS}");
         compare(
             "connections per second",
@@ -205,12 +209,14 @@ async fn cost_for_host_sockets() {
 }
 
 fn compare(what: &str, mut direct: impl FnMut() -> f64, mut by_vip: impl FnMut() -> f64) {
-    let (mut one, mut other) = (Vec::new(), Vec::new());
+    let mut one = Vec::new();
+    let mut other = Vec::new();
     for _ in 0..ROUNDS {
         one.push(direct());
         other.push(by_vip());
     }
-    let (one, other) = (median(one), median(other));
+    let one = median(one);
+    let other = median(other);
     println!("  {what}: {other:.0} against {one:.0}, {:.3}", other / one);
 }
 
@@ -280,7 +286,8 @@ fn throughput(client: &Path, to: IpAddr) -> f64 {
     within(client, || {
         let mut stream = TcpStream::connect((to, 81)).unwrap();
         let buffer = vec![0; 256 << 10];
-        let (begin, mut sent) = (Instant::now(), 0);
+        let begin = Instant::now();
+        let mut sent = 0;
         while begin.elapsed() < Duration::from_millis(700) {
             stream.write_all(&buffer).unwrap();
             sent += buffer.len();

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 
-use super::fabric::{Host, connect, within};
+use super::fabric::{TestHost, connect, within};
 use super::vip::{VIP, VipFixture, at, exchange, overlay, overlay_spec, start, vip};
 use crate::{Mechanism, Networks};
 
@@ -20,7 +20,8 @@ async fn a_restart_misses_no_connection(translation: Mechanism) {
 /// Starts a second daemon with the given backend, as if the first had been killed, while a client connects
 /// continuously. Afterwards the VIP points to t13.
 async fn restart_under_load(fixture: &VipFixture, next: Mechanism) {
-    let (host, client) = (fixture.host(), &fixture.client);
+    let host = fixture.host();
+    let client = &fixture.client;
     let stop = AtomicBool::new(false);
     let (connected, seen) = sync_channel(1);
     std::thread::scope(|scope| {
@@ -46,7 +47,7 @@ async fn restart_under_load(fixture: &VipFixture, next: Mechanism) {
 }
 
 /// Starts the new daemon. The previous one receives no more commands, so it behaves as if it had been killed.
-async fn restart(host: &Host, translation: Mechanism, connected: &Receiver<()>) -> Networks {
+async fn restart(host: &TestHost, translation: Mechanism, connected: &Receiver<()>) -> Networks {
     let await_connections = || (0..20).for_each(|_| connected.recv().unwrap());
     await_connections();
     let networks = start(host, translation);

@@ -29,6 +29,7 @@ pub(super) struct Coalescer {
     /// The packet's length in bytes, or zero if there is none.
     length: usize,
     flow: Option<Flow>,
+    /// The end of the buffered payload, while the next packet's headers overwrite it.
     saved: [u8; HEADERS_MAX],
 }
 
@@ -109,7 +110,11 @@ impl Coalescer {
     fn begin(&mut self, length: usize, out: &mut impl FnMut(&[u8])) {
         self.length = length;
         let packet = &self.frame[HEADER..HEADER + length];
-        let layout = Layout::from_vxlan(packet, self.vxlan_port).filter(|_| self.merges);
+        let layout = if self.merges {
+            Layout::from_vxlan(packet, self.vxlan_port)
+        } else {
+            None
+        };
         let layout = layout.filter(|layout| layout.payload <= HEADERS_MAX && may_grow(packet, layout));
         self.flow = layout.map(|layout| {
             let size = length - layout.payload;
@@ -143,10 +148,10 @@ impl Coalescer {
         if !follows || !has_valid_checksum(packet, &layout) {
             return false;
         }
-        let push = packet[layout.transport + 13] & TCP_PUSH;
+        let push = packet[layout.transport + TCP_FLAGS_AT] & TCP_PUSH;
         flow.next = (size == flow.size && push == 0).then_some(next.wrapping_add(size as u32));
         flow.segments += 1;
-        self.frame[HEADER + layout.transport + 13] |= push;
+        self.frame[HEADER + layout.transport + TCP_FLAGS_AT] |= push;
         true
     }
 
@@ -182,7 +187,7 @@ impl Coalescer {
 fn may_grow(packet: &[u8], layout: &Layout) -> bool {
     layout.is_tcp
         && packet.len() > layout.payload
-        && packet[layout.transport + 13] == TCP_ACK
+        && packet[layout.transport + TCP_FLAGS_AT] == TCP_ACK
         && has_valid_checksum(packet, layout)
 }
 
@@ -200,7 +205,7 @@ fn sequence(packet: &[u8], layout: &Layout) -> u32 {
 
 /// Returns whether the headers differ only in the fields that vary between segments: lengths, the IPv4 ID and checksum,
 /// the sequence number, the TCP checksum and the PSH flag.
-fn same_connection(one: &[u8], other: &[u8], layout: &Layout) -> bool {
+fn same_connection(first: &[u8], next: &[u8], layout: &Layout) -> bool {
     let Layout {
         outer_transport,
         network,
@@ -208,22 +213,25 @@ fn same_connection(one: &[u8], other: &[u8], layout: &Layout) -> bool {
         payload,
         ..
     } = *layout;
-    let same = |range: std::ops::Range<usize>| one[range.clone()] == other[range];
-    let addresses = if one[network] >> 4 == 4 {
+    let same = |range: std::ops::Range<usize>| first[range.clone()] == next[range];
+    let has_same_ip_header = if first[network] >> 4 == 4 {
         same(network..network + 2) && same(network + 6..network + 10) && same(network + 12..transport)
     } else {
         same(network..network + 4) && same(network + 6..transport)
     };
-    addresses
-        && same(0..4)
-        && same(6..outer_transport + 4)
-        && same(outer_transport + 8..network)
-        && same(transport..transport + 4)
-        && same(transport + 8..transport + 13)
-        && (one[transport + 13] | TCP_PUSH) == (other[transport + 13] | TCP_PUSH)
-        && same(transport + 14..transport + 16)
-        && same(transport + 18..payload)
+    let has_same_tunnel = || same(0..4) && same(6..outer_transport + 4) && same(outer_transport + 8..network);
+    let has_same_tcp_header = || {
+        let flags = transport + TCP_FLAGS_AT;
+        same(transport..transport + 4)
+            && same(transport + 8..flags)
+            && (first[flags] | TCP_PUSH) == (next[flags] | TCP_PUSH)
+            && same(transport + 14..transport + 16)
+            && same(transport + 18..payload)
+    };
+    has_same_ip_header && has_same_tunnel() && has_same_tcp_header()
 }
 
+/// The offset of the flags in a TCP header.
+const TCP_FLAGS_AT: usize = 13;
 const TCP_PUSH: u8 = 0x08;
 const TCP_ACK: u8 = 0x10;

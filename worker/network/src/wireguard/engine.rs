@@ -5,17 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::Ipv6Addr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use arc_swap::ArcSwap;
-
+use super::context::TunnelContext;
 use super::firewall_probe::probe_frame;
-use super::peers::SessionTable;
 use super::session::{MESSAGE_MAX, OwnKey};
 use super::socket::TunnelSocket;
 use super::{TunnelConfig, TunnelSetup, TunnelStatus, inbound, outbound};
@@ -25,34 +21,15 @@ use crate::netlink::TunQueue;
 /// A running user-space WireGuard tunnel.
 #[derive(Debug)]
 pub struct Tunnel {
-    shared: Arc<Shared>,
+    context: Arc<TunnelContext>,
     queues: Vec<Arc<TunQueue>>,
     threads: Vec<JoinHandle<()>>,
     probed_vni: Option<u32>,
 }
 
-/// The state shared by the tunnel's threads.
-#[derive(Debug)]
-pub(super) struct Shared {
-    pub(super) address: Ipv6Addr,
-    pub(super) vxlan_port: u16,
-    pub(super) unfragmented_max: usize,
-    table: ArcSwap<SessionTable>,
-    stopping: AtomicBool,
-}
-
-impl Shared {
-    pub(super) fn table(&self) -> Arc<SessionTable> {
-        self.table.load_full()
-    }
-
-    pub(super) fn is_stopping(&self) -> bool {
-        self.stopping.load(Ordering::Relaxed)
-    }
-}
-
 /// Opens a queue of the device and a socket for each pair of threads, in the calling thread's network namespace. They
-/// take their share of the packets at once, also from a tunnel that is still running. The next release inherits them in this order.
+/// take their share of the packets at once, also from a tunnel that is still running. The next release inherits them in
+/// this order.
 pub(crate) fn open_descriptors(config: &TunnelConfig) -> io::Result<Vec<OwnedFd>> {
     let count = std::thread::available_parallelism()
         .map_or(1, usize::from)
@@ -71,15 +48,9 @@ impl Tunnel {
     /// # Errors
     /// Fails if there are no descriptors, or a thread cannot be started.
     pub fn start(setup: &TunnelSetup, descriptors: Vec<OwnedFd>) -> io::Result<Self> {
-        let shared = Arc::new(Shared {
-            address: setup.config.address,
-            vxlan_port: setup.config.vxlan_port,
-            unfragmented_max: setup.config.unfragmented_max,
-            table: ArcSwap::from_pointee(SessionTable::numbered_from(rand::random())),
-            stopping: AtomicBool::new(false),
-        });
+        let context = Arc::new(TunnelContext::new(&setup.config));
         let mut tunnel = Self {
-            shared: Arc::clone(&shared),
+            context: Arc::clone(&context),
             queues: Vec::new(),
             threads: Vec::new(),
             probed_vni: None,
@@ -94,20 +65,14 @@ impl Tunnel {
             let socket = Arc::new(TunnelSocket::new(socket));
             tunnel.queues.push(Arc::clone(&queue));
             sockets.push(Arc::clone(&socket));
-            let parts = (Arc::clone(&shared), Arc::clone(&queue), Arc::clone(&socket));
-            tunnel.spawn(format!("tunnel-out{number}"), move || {
-                outbound::run(&parts.0, &parts.1, &parts.2)
-            })?;
-            let parts = (Arc::clone(&shared), queue, socket);
-            tunnel.spawn(format!("tunnel-in{number}"), move || {
-                inbound::run(&parts.0, &parts.1, &parts.2)
-            })?;
+            tunnel.spawn_mover(format!("tunnel-out{number}"), outbound::run, &queue, &socket)?;
+            tunnel.spawn_mover(format!("tunnel-in{number}"), inbound::run, &queue, &socket)?;
         }
         let socket = sockets
             .into_iter()
             .next()
             .ok_or_else(|| io::Error::other("it has no device and no socket"))?;
-        tunnel.spawn("tunnel-tend".to_owned(), move || run_timers(&shared, &socket))?;
+        tunnel.spawn("tunnel-tend".to_owned(), move || run_timers(&context, &socket))?;
         Ok(tunnel)
     }
 
@@ -116,21 +81,15 @@ impl Tunnel {
     /// # Errors
     /// Fails if a key has the wrong length.
     pub fn apply(&mut self, setup: &TunnelSetup) -> io::Result<()> {
-        let table = self.shared.table();
+        let table = self.context.table();
         let mut own = Vec::new();
         for secret in &setup.secrets {
             let key = OwnKey::new(secret.reveal().try_into().map_err(io::Error::other)?);
             // The sessions that are kept share the rate limiter of their key.
-            own.push(
-                table
-                    .own
-                    .iter()
-                    .find(|known| known.public == key.public)
-                    .cloned()
-                    .unwrap_or(key),
-            );
+            let known = table.own.iter().find(|known| known.public == key.public);
+            own.push(known.cloned().unwrap_or(key));
         }
-        self.shared.table.store(Arc::new(table.replaced(own, &setup.peers)));
+        self.context.set_table(table.replaced(own, &setup.peers));
         self.probed_vni = setup.probed_vni;
         self.wake();
         Ok(())
@@ -144,13 +103,14 @@ impl Tunnel {
         if self.threads.iter().any(JoinHandle::is_finished) {
             return Err(io::Error::other("its device was deleted, or a thread has failed"));
         }
-        let probe = self
-            .probed_vni
-            .map(|vni| probe_frame(self.shared.address, self.shared.vxlan_port, vni));
-        let has_probed = probe
-            .zip(self.queues.first())
-            .is_some_and(|(frame, queue)| queue.write(&frame).is_ok());
-        let table = self.shared.table();
+        let has_probed = match (self.probed_vni, self.queues.first()) {
+            (Some(vni), Some(queue)) => {
+                let frame = probe_frame(self.context.address, self.context.vxlan_port, vni);
+                queue.write(&frame).is_ok()
+            }
+            _ => false,
+        };
+        let table = self.context.table();
         let now = Instant::now();
         let mut ready_keys: Vec<_> = table.own.iter().map(|own| own.public).collect();
         let mut unreachable = BTreeSet::new();
@@ -178,6 +138,20 @@ impl Tunnel {
         }
     }
 
+    /// Starts a thread that moves packets in one direction between a queue and a socket.
+    fn spawn_mover(
+        &mut self,
+        name: String,
+        run: fn(&TunnelContext, &TunQueue, &TunnelSocket),
+        queue: &Arc<TunQueue>,
+        socket: &Arc<TunnelSocket>,
+    ) -> io::Result<()> {
+        let context = Arc::clone(&self.context);
+        let queue = Arc::clone(queue);
+        let socket = Arc::clone(socket);
+        self.spawn(name, move || run(&context, &queue, &socket))
+    }
+
     fn spawn(&mut self, name: String, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
         self.threads.push(std::thread::Builder::new().name(name).spawn(work)?);
         Ok(())
@@ -186,7 +160,7 @@ impl Tunnel {
 
 impl Drop for Tunnel {
     fn drop(&mut self) {
-        self.shared.stopping.store(true, Ordering::Relaxed);
+        self.context.stop();
         self.wake();
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
@@ -197,11 +171,13 @@ impl Drop for Tunnel {
 }
 
 /// Runs the timers of all sessions periodically until the tunnel stops.
-fn run_timers(shared: &Shared, socket: &TunnelSocket) {
+fn run_timers(context: &TunnelContext, socket: &TunnelSocket) {
     let mut buffer = [0; MESSAGE_MAX];
-    while !shared.is_stopping() {
-        let table = shared.table();
-        table.own.iter().for_each(|own| own.limiter.reset_count());
+    while !context.is_stopping() {
+        let table = context.table();
+        for key in &table.own {
+            key.limiter.reset_count();
+        }
         let now = Instant::now();
         for peer in table.peers() {
             for session in &peer.sessions {

@@ -25,7 +25,8 @@ pub(super) fn probe_frame(own: Ipv6Addr, port: u16, vni: u32) -> Vec<u8> {
         &PADDING,
     ]
     .concat();
-    let (port, length) = (port.to_be_bytes(), (8 + vxlan.len() as u16).to_be_bytes());
+    let port = port.to_be_bytes();
+    let length = (8 + vxlan.len() as u16).to_be_bytes();
     let udp = [port, port, length, [0, 0]].concat();
     let from = (own.to_bits() ^ 1).to_be_bytes();
     let ip = [&[0x60, 0, 0, 0][..], &length, &[PROTOCOL_UDP, 64], &from, &own.octets()].concat();

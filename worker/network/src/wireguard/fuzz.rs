@@ -23,7 +23,8 @@ pub fn split_frame(frame: &[u8], longest: usize) -> Vec<Vec<u8>> {
 /// Merges decrypted packets into frames for the device.
 #[must_use]
 pub fn merge_packets(packets: &[Vec<u8>], vxlan_port: u16) -> Vec<Vec<u8>> {
-    let (mut coalescer, mut frames) = (Coalescer::new(vxlan_port, true), Vec::new());
+    let mut coalescer = Coalescer::new(vxlan_port, true);
+    let mut frames = Vec::new();
     let mut out = |frame: &[u8]| frames.push(frame.to_vec());
     for packet in packets {
         let (reservation, buffer) = coalescer.reserve((packet.len() + OVERHEAD).max(MESSAGE_MAX));

@@ -6,7 +6,7 @@
 use std::net::{Ipv6Addr, SocketAddr};
 
 use super::coalesce::Coalescer;
-use super::engine::Shared;
+use super::context::TunnelContext;
 use super::frame::IPV6;
 use super::peers::{Peer, Recipient, SessionTable};
 use super::session::{Decrypted, MESSAGE_MAX, Session};
@@ -17,20 +17,20 @@ use crate::netlink::TunQueue;
 const RECEIVED_MAX: usize = 65_536;
 
 /// Forwards packets until the tunnel stops.
-pub(super) fn run(shared: &Shared, queue: &TunQueue, socket: &TunnelSocket) {
+pub(super) fn run(context: &TunnelContext, queue: &TunQueue, socket: &TunnelSocket) {
     let mut buffer = vec![0; RECEIVED_MAX];
-    let coalescer = Coalescer::new(shared.vxlan_port, queue.supports_gso());
+    let coalescer = Coalescer::new(context.vxlan_port, queue.supports_gso());
     let mut receiver = Receiver {
-        own: shared.address,
+        own: context.address,
         socket,
         coalescer,
         queue,
     };
-    while !shared.is_stopping() {
+    while !context.is_stopping() {
         let Ok(mut received) = socket.receive(&mut buffer, true) else {
             continue;
         };
-        let table = shared.table();
+        let table = context.table();
         let mut taken = 0;
         loop {
             for message in buffer[..received.bytes].chunks(received.segment.max(1)) {

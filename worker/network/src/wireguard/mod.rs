@@ -13,6 +13,7 @@
 //! are the kernel's and boringtun's 256 packets per peer without a session.
 
 mod coalesce;
+mod context;
 mod engine;
 mod firewall_probe;
 mod frame;

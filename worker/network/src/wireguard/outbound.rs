@@ -6,7 +6,7 @@
 use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use super::engine::Shared;
+use super::context::TunnelContext;
 use super::frame::{HEADER, Header, IPV6, PACKET_MAX};
 use super::peers::{Peer, SessionTable};
 use super::segment::{clamp_segment_size, segments};
@@ -16,16 +16,16 @@ use crate::limits::TUNNEL_STOP_WAIT;
 use crate::netlink::TunQueue;
 
 /// Forwards packets until the tunnel stops or its device is deleted.
-pub(super) fn run(shared: &Shared, queue: &TunQueue, socket: &TunnelSocket) {
+pub(super) fn run(context: &TunnelContext, queue: &TunQueue, socket: &TunnelSocket) {
     let mut frame = vec![0; HEADER + PACKET_MAX];
     let mut batch = Batch::new();
     let wait = TUNNEL_STOP_WAIT.as_millis() as u16;
-    while !shared.is_stopping() {
+    while !context.is_stopping() {
         let Ok(is_ready) = queue.wait(wait) else { return };
         if !is_ready {
             continue;
         }
-        let table = shared.table();
+        let table = context.table();
         let mut read = 0;
         // Bound the batch so that the peer table is reloaded even under constant load.
         while read < READS_PER_BATCH
@@ -33,8 +33,8 @@ pub(super) fn run(shared: &Shared, queue: &TunQueue, socket: &TunnelSocket) {
         {
             read += 1;
             if let (Some(header), Some(packet)) = (Header::read(&frame), frame.get_mut(HEADER..length)) {
-                let header = clamp_segment_size(&header, packet, shared.unfragmented_max);
-                send(&table, &header, packet, (&mut batch, socket));
+                let header = clamp_segment_size(&header, packet, context.unfragmented_max);
+                send(&table, &header, packet, &mut batch, socket);
             }
         }
         batch.flush(socket);
@@ -44,7 +44,7 @@ pub(super) fn run(shared: &Shared, queue: &TunQueue, socket: &TunnelSocket) {
 /// The number of frames that are read before the peer table is reloaded.
 const READS_PER_BATCH: usize = 64;
 
-fn send(table: &SessionTable, header: &Header, packet: &mut [u8], (batch, socket): (&mut Batch, &TunnelSocket)) {
+fn send(table: &SessionTable, header: &Header, packet: &mut [u8], batch: &mut Batch, socket: &TunnelSocket) {
     let Some(destination) = destination(packet) else { return };
     let Some(peer) = table.peer(destination).cloned() else {
         return;
@@ -71,6 +71,7 @@ struct Batch {
     bytes: Vec<u8>,
     used: usize,
     count: usize,
+    /// The length of the first datagram.
     segment: usize,
     to: Option<SocketAddr>,
 }
@@ -90,7 +91,8 @@ impl Batch {
     fn reserve(&mut self, peer: &Peer, length: usize, socket: &TunnelSocket) -> &mut [u8] {
         let uniform = self.used == self.count * self.segment;
         let fits = uniform && self.count < SEGMENTS_MAX && length <= self.segment && self.used + length <= BYTES_MAX;
-        if self.count > 0 && (self.to != Some(peer.endpoint) || !fits) {
+        let can_join = fits && self.to == Some(peer.endpoint);
+        if self.count > 0 && !can_join {
             self.flush(socket);
         }
         self.to = Some(peer.endpoint);
@@ -126,7 +128,9 @@ impl Batch {
         if self.count > 0 {
             deliver(socket, &self.bytes[..self.used], self.segment, self.to);
         }
-        (self.used, self.count, self.segment) = (0, 0, 0);
+        self.used = 0;
+        self.count = 0;
+        self.segment = 0;
     }
 }
 

@@ -81,11 +81,13 @@ impl SessionTable {
             let mut sessions = Vec::new();
             for own in table.own.clone().iter().rev() {
                 for key in spec.keys.iter().rev() {
-                    let known = kept.get(&(own.public, *key)).cloned();
-                    sessions.push(known.unwrap_or_else(|| {
+                    let session = if let Some(known) = kept.get(&(own.public, *key)) {
+                        Arc::clone(known)
+                    } else {
                         table.last_index = self.next_index(table.last_index);
                         Arc::new(Session::new(own, *key, table.last_index))
-                    }));
+                    };
+                    sessions.push(session);
                 }
             }
             let Some(oldest) = sessions.last().cloned() else {
@@ -129,6 +131,7 @@ impl SessionTable {
         }
     }
 
+    /// boringtun puts the session's index in the upper 24 bits of a receiver index.
     fn by_receiver_index(&self, number: u32) -> Recipient<'_> {
         self.by_index
             .get(&(number >> 8))

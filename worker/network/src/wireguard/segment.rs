@@ -31,7 +31,8 @@ pub(super) fn segments(header: &Header, packet: &mut [u8], mut take: impl FnMut(
     let Some(layout) = Layout::from_header(packet, header) else {
         return false;
     };
-    let (headers, size) = (layout.payload, usize::from(header.gso_size));
+    let headers = layout.payload;
+    let size = usize::from(header.gso_size);
     if size == 0 || headers > HEADERS_MAX || packet.len() <= headers {
         return false;
     }
@@ -52,7 +53,12 @@ pub(super) fn segments(header: &Header, packet: &mut [u8], mut take: impl FnMut(
             &mut copied[..]
         };
         segment[..headers].copy_from_slice(&template[..headers]);
-        finish(&layout, segment, number, (number * size, number + 1 == count));
+        let position = Position {
+            number,
+            offset: number * size,
+            is_last: number + 1 == count,
+        };
+        finish(&layout, segment, position);
         take(segment);
     }
     true
@@ -72,8 +78,22 @@ fn complete_checksum(header: &Header, packet: &mut [u8]) -> bool {
     true
 }
 
+/// Where a segment is in its GSO packet.
+#[derive(Clone, Copy)]
+struct Position {
+    number: usize,
+    /// The payload bytes before the segment.
+    offset: usize,
+    is_last: bool,
+}
+
 /// Adjusts the copied headers for one segment.
-fn finish(layout: &Layout, segment: &mut [u8], number: usize, (offset, is_last): (usize, bool)) {
+fn finish(layout: &Layout, segment: &mut [u8], position: Position) {
+    let Position {
+        number,
+        offset,
+        is_last,
+    } = position;
     let network = &mut segment[layout.network..];
     if network[0] >> 4 == 4 {
         let id = u16::from_be_bytes([network[4], network[5]]).wrapping_add(number as u16);

@@ -184,7 +184,8 @@ impl Session {
     fn update_ready(&self, state: &mut State) {
         let ready = state.tunnel.time_since_last_handshake().is_some();
         if ready {
-            (state.attempts, state.attempted) = (0, None);
+            state.attempts = 0;
+            state.attempted = None;
         }
         self.ready.store(ready, Ordering::Relaxed);
     }

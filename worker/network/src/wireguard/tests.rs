@@ -200,7 +200,8 @@ proptest! {
         let frames = coalesced(&packets);
         let mut seen = Vec::new();
         for frame in &frames {
-            let (header, packet) = (Header::read(frame).unwrap(), &frame[HEADER..]);
+            let header = Header::read(frame).unwrap();
+let packet = &frame[HEADER..];
             let layout = Layout::from_vxlan(packet, VXLAN_PORT).unwrap();
             seen.extend_from_slice(&packet[layout.payload..]);
             // If the kernel segments the frame again, the packets must be valid.
@@ -309,7 +310,8 @@ fn tables(one: Vec<OwnKey>, other: Vec<OwnKey>) -> (SessionTable, SessionTable) 
         endpoint: SocketAddr::new(IpAddr::from(Ipv4Addr::new(10, 0, 0, last as u8)), 4790),
         keys: keys.iter().map(|key| key.public).collect(),
     };
-    let (first, second) = (peer(1, &one), peer(2, &other));
+    let first = peer(1, &one);
+    let second = peer(2, &other);
     (
         SessionTable::default().replaced(one, &[second]),
         SessionTable::default().replaced(other, &[first]),
@@ -389,7 +391,8 @@ fn simultaneous_handshakes_succeed() {
             .expect("a handshake begins");
         buffer[..length].to_vec()
     };
-    let (first, second) = (begin(&one, 2), begin(&other, 1));
+    let first = begin(&one, 2);
+    let second = begin(&other, 1);
     let to_one = deliver(&other, &first).1.expect("an answer");
     let to_other = deliver(&one, &second).1.expect("an answer");
     for (table, message, back) in [(&one, to_one, &other), (&other, to_other, &one)] {
@@ -506,7 +509,8 @@ fn keys_survive_a_restart_and_rotate_in_steps() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("tunnel.keys");
     let at = Duration::from_secs;
-    let (age, begin) = (at(3600), at(1_000_000));
+    let age = at(3600);
+    let begin = at(1_000_000);
     let mut ring = Keyring::open(&path, begin).unwrap();
     let first = ring.public();
     assert_eq!(first.len(), 1);

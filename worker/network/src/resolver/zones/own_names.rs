@@ -15,6 +15,7 @@ pub(crate) struct AskingTask {
     stack_prefix: Option<String>,
     /// `SERVICE.SLOT.`, with which the names of the tasks in its slot begin.
     slot_prefix: String,
+    /// The task's own address on each network.
     addresses: BTreeMap<NetworkId, IpAddr>,
     finds_itself: FindsItself,
 }
@@ -23,7 +24,7 @@ pub(crate) struct AskingTask {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FindsItself {
     UntilReady,
-    /// As in Compose, it may listen on its service's name at any time.
+    /// As in Compose, the task may listen on its service's name at any time.
     Always,
     /// As in Compose, a one-off job is a client of its service.
     Never,
@@ -35,6 +36,22 @@ pub(crate) struct Found<'a> {
     /// The address of the task that asks, which precedes the others.
     pub(crate) own: Option<IpAddr>,
     pub(crate) records: Option<&'a Addresses>,
+}
+
+impl<'a> Found<'a> {
+    fn records_only(records: Option<&'a Addresses>) -> Self {
+        Self { own: None, records }
+    }
+}
+
+/// A network on which a service of the task's stack has the name that was asked for.
+struct Candidate<'a> {
+    network: NetworkId,
+    zone: &'a Zone,
+    /// The name is what the stack file calls one of its services, and not just an alias.
+    is_service_name: bool,
+    /// A service of another stack has the name there too.
+    is_shared: bool,
 }
 
 impl AskingTask {
@@ -60,12 +77,13 @@ impl AskingTask {
             addresses: task
                 .attachments
                 .iter()
-                .map(|held| (held.network, held.address.address))
+                .map(|attachment| (attachment.network, attachment.address.address))
                 .collect(),
             finds_itself,
         }
     }
 
+    /// Returns whether a service is the task's own, or belongs to its stack.
     fn owns(&self, service: &str) -> bool {
         service == self.service
             || self
@@ -82,35 +100,38 @@ impl Zones {
         let name = name.trim_end_matches('.').to_lowercase();
         let alias = name.strip_prefix("tasks.").unwrap_or(&name);
         let full_name = format!("{}{alias}", task.stack_prefix.as_deref().unwrap_or_default());
-        let candidates = on.iter().filter_map(|network| {
-            let zone = self.swarm.get(network)?;
+        let candidates = on.iter().filter_map(|&network| {
+            let zone = self.swarm.get(&network)?;
             let services = zone.services.get(alias)?;
-            services
-                .iter()
-                .any(|service| task.owns(service))
-                .then_some((network, zone, services))
+            if !services.iter().any(|service| task.owns(service)) {
+                return None;
+            }
+            Some(Candidate {
+                network,
+                zone,
+                is_service_name: services.contains(&full_name),
+                is_shared: !services.iter().all(|service| task.owns(service)),
+            })
         });
-        let is_shared = |services: &[String]| !services.iter().all(|service| task.owns(service));
-        let (network, zone, services) =
-            candidates.min_by_key(|(_, _, services)| (!services.contains(&full_name), is_shared(services)))?;
-        if alias != name {
-            return Some(Found {
-                own: None,
-                records: zone.names.get(&name),
-            });
+        // A service's name beats an alias, and then a name that is not shared wins.
+        let best = candidates.min_by_key(|candidate| (!candidate.is_service_name, candidate.is_shared))?;
+        let zone = best.zone;
+        let asks_for_tasks = alias != name;
+        if asks_for_tasks {
+            return Some(Found::records_only(zone.names.get(&name)));
         }
-        let name = if is_shared(services) && services.contains(&full_name) {
+        // The full name leads only to the task's own stack.
+        let name = if best.is_shared && best.is_service_name {
             &full_name
         } else {
             &name
         };
-        match task.addresses.get(network) {
-            Some(address) if zone.services.get(name)?.contains(&task.service) => zone.find_self(task, *address, name),
-            _ => Some(Found {
-                own: None,
-                records: zone.names.get(name),
-            }),
+        if let Some(address) = task.addresses.get(&best.network)
+            && zone.services.get(name)?.contains(&task.service)
+        {
+            return zone.find_self(task, *address, name);
         }
+        Some(Found::records_only(zone.names.get(name)))
     }
 }
 
@@ -122,8 +143,8 @@ impl Zone {
         let ready = &self.names.get(&format!("tasks.{name}"))?.addresses;
         let is_ready = ready.contains(&address);
         match task.finds_itself {
-            FindsItself::Never => return Some(Found { own: None, records }),
-            FindsItself::UntilReady if is_ready => return Some(Found { own: None, records }),
+            FindsItself::Never => return Some(Found::records_only(records)),
+            FindsItself::UntilReady if is_ready => return Some(Found::records_only(records)),
             FindsItself::Always if is_ready => {
                 return Some(Found {
                     own: Some(address),
