@@ -1,8 +1,15 @@
 //! The access log: a line for each request, which a thread copies to standard output. The keeper stores that as it does
 //! any container's log.
 //!
-//! No request waits for the output. The latest lines stay in memory, and one that leaves it before it was copied is lost.
-//! Lines are numbered, so a reader can count those that are missing, also if the keeper failed to write them.
+//! No request waits for the output. The latest lines stay in a buffer, and a line is lost if the buffer drops it before
+//! it was copied. Lines are numbered, so a reader can count those that are missing, also if the keeper failed to write
+//! them.
+//!
+//! A line has these fields, separated by spaces:
+//!
+//! ```text
+//! PROXY NUMBER UNIX_MICROS CLIENT STATUS MICROS SERVICE [FAILED_TASK,]...TASK METHOD URL
+//! ```
 
 use std::fmt::Write as _;
 use std::io::Write;
@@ -15,20 +22,31 @@ use crate::limits::{LOG_BYTES, LOG_PAUSE};
 use crate::lock;
 use crate::stats::{Record, micros};
 
+/// The number of fields in a line.
+const FIELDS: usize = 10;
+
+/// Stands for the service or the task of a request that had none.
+const NO_NAME: &str = "-";
+
+/// One request in the access log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEntry {
-    /// When its proxy started, in Unix microseconds.
+    /// When the proxy that wrote the line started, in Unix microseconds.
     pub proxy: u64,
-    /// `proxy` plus the line's number, which starts at 1. It goes on rising when the proxy is replaced.
+    /// `proxy` plus the line's number, which starts at 1. The sum keeps rising even when the proxy is replaced.
     pub sequence: u64,
+    /// When the request arrived.
     pub unix_micros: u64,
     pub client: String,
     pub method: String,
     /// Without the query, which often holds tokens.
     pub url: String,
     pub status: u16,
+    /// How long the request took.
     pub micros: u64,
+    /// Empty if no route matched.
     pub service: String,
+    /// Empty if the request went to no task.
     pub task: String,
     /// The tasks of the earlier attempts.
     pub failed_tasks: Vec<String>,
@@ -38,20 +56,19 @@ impl LogEntry {
     /// Parses a line with its newline. Later releases must still read the lines that are on disk.
     #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
-        let mut fields = line.strip_suffix('\n')?.splitn(10, ' ');
-        let mut next = || fields.next();
-        let name = |field: &str| if field == "-" { String::new() } else { field.to_owned() };
-        let proxy: u64 = next()?.parse().ok()?;
-        let sequence = proxy.checked_add(next()?.parse().ok()?)?;
-        let unix_micros = next()?.parse().ok()?;
-        let client = next()?.to_owned();
-        let status = next()?.parse().ok()?;
-        let micros = next()?.parse().ok()?;
-        let service = name(next()?);
-        let mut failed_tasks: Vec<String> = next()?.split(',').map(name).collect();
+        let mut fields = line.strip_suffix('\n')?.splitn(FIELDS, ' ');
+        let proxy: u64 = fields.next()?.parse().ok()?;
+        let number: u64 = fields.next()?.parse().ok()?;
+        let sequence = proxy.checked_add(number)?;
+        let unix_micros = fields.next()?.parse().ok()?;
+        let client = fields.next()?.to_owned();
+        let status = fields.next()?.parse().ok()?;
+        let micros = fields.next()?.parse().ok()?;
+        let service = parse_name(fields.next()?);
+        let mut failed_tasks: Vec<String> = fields.next()?.split(',').map(parse_name).collect();
         let task = failed_tasks.pop()?;
-        let method = next()?.to_owned();
-        let url = next()?.to_owned();
+        let method = fields.next()?.to_owned();
+        let url = fields.next()?.to_owned();
         Some(Self {
             proxy,
             sequence,
@@ -68,23 +85,36 @@ impl LogEntry {
     }
 }
 
+fn parse_name(field: &str) -> String {
+    if field == NO_NAME {
+        String::new()
+    } else {
+        field.to_owned()
+    }
+}
+
+/// The buffer between the requests and the thread that copies their lines to the output.
 #[derive(Debug)]
-pub(crate) struct Lines {
+pub(crate) struct AccessLog {
+    /// When this proxy started, in Unix microseconds.
     proxy: u64,
     recent: Mutex<Recent>,
+    /// Wakes the copying thread.
     changed: Condvar,
 }
 
+/// The latest lines.
 #[derive(Debug, Default)]
 struct Recent {
     text: String,
     /// The bytes of `text` that have been copied.
     copied: usize,
+    /// The number of the last line.
     count: u64,
     is_closed: bool,
 }
 
-impl Lines {
+impl AccessLog {
     pub(crate) fn new() -> Self {
         Self {
             proxy: unix_micros(),
@@ -93,7 +123,8 @@ impl Lines {
         }
     }
 
-    /// A client chooses only the method and the URL, in which hyper admits no space or newline.
+    /// Adds the line of a request that took `time`. The fields need no escaping: a client chooses only the method and
+    /// the URL, in which hyper admits no space or newline.
     pub(crate) fn add(&self, record: &Record, status: u16, time: Duration) {
         let Record {
             client, method, url, ..
@@ -104,22 +135,20 @@ impl Lines {
         if recent.text.len() > LOG_BYTES {
             recent.drop_older_half();
         }
-        if recent.copied == recent.text.len() {
+        // The copying thread waits only when it has caught up.
+        if recent.is_all_copied() {
             self.changed.notify_one();
         }
         recent.count += 1;
         let Recent { text, count, .. } = &mut *recent;
         let _infallible = write!(text, "{} {count} {start} {client} {status} {micros} ", self.proxy);
-        text.extend([record.route.as_ref().map_or("-", |route| &route.service), " "]);
-        text.extend(record.failed.iter().flat_map(|task| [&task.name, ","]));
-        text.extend([
-            record.task.as_ref().map_or("-", |task| &task.name),
-            " ",
-            method.as_str(),
-            " ",
-            url,
-            "\n",
-        ]);
+        let service = record.route.as_ref().map_or(NO_NAME, |route| &route.service);
+        text.extend([service, " "]);
+        for failed_task in &record.failed {
+            text.extend([&failed_task.name, ","]);
+        }
+        let task = record.task.as_ref().map_or(NO_NAME, |task| &task.name);
+        text.extend([task, " ", method.as_str(), " ", url, "\n"]);
     }
 
     /// Returns the requests in memory that follow the one with this sequence number.
@@ -131,17 +160,17 @@ impl Lines {
         entries
     }
 
-    /// Blocks until the log is closed and all of it has been copied.
+    /// Copies lines to `output` as they arrive. Blocks until the log is closed and all of it has been copied.
     pub(crate) fn copy_to(&self, output: &mut dyn Write) {
         loop {
-            let is_idle = |recent: &mut Recent| recent.copied == recent.text.len() && !recent.is_closed;
+            let is_idle = |recent: &mut Recent| recent.is_all_copied() && !recent.is_closed;
             let waited = self.changed.wait_while(lock(&self.recent), is_idle);
             let mut recent = waited.unwrap_or_else(PoisonError::into_inner);
             let batch = recent.text[recent.copied..].to_owned();
             let is_closed = recent.is_closed;
             recent.copied = recent.text.len();
             drop(recent);
-            // Readers report the lines as missing.
+            // If this fails, readers report the lines as missing.
             drop(output.write_all(batch.as_bytes()));
             if is_closed {
                 return;
@@ -157,6 +186,10 @@ impl Lines {
 }
 
 impl Recent {
+    fn is_all_copied(&self) -> bool {
+        self.copied == self.text.len()
+    }
+
     fn drop_older_half(&mut self) {
         let half = &self.text.as_bytes()[..self.text.len() / 2];
         let end = half
@@ -214,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_request_may_lack_a_url_a_service_and_a_task() {
-        let lines = Lines::new();
+        let lines = AccessLog::new();
         let failed = vec![Counters::new("web", "web.1".to_owned())];
         lines.add(&Record { failed, ..record("") }, 400, Duration::ZERO);
         let entry = lines.read(0).pop().unwrap();
@@ -226,7 +259,7 @@ mod tests {
 
     #[test]
     fn a_blocked_output_delays_no_request_and_leaves_a_gap_in_the_numbers() {
-        let lines = Lines::new();
+        let lines = AccessLog::new();
         let record = record(&"x".repeat(500));
         let (mut reader, mut writer) = std::io::pipe().unwrap();
         let mut output = String::new();

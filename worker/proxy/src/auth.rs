@@ -21,6 +21,7 @@ pub(crate) struct Users {
     hashes: HashMap<String, String>,
     /// The digest of the credentials that each user was last admitted with.
     admitted: Mutex<HashMap<String, Vec<u8>>>,
+    /// Limits the requests that wait for their password to be hashed.
     waiting: Semaphore,
 }
 
@@ -43,6 +44,7 @@ impl Users {
         })
     }
 
+    /// Admits a request by its `Authorization` header. Credentials that were admitted before need no new bcrypt hash.
     pub(crate) async fn check(&self, authorization: Option<HeaderValue>) -> Result<(), StatusCode> {
         let credentials = authorization
             .as_ref()
@@ -71,21 +73,23 @@ impl Users {
             .cloned()
             .unwrap_or_default();
         let password = password.to_owned();
-        match spawn_blocking(move || (bcrypt::verify(password, &hash), turn)).await {
-            Ok((Ok(true), _turn)) if self.hashes.contains_key(user) => {
-                lock(&self.admitted).insert(user.to_owned(), digest.as_ref().to_vec());
-                Ok(())
-            }
-            _ => Err(StatusCode::UNAUTHORIZED),
+        // The blocking thread holds the turn, so that the next hash waits for this one even if the client leaves.
+        let hashing = spawn_blocking(move || (bcrypt::verify(password, &hash).unwrap_or(false), turn));
+        let (password_matches, _turn) = hashing.await.map_err(|_| StatusCode::UNAUTHORIZED)?;
+        if !password_matches || !self.hashes.contains_key(user) {
+            return Err(StatusCode::UNAUTHORIZED);
         }
+        lock(&self.admitted).insert(user.to_owned(), digest.as_ref().to_vec());
+        Ok(())
     }
 }
 
+/// Returns the `USER:PASSWORD` in a header of the Basic scheme.
 fn decode(header: &HeaderValue) -> Option<String> {
-    let (_, encoded) = header
-        .to_str()
-        .ok()?
-        .split_once(' ')
-        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
-    String::from_utf8(base64::engine::general_purpose::STANDARD.decode(encoded.trim()).ok()?).ok()
+    let (scheme, encoded) = header.to_str().ok()?.split_once(' ')?;
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return None;
+    }
+    let bytes = base64::engine::general_purpose::STANDARD.decode(encoded.trim()).ok()?;
+    String::from_utf8(bytes).ok()
 }

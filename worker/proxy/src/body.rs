@@ -22,6 +22,7 @@ pub(crate) enum BodyError {
     Broken,
 }
 
+/// A value that lives as long as a body, and is told how its transfer goes.
 pub(crate) trait Guard: Unpin {
     /// The sender has yet to send the next frame.
     fn on_wait(&mut self, _: &mut Context<'_>) {}
@@ -96,7 +97,8 @@ impl<G: Guard + Default> Body<G> {
     }
 }
 
-/// Many clients read the response only after they have sent the whole body, so a reset would hide it from them.
+/// Discards the rest of an abandoned request body. Many clients read the response only after they have sent the whole
+/// body, so a reset would hide it from them.
 impl<G> Drop for Body<G> {
     fn drop(&mut self) {
         if self.is_request
@@ -109,13 +111,15 @@ impl<G> Drop for Body<G> {
     }
 }
 
+/// Reads a body to its end, or until the client pauses.
 async fn discard(mut stream: Incoming) {
-    while let Ok(Some(Ok(_))) = timeout(
-        DISCARD_PAUSE,
-        poll_fn(|context| Pin::new(&mut stream).poll_frame(context)),
-    )
-    .await
-    {}
+    loop {
+        let next_frame = poll_fn(|context| Pin::new(&mut stream).poll_frame(context));
+        let frame = timeout(DISCARD_PAUSE, next_frame).await.unwrap_or(None);
+        if frame.is_none_or(|frame| frame.is_err()) {
+            return;
+        }
+    }
 }
 
 impl<G: Guard> hyper::body::Body for Body<G> {

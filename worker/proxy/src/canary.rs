@@ -51,13 +51,14 @@ impl Split {
         self.share != Share::NONE && !canary.backends.load().is_empty()
     }
 
-    /// The value of an earlier comparison matches neither version.
+    /// Returns the cookie value for a version. It contains the comparison's ID, so that a cookie from an earlier
+    /// comparison matches neither version.
     pub(crate) fn cookie_value(&self, side: Side) -> String {
         format!("{}-{side:?}", self.id.0)
     }
 
     /// Chooses a request's version. `None` means the stable one, outside the comparison. `session` is the value of the
-    /// sticky cookie, or else of the version's.
+    /// sticky cookie, or else of the version's cookie.
     pub(crate) fn choose(
         self: &Arc<Self>,
         stable: &Upstream,
@@ -68,8 +69,11 @@ impl Split {
         let side = match session {
             Some(session) if canary.has_session(session) || session == self.cookie_value(Side::Canary) => Side::Canary,
             Some(session) if stable.has_session(session) || session == self.cookie_value(Side::Stable) => Side::Stable,
-            // Each `RandomState` has new keys.
-            _ => lock(&self.state).choose(self.share, RandomState::new().hash_one(0), start - self.since)?,
+            _ => {
+                // Each `RandomState` has new keys, so any hash is a random number.
+                let random = RandomState::new().hash_one(0);
+                lock(&self.state).choose(self.share, random, start - self.since)?
+            }
         };
         Some(Observation {
             split: Arc::clone(self),
@@ -105,7 +109,7 @@ pub(crate) struct Observation {
     /// Since when the task has sent nothing, and the timer for a stall.
     wait: Option<(Instant, Pin<Box<Sleep>>)>,
     has_stalled: bool,
-    /// Its body may pause for any time, and ends when the client leaves.
+    /// The body of such a response may pause for any time, and ends when the client leaves.
     is_event_stream: bool,
 }
 
@@ -126,7 +130,8 @@ impl Observation {
         });
     }
 
-    /// A stall is recorded at once, because a request that hangs may never end.
+    /// Notes that the proxy is waiting for the task. A stall is recorded at once, because a request that hangs may
+    /// never end.
     pub(crate) fn on_wait(&mut self, context: &mut Context<'_>) {
         if self.is_event_stream {
             return;
@@ -158,7 +163,8 @@ impl Observation {
 
     fn record(&self, outcome: RequestOutcome) {
         let split = &self.split;
-        if lock(&split.state).record(self.side, outcome, split.since.elapsed()) {
+        let is_urgent = lock(&split.state).record(self.side, outcome, split.since.elapsed());
+        if is_urgent {
             split.urgent.notify_one();
         }
     }
@@ -166,6 +172,7 @@ impl Observation {
 
 impl Drop for Observation {
     fn drop(&mut self) {
+        // A client that gives up after a long wait counts as an error of the task.
         let waiting_since = if self.outcome.is_none() {
             Some(self.start)
         } else {

@@ -22,9 +22,16 @@ use crate::forward::Reply;
 use crate::headers::items;
 use crate::limits::{COMPRESS_BYTES_MIN, COMPRESS_WINDOW_BITS, ENCODERS_MAX};
 
+/// Limits the responses that are compressed at once. The others are sent as they are.
 static ENCODERS: Semaphore = Semaphore::const_new(ENCODERS_MAX);
 
-/// A later one is preferred.
+/// The levels are low, because an encoder shares its thread with other requests.
+const GZIP_LEVEL: u32 = 4;
+const BROTLI_LEVEL: u32 = 4;
+const ZSTD_LEVEL: i32 = 2;
+const BROTLI_BUFFER_BYTES: usize = 4096;
+
+/// The content codings, from the least to the most preferred.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Encoding {
     Gzip,
@@ -33,22 +40,27 @@ pub(crate) enum Encoding {
 }
 
 impl Encoding {
-    /// Returns the best one of those to which the client gives the highest weight.
+    /// Returns the encoding to which the client gives the highest weight, and the most preferred one in a tie. Returns
+    /// `None` if the client accepts none, or prefers no compression.
     pub(crate) fn accepted(headers: &HeaderMap) -> Option<Self> {
-        let stated = |name: &str| {
-            items(headers, ACCEPT_ENCODING).find_map(|item| {
-                let (coding, weight) = item.split_once(';').unwrap_or((item, "q=1"));
-                let weight: f32 = weight.split_once('=')?.1.parse().ok()?;
-                coding
-                    .trim()
-                    .eq_ignore_ascii_case(name)
-                    .then_some((weight * 1000.0) as u16)
-            })
-        };
-        let weighted = |encoding: Self| (stated(encoding.name()).unwrap_or(0), encoding);
-        let for_any = (stated("gzip").or_else(|| stated("*")).unwrap_or(0), Self::Gzip);
-        let (weight, best) = for_any.max(weighted(Self::Brotli)).max(weighted(Self::Zstd));
-        (weight > 0 && Some(weight) >= stated("identity")).then_some(best)
+        let (weight, best) = [Self::Gzip, Self::Brotli, Self::Zstd]
+            .map(|encoding| (encoding.weight(headers), encoding))
+            .into_iter()
+            .max()?;
+        if weight == 0 {
+            return None;
+        }
+        let prefers_identity = stated_weight(headers, "identity").is_some_and(|identity| identity > weight);
+        if prefers_identity { None } else { Some(best) }
+    }
+
+    /// Returns the client's weight for this encoding. `*` counts only for gzip.
+    fn weight(self, headers: &HeaderMap) -> u16 {
+        match stated_weight(headers, self.name()) {
+            Some(weight) => weight,
+            None if self == Self::Gzip => stated_weight(headers, "*").unwrap_or(0),
+            None => 0,
+        }
     }
 
     fn name(self) -> &'static str {
@@ -58,6 +70,20 @@ impl Encoding {
             Self::Zstd => "zstd",
         }
     }
+}
+
+/// Returns the weight that `Accept-Encoding` gives to a coding, in thousandths.
+fn stated_weight(headers: &HeaderMap, name: &str) -> Option<u16> {
+    for item in items(headers, ACCEPT_ENCODING) {
+        let (coding, parameter) = item.split_once(';').unwrap_or((item, "q=1"));
+        if coding.trim().eq_ignore_ascii_case(name)
+            && let Some((_, weight)) = parameter.split_once('=')
+            && let Ok(weight) = weight.parse::<f32>()
+        {
+            return Some((weight * 1000.0) as u16);
+        }
+    }
+    None
 }
 
 /// Compresses a task's response if that is useful and safe.
@@ -72,13 +98,19 @@ pub(crate) fn apply(reply: &mut Reply, encoding: Option<Encoding>) {
     let is_final = headers.contains_key(CONTENT_ENCODING)
         || items(headers, CACHE_CONTROL).any(|item| item.eq_ignore_ascii_case("no-transform"));
     // A 304 has no type, and its `Vary` replaces the cached one.
-    if is_final || !(is_text(headers) || status == StatusCode::NOT_MODIFIED) {
+    let may_be_compressible = is_text(headers) || status == StatusCode::NOT_MODIFIED;
+    if is_final || !may_be_compressible {
         return;
     }
     if !items(headers, VARY).any(|item| item == "*" || item.eq_ignore_ascii_case("accept-encoding")) {
         headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
     }
-    if is_small || matches!(status.as_u16(), ..200 | 204 | 206 | 304) {
+    let lacks_whole_body = status.is_informational()
+        || matches!(
+            status,
+            StatusCode::NO_CONTENT | StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED
+        );
+    if is_small || lacks_whole_body {
         return;
     }
     let Some(encoding) = encoding else { return };
@@ -87,6 +119,7 @@ pub(crate) fn apply(reply: &mut Reply, encoding: Option<Encoding>) {
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static(encoding.name()));
     headers.remove(CONTENT_LENGTH);
     headers.remove(ACCEPT_RANGES);
+    // A strong tag would promise the bytes that the task sent.
     if let Some(tag) = headers.get_mut(ETAG)
         && !tag.as_bytes().starts_with(b"W/")
         && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
@@ -101,6 +134,7 @@ pub(crate) fn apply(reply: &mut Reply, encoding: Option<Encoding>) {
     });
 }
 
+/// Returns whether the content type is one that compresses well.
 fn is_text(headers: &HeaderMap) -> bool {
     let value = headers
         .get(CONTENT_TYPE)
@@ -122,18 +156,17 @@ enum Encoder {
 }
 
 impl Encoder {
-    /// The levels are low, because the encoder shares its thread with other requests.
     fn new(encoding: Encoding) -> io::Result<Self> {
         Ok(match encoding {
-            Encoding::Gzip => Self::Gzip(GzEncoder::new(Vec::new(), Compression::new(4))),
+            Encoding::Gzip => Self::Gzip(GzEncoder::new(Vec::new(), Compression::new(GZIP_LEVEL))),
             Encoding::Brotli => Self::Brotli(Box::new(brotli::CompressorWriter::new(
                 Vec::new(),
-                4096,
-                4,
+                BROTLI_BUFFER_BYTES,
+                BROTLI_LEVEL,
                 COMPRESS_WINDOW_BITS,
             ))),
             Encoding::Zstd => {
-                let mut encoder = zstd::Encoder::new(Vec::new(), 2)?;
+                let mut encoder = zstd::Encoder::new(Vec::new(), ZSTD_LEVEL)?;
                 encoder.set_parameter(CParameter::WindowLog(COMPRESS_WINDOW_BITS))?;
                 Self::Zstd(encoder)
             }
@@ -168,12 +201,22 @@ impl Encoder {
     }
 }
 
+/// A response body that is compressed as it streams.
 struct Compressed {
     body: Body,
     /// `None` after the last data.
     encoder: Option<Encoder>,
     trailers: Option<HeaderMap>,
     _permit: SemaphorePermit<'static>,
+}
+
+impl Compressed {
+    fn finish(&mut self, last_data: &[u8]) -> io::Result<Vec<u8>> {
+        match self.encoder.take() {
+            Some(encoder) => encoder.finish(last_data),
+            None => Ok(Vec::new()),
+        }
+    }
 }
 
 impl hyper::body::Body for Compressed {
@@ -186,15 +229,15 @@ impl hyper::body::Body for Compressed {
             return Poll::Ready(this.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))));
         };
         let frame = ready!(Pin::new(&mut this.body).poll_frame(context)).transpose()?;
-        let output = match frame.as_ref().and_then(Frame::data_ref) {
-            Some(data) if !this.body.is_end_stream() => Some(encoder.encode(data)),
-            last => this
-                .encoder
-                .take()
-                .map(|encoder| encoder.finish(last.map_or(&[], |data| data))),
+        let data = frame.as_ref().and_then(Frame::data_ref);
+        let output = match data {
+            Some(data) if !this.body.is_end_stream() => encoder.encode(data),
+            // The body ends here: with its last data, with trailers or with nothing.
+            _ => this.finish(data.map_or(&[], |data| data)),
         };
         this.trailers = frame.and_then(|frame| frame.into_trailers().ok());
-        Poll::Ready(output.map(|bytes| Ok(Frame::data(bytes.map_err(|_| BodyError::Broken)?.into()))))
+        let bytes = output.map_err(|_| BodyError::Broken)?;
+        Poll::Ready(Some(Ok(Frame::data(bytes.into()))))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -18,14 +18,16 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::activity::{Activity, Stream, Watched};
+use crate::activity::Activity;
 use crate::limits::{
     BUSY_TIME, HEADER_BYTES_MAX, HEADER_TIME, IDLE_TIME, LINGER_TIME, STREAM_WINDOW, STREAMS_MAX, WATCH_INTERVAL,
 };
-use crate::state::{Origin, Peer, Shared};
+use crate::state::{Origin, Peer, ProxyState};
 use crate::tls::Acceptors;
+use crate::watched::{Stream, Watched};
 use crate::{proxy_protocol, request};
 
+/// A connection that has just been accepted, and the thread that will serve it.
 pub(crate) struct Accepted {
     pub(crate) stream: std::net::TcpStream,
     pub(crate) address: IpAddr,
@@ -35,7 +37,7 @@ pub(crate) struct Accepted {
 }
 
 /// Completes the handshakes, and leaves the rest to tasks of its own. `None` means that the client did not get that far.
-pub(crate) async fn open(shared: Arc<Shared>, accepted: Accepted) -> Option<()> {
+pub(crate) async fn open(proxy: Arc<ProxyState>, accepted: Accepted) -> Option<()> {
     let Accepted {
         stream,
         mut address,
@@ -45,14 +47,14 @@ pub(crate) async fn open(shared: Arc<Shared>, accepted: Accepted) -> Option<()> 
     } = accepted;
     let deadline = Instant::now() + HEADER_TIME;
     let mut stream = TcpStream::from_std(stream).ok()?;
-    let settings = Arc::clone(&shared.table.load().settings);
+    let settings = Arc::clone(&proxy.table.load().settings);
     if settings.proxy_protocol && settings.trusts(address.to_canonical()) {
         address = timeout_at(deadline, proxy_protocol::read_client(&mut stream, address))
             .await
             .ok()??;
     }
     let peer = Arc::new(Peer {
-        shared,
+        proxy,
         thread,
         activity: Arc::default(),
         origin: Origin::new(address, tls.is_some()),
@@ -66,9 +68,9 @@ pub(crate) async fn open(shared: Arc<Shared>, accepted: Accepted) -> Option<()> 
                 tls.public
             };
             let stream = timeout_at(deadline, tls.accept(stream)).await.ok()?.ok()?;
-            peer.activity
-                .is_http2
-                .store(stream.get_ref().1.alpn_protocol() == Some(b"h2"), Relaxed);
+            let (_, session) = stream.get_ref();
+            let is_http2 = session.alpn_protocol() == Some(b"h2");
+            peer.activity.is_http2.store(is_http2, Relaxed);
             Box::new(stream)
         }
         None => Box::new(stream),
@@ -86,7 +88,7 @@ pub(crate) async fn open(shared: Arc<Shared>, accepted: Accepted) -> Option<()> 
     Some(())
 }
 
-/// Errors of a connection concern only its client.
+/// Serves requests until the connection ends. Its errors are not reported, because they concern only its client.
 async fn serve(mut stream: Box<Watched>, peer: Arc<Peer>, mut closing: oneshot::Receiver<()>) -> Option<()> {
     if peer.activity.is_http2.load(Relaxed) || stream.has_http2_preface().await.ok()? {
         return Box::pin(serve_http2(stream, &peer, closing)).await.ok();
@@ -96,6 +98,7 @@ async fn serve(mut stream: Box<Watched>, peer: Arc<Peer>, mut closing: oneshot::
         stream = Box::pin(serve_http1(stream, &peer, &mut closing, hold)).await?;
         let released = Instant::now();
         next_wake().await;
+        // If the next request came at once, hyper keeps the stream for a while instead of being set up again each time.
         hold = if released.elapsed() < BUSY_TIME {
             BUSY_TIME
         } else {
@@ -148,11 +151,11 @@ async fn serve_http1(
 fn next_wake() -> impl Future<Output = ()> {
     let mut has_waited = false;
     poll_fn(move |_| {
-        if std::mem::replace(&mut has_waited, true) {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
+        if has_waited {
+            return Poll::Ready(());
         }
+        has_waited = true;
+        Poll::Pending
     })
 }
 
@@ -177,13 +180,8 @@ async fn serve_http2(stream: Box<Watched>, peer: &Arc<Peer>, closing: oneshot::R
 async fn watch(peer: &Peer, first_request: Instant, close: oneshot::Sender<()>, connection: AbortHandle) {
     let activity = &peer.activity;
     let stopping = async {
-        drop(
-            peer.shared
-                .is_stopping
-                .subscribe()
-                .wait_for(|is_stopping| *is_stopping)
-                .await,
-        );
+        let mut is_stopping = peer.proxy.is_stopping.subscribe();
+        drop(is_stopping.wait_for(|is_stopping| *is_stopping).await);
         // An HTTP/1 client learns of it only with its next response.
         if !activity.is_http2.load(Relaxed) {
             sleep(LINGER_TIME).await;
@@ -209,6 +207,7 @@ async fn watch(peer: &Peer, first_request: Instant, close: oneshot::Sender<()>, 
     connection.abort();
 }
 
+/// Completes when the connection has had no request, or has carried no data, for too long.
 async fn until_quiet(activity: &Activity) {
     let mut idle = Duration::ZERO;
     let mut stalled = Duration::ZERO;
@@ -220,7 +219,8 @@ async fn until_quiet(activity: &Activity) {
         } else {
             Duration::ZERO
         };
-        stalled = if activity.has_progressed.swap(false, Relaxed) {
+        let has_progressed = activity.has_progressed.swap(false, Relaxed);
+        stalled = if has_progressed {
             Duration::ZERO
         } else {
             stalled + WATCH_INTERVAL

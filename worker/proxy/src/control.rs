@@ -20,7 +20,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 
 use crate::access_log::LogEntry;
-use crate::limits::{DESCRIPTORS_MAX, LATENCY_BOUNDS_MS, MESSAGE_BYTES_MAX};
+use crate::limits::{DESCRIPTORS_MAX, MESSAGE_BYTES_MAX};
+pub use crate::stats::Traffic;
 
 const MESSAGE: u8 = 0;
 const URGENT: u8 = 1;
@@ -44,7 +45,7 @@ pub struct Reply {
     pub is_draining: bool,
     /// All removed tasks that still have open requests.
     pub busy_tasks: BTreeSet<TaskId>,
-    /// Those that have had a request.
+    /// The routes that have had a request.
     pub routes: Vec<Traffic>,
     pub tasks: Vec<Traffic>,
     pub service_routes: Vec<(ServiceId, Traffic)>,
@@ -55,26 +56,12 @@ pub struct Reply {
     pub is_urgent: bool,
 }
 
-/// The requests of a route or a task since the proxy started.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Traffic {
-    pub service: String,
-    pub name: String,
-    /// By the first digit of the status.
-    pub responses: [u64; 5],
-    /// By the time until the response's headers. The last one has no bound.
-    pub latencies: [u64; LATENCY_BOUNDS_MS.len() + 1],
-    pub total_micros: u64,
-    /// The latest requests that were meant for a task, and those of them that got a 5xx response.
-    pub recent_requests: u64,
-    pub recent_errors: u64,
-}
-
+/// One end of the control connection.
 #[derive(Debug)]
 pub struct Channel(pub UnixStream);
 
 impl Channel {
-    /// The proxy's are the sockets for HTTP and HTTPS.
+    /// Sends the descriptors that begin a connection. The proxy gets the sockets for HTTP and HTTPS.
     pub async fn send_descriptors(&self, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
         let send = || {
             let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
@@ -102,7 +89,7 @@ impl Channel {
         })
     }
 
-    /// Outside a call, the daemon can get only the request for a sample. It is safe to cancel.
+    /// Reads the next tag, and is safe to cancel. Outside a call, the only tag that the daemon gets asks for a sample.
     pub async fn next_tag(&mut self) -> io::Result<u8> {
         self.0.read_u8().await
     }

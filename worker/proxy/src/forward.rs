@@ -15,7 +15,7 @@ use std::time::Instant;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue, SET_COOKIE, TRANSFER_ENCODING};
 use hyper::upgrade::OnUpgrade;
-use hyper::{Request, Response, StatusCode, Uri, Version};
+use hyper::{HeaderMap, Request, Response, StatusCode, Uri, Version};
 use hyper_util::rt::TokioIo;
 use shoal_proto::model::Side;
 use tokio::time::timeout_at;
@@ -30,6 +30,7 @@ use crate::stats::Record;
 use crate::table::Rule;
 use crate::upstream::{Backend, Lease, Upstream};
 
+/// What must live until the body of a response has been sent.
 #[derive(Debug, Default)]
 pub(crate) struct Guards {
     lease: Option<Lease>,
@@ -40,13 +41,15 @@ pub(crate) struct Guards {
 
 impl Guard for Guards {
     fn on_wait(&mut self, context: &mut Context<'_>) {
-        self.observation
-            .iter_mut()
-            .for_each(|observation| observation.on_wait(context));
+        if let Some(observation) = &mut self.observation {
+            observation.on_wait(context);
+        }
     }
 
     fn on_frame(&mut self) {
-        self.observation.iter_mut().for_each(Observation::on_frame);
+        if let Some(observation) = &mut self.observation {
+            observation.on_frame();
+        }
     }
 
     fn on_broken(&mut self) {
@@ -59,6 +62,7 @@ pub(crate) type Reply = Response<Body<Guards>>;
 /// The client's side of a WebSocket or another upgrade, and the protocols that it offers.
 pub(crate) type Upgrade = (OnUpgrade, HeaderValue);
 
+/// One request's way to a task of its route.
 pub(crate) struct Forward<'a> {
     pub(crate) rule: &'a Rule,
     pub(crate) thread: usize,
@@ -67,6 +71,7 @@ pub(crate) struct Forward<'a> {
 }
 
 impl<'a> Forward<'a> {
+    /// Chooses between the stable version and the canary, sends the request, and prepares the response for the client.
     pub(crate) async fn run(mut self, mut request: Request<Body>) -> Result<Reply, StatusCode> {
         self.frame(&mut request)?;
         let rule = self.rule;
@@ -76,6 +81,7 @@ impl<'a> Forward<'a> {
         } else {
             None
         };
+        // A request that asks for a side takes no part in the comparison of the versions.
         let comparison = rule
             .canary
             .as_ref()
@@ -84,8 +90,9 @@ impl<'a> Forward<'a> {
         let session = cookie.and_then(|name| headers::cookie(request.headers(), name));
         let mut observation =
             comparison.and_then(|(split, canary)| split.choose(&rule.upstream, canary, session.as_deref()));
-        let upstream = match (&rule.canary, requested.or(observation.as_ref().map(|it| it.side))) {
-            (Some((_, canary)), Some(Side::Canary)) => canary,
+        let side = requested.or(observation.as_ref().map(|observation| observation.side));
+        let upstream = match &rule.canary {
+            Some((_, canary)) if side == Some(Side::Canary) => canary,
             _ => &rule.upstream,
         };
         let sent = self.send(request, upstream, session.as_deref(), &mut observation).await;
@@ -116,16 +123,13 @@ impl<'a> Forward<'a> {
         {
             let value = match comparison {
                 Some((split, _)) if rule.cookie.is_none() => {
-                    split.cookie_value(observation.as_ref().map_or(Side::Stable, |it| it.side))
+                    let served_side = observation.as_ref().map(|observation| observation.side);
+                    split.cookie_value(served_side.unwrap_or(Side::Stable))
                 }
                 _ => lease.backend.session.clone(),
             };
             if session.as_ref() != Some(&value) {
-                let secure = if rule.route.is_tls { "; Secure" } else { "" };
-                let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax{secure}");
-                response
-                    .headers_mut()
-                    .append(SET_COOKIE, cookie.try_into().map_err(|_| StatusCode::BAD_GATEWAY)?);
+                set_cookie(response.headers_mut(), name, &value, rule)?;
             }
         }
         *response.version_mut() = Version::HTTP_11;
@@ -189,7 +193,17 @@ impl<'a> Forward<'a> {
         }
     }
 
-    /// A request that was drawn for the canary goes to the stable version if it has to be tried again.
+    /// Records the task of a new attempt. The task of the last one is charged with an error, even if this one answers.
+    fn record_attempt(&mut self, backend: &Backend) {
+        if let Some(failed) = self.record.task.replace(Arc::clone(&backend.counters)) {
+            failed.add(StatusCode::BAD_GATEWAY, self.record.start.elapsed());
+            failed.add_recent(Instant::now(), true);
+            self.record.failed.push(failed);
+        }
+    }
+
+    /// Tries tasks until one responds. A request that was drawn for the canary goes to the stable version if it has to
+    /// be tried again.
     async fn send(
         &mut self,
         mut request: Request<Body>,
@@ -197,12 +211,13 @@ impl<'a> Forward<'a> {
         session: Option<&str>,
         observation: &mut Option<Observation>,
     ) -> Result<(Response<Incoming>, Lease), StatusCode> {
-        let mut fallback = observation
+        let is_drawn_for_canary = observation
             .as_ref()
-            .filter(|it| it.side == Side::Canary)
-            .map(|_| &*self.rule.upstream);
+            .is_some_and(|observation| observation.side == Side::Canary);
+        let mut fallback = is_drawn_for_canary.then_some(&*self.rule.upstream);
         let is_http2 = request.version() == Version::HTTP_2;
         let can_repeat = request.method().is_idempotent() && request.body().is_end_stream();
+        // A request that cannot be repeated avoids old connections, which the task may be about to close.
         let fresh_since = if can_repeat {
             None
         } else {
@@ -226,18 +241,14 @@ impl<'a> Forward<'a> {
                         .ok_or(StatusCode::SERVICE_UNAVAILABLE)?,
                 }
             };
+            // A request that may have crashed one task must not go on to crash the others.
             let would_spread = silent
                 .as_ref()
-                .is_some_and(|it| *it != lease.backend.session && upstream.has_session(it));
+                .is_some_and(|silent| *silent != lease.backend.session && upstream.has_session(silent));
             if would_spread || tried.contains(&lease.backend.task) {
                 break;
             }
-            // The task that failed is charged with an error even if another one answers.
-            if let Some(failed) = self.record.task.replace(Arc::clone(&lease.backend.counters)) {
-                failed.add(StatusCode::BAD_GATEWAY, self.record.start.elapsed());
-                failed.add_recent(Instant::now(), true);
-                self.record.failed.push(failed);
-            }
+            self.record_attempt(&lease.backend);
             let mut connection = if attempt == 0 {
                 lease.reuse(is_http2, fresh_since)
             } else {
@@ -287,12 +298,20 @@ impl<'a> Forward<'a> {
     }
 }
 
+fn set_cookie(headers: &mut HeaderMap, name: &str, value: &str, rule: &Rule) -> Result<(), StatusCode> {
+    let secure = if rule.route.is_tls { "; Secure" } else { "" };
+    let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax{secure}");
+    headers.append(SET_COOKIE, cookie.try_into().map_err(|_| StatusCode::BAD_GATEWAY)?);
+    Ok(())
+}
+
+/// Awaits a response, and lets the canary's observation notice how long that takes.
 async fn observed<T>(response: impl Future<Output = T>, observation: &mut Option<Observation>) -> T {
     let mut response = pin!(response);
     poll_fn(|context| {
-        observation
-            .iter_mut()
-            .for_each(|observation| observation.on_wait(context));
+        if let Some(observation) = observation.as_mut() {
+            observation.on_wait(context);
+        }
         response.as_mut().poll(context)
     })
     .await

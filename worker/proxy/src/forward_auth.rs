@@ -33,7 +33,8 @@ pub(crate) struct AuthRequest {
 }
 
 impl AuthRequest {
-    /// The service gets the normal forms of the host and the path, so that another spelling cannot escape its rules.
+    /// Describes a client's request to the sign-in service. The service gets the normal forms of the host and the path,
+    /// so that another spelling cannot escape its rules.
     pub(crate) fn new(matched: &Matched<'_>, auth: &ForwardAuth, method: &Method) -> Result<Self, StatusCode> {
         let service = matched.rule.service.auth_services.get(&auth.service).ok_or(FAILED)?;
         let target: Uri = auth.target.parse().map_err(|_| FAILED)?;
@@ -79,11 +80,15 @@ impl AuthRequest {
             record,
             upgrade: None,
         };
-        let outcome = timeout(AUTH_TIME, async { read(forward.run(request).await.ok()?).await }).await;
+        let exchange = async {
+            let reply = forward.run(request).await.ok()?;
+            read_whole(reply).await
+        };
+        let response = timeout(AUTH_TIME, exchange).await.unwrap_or(None);
         // The log names only the tasks of the route's own service.
         record.task = None;
         record.failed.clear();
-        let mut response = outcome.ok().flatten().ok_or(FAILED)?;
+        let mut response = response.ok_or(FAILED)?;
         if !response.status().is_success() {
             response.headers_mut().remove(CONTENT_LENGTH);
             return Err(Answer::from(response.map(Body::text)));
@@ -96,18 +101,20 @@ impl AuthRequest {
     }
 }
 
+/// Returns whether a header of the client's request is kept from the sign-in service.
 fn is_withheld(chain: &Chain, name: &str) -> bool {
     match name {
-        // The client's credentials, even if the task gets the service's version of them.
+        // The service needs the client's credentials, even if they are among the identity headers.
         "authorization" | "cookie" => false,
         "content-length" | "trailer" | "x-forwarded-prefix" | "shoal-canary" => true,
-        // Sign-in services also accept nginx's way to describe the request. And one might echo an identity.
+        // Sign-in services also accept nginx's way to describe the request. A service might also echo an identity
+        // header that the client has forged.
         _ => name.starts_with("x-original-") || chain.headers.is_identity(name),
     }
 }
 
 /// Returns `None` if the body is cut short or too large.
-async fn read(reply: Reply) -> Option<Response<Bytes>> {
+async fn read_whole(reply: Reply) -> Option<Response<Bytes>> {
     let (head, mut body) = reply.into_parts();
     body.limit(Some(AUTH_BODY_BYTES_MAX)).ok()?;
     let mut bytes = Vec::new();

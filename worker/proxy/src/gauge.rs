@@ -33,6 +33,7 @@ struct State {
 }
 
 impl State {
+    /// Adds the time since the last change to the total.
     fn advance(&mut self) {
         let now = Instant::now();
         self.total += (now - self.changed_at) * self.open;
@@ -63,7 +64,8 @@ impl Gauge {
         })
     }
 
-    /// The first request after a pause is reported at once, because the service may be about to sleep.
+    /// Counts a request as open. The first one after a pause is reported at once, because the service may be about to
+    /// sleep.
     pub(crate) fn open(self: &Arc<Self>, can_sleep: bool) -> Measured {
         let mut state = lock(&self.state);
         if can_sleep && !state.is_active && !state.was_active {

@@ -7,28 +7,38 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::activity::Activity;
 
-/// It looks at the bytes from the end of one response to the next empty line. It misses a pipelined request, whose body
-/// hyper frames anew in any case.
+const CONTENT_LENGTH: &[u8] = b"content-length:";
+
+/// The bytes that hyper refuses in the path and in the query of a target.
+const REFUSED_IN_PATH: &[u8] = b"<>`";
+const REFUSED_IN_QUERY: &[u8] = b"<>\"";
+
+/// Scans a connection's input from the end of one response to the next empty line. A pipelined request is missed, but
+/// hyper frames its body anew in any case.
 #[derive(Debug, Default)]
 pub(crate) struct HeadScan {
     /// The number of requests before the one that is scanned.
     request: u64,
+    /// The bytes read of the current line.
     column: usize,
+    /// How many of those match [`CONTENT_LENGTH`].
     matched: usize,
-    has_lines: bool,
-    is_done: bool,
+    is_past_request_line: bool,
+    is_past_head: bool,
     /// The bytes that hyper rejects in the current part of the request line.
     refused: &'static [u8],
     bytes_after_head: u64,
-    /// The bytes after some head were not exactly its body. These may not be a head either, and must not be changed.
+    /// The input after an earlier head was not exactly that request's body. What is scanned now may therefore not be a
+    /// head, and must not be changed.
     is_unaligned: bool,
 }
 
 impl HeadScan {
-    /// Returns the bytes with escapes, if they need any.
+    /// Scans the next bytes of the input. Returns them with escapes if they need any, and otherwise `None`.
     pub(crate) fn read(&mut self, activity: &Activity, bytes: &[u8]) -> Option<Vec<u8>> {
         let request = activity.finished.load(Relaxed);
-        if activity.is_http2.load(Relaxed) || activity.started.load(Relaxed) != request {
+        let is_request_open = activity.started.load(Relaxed) != request;
+        if activity.is_http2.load(Relaxed) || is_request_open {
             self.bytes_after_head += bytes.len() as u64;
             return None;
         }
@@ -42,15 +52,18 @@ impl HeadScan {
         let mut escaped: Option<Vec<u8>> = None;
         let mut copied = 0;
         for (index, byte) in bytes.iter().enumerate() {
-            if self.is_done {
+            if self.is_past_head {
                 self.bytes_after_head += (bytes.len() - index) as u64;
                 break;
             }
-            if !self.has_lines && !self.is_unaligned && self.is_refused(*byte) {
-                let escaped = escaped.get_or_insert_default();
-                escaped.extend(&bytes[copied..index]);
-                escaped.extend(format!("%{byte:02X}").bytes());
-                copied = index + 1;
+            if !self.is_past_request_line && !self.is_unaligned {
+                self.track_target(*byte);
+                if self.refused.contains(byte) {
+                    let escaped = escaped.get_or_insert_default();
+                    escaped.extend(&bytes[copied..index]);
+                    escaped.extend(format!("%{byte:02X}").bytes());
+                    copied = index + 1;
+                }
             }
             self.advance(activity, *byte);
         }
@@ -66,29 +79,30 @@ impl HeadScan {
             && activity.body_bytes.load(Relaxed) == self.bytes_after_head
     }
 
-    fn is_refused(&mut self, byte: u8) -> bool {
+    /// Notes where the path and the query of the request line begin.
+    fn track_target(&mut self, byte: u8) {
         match byte {
-            b' ' => self.refused = b"<>`",
-            b'?' => self.refused = b"<>\"",
+            b' ' => self.refused = REFUSED_IN_PATH,
+            b'?' => self.refused = REFUSED_IN_QUERY,
             _ => {}
         }
-        self.refused.contains(&byte)
     }
 
     fn advance(&mut self, activity: &Activity, byte: u8) {
-        const NAME: &[u8] = b"content-length:";
         match byte {
             b'\r' => {}
             b'\n' => {
-                self.is_done = self.column == 0 && self.has_lines;
-                self.has_lines |= self.column > 0;
+                self.is_past_head = self.column == 0 && self.is_past_request_line;
+                self.is_past_request_line |= self.column > 0;
                 self.column = 0;
                 self.matched = 0;
             }
             _ => {
-                self.matched += usize::from(NAME.get(self.column) == Some(&byte.to_ascii_lowercase()));
+                if CONTENT_LENGTH.get(self.column) == Some(&byte.to_ascii_lowercase()) {
+                    self.matched += 1;
+                }
                 self.column += 1;
-                if self.matched == NAME.len() {
+                if self.matched == CONTENT_LENGTH.len() {
                     activity.has_length.store(true, Relaxed);
                 }
             }

@@ -1,4 +1,7 @@
 //! The headers that a route sets and removes, in requests and in responses.
+//!
+//! An *identity header* is one in which a sign-in service tells the task who the user is. A client must never be able
+//! to set one itself.
 
 use hyper::HeaderMap;
 use hyper::header::{
@@ -39,7 +42,7 @@ impl HeaderEdits {
         self.identity.iter().any(|identity| reads_as(name, identity))
     }
 
-    /// `identity` has the headers from the sign-in service.
+    /// Applies the route's edits, and replaces the client's identity headers with `identity`, from the sign-in service.
     pub(crate) fn edit_request(&self, headers: &mut HeaderMap, identity: HeaderMap) {
         let is_edited = |name: &str| self.request.iter().any(|(edited, _)| reads_as(name, edited.as_str()));
         remove_matching(headers, &|name| self.is_identity(name) || is_edited(name));
@@ -53,6 +56,7 @@ impl HeaderEdits {
         headers.extend(identity);
     }
 
+    /// Applies the route's edits. HSTS is sent only over TLS.
     pub(crate) fn edit_response(&self, headers: &mut HeaderMap, is_tls: bool) {
         let is_allowed = |name: &HeaderName| is_tls || name != STRICT_TRANSPORT_SECURITY;
         if self.has_security_headers {

@@ -16,33 +16,38 @@ pub(crate) const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forward
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 pub(crate) const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
-/// Returns the request's authority, unless the request is ambiguous or too large.
+/// Returns the request's authority, unless the request is ambiguous or too large. `has_length` says that the client
+/// sent `Content-Length`.
 pub(crate) fn check(head: &Parts, has_length: bool) -> Result<HeaderValue, StatusCode> {
-    let target = head.uri.path_and_query().map_or(0, |target| target.as_str().len());
-    if target
-        + head
-            .headers
-            .iter()
-            .map(|(name, value)| name.as_str().len() + value.len())
-            .sum::<usize>()
-        > HEADER_BYTES_MAX
-    {
+    let target_bytes = head.uri.path_and_query().map_or(0, |target| target.as_str().len());
+    let header_bytes: usize = head
+        .headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len())
+        .sum();
+    if target_bytes + header_bytes > HEADER_BYTES_MAX {
         return Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
     }
-    let mut codings = head.headers.get_all(TRANSFER_ENCODING).iter();
-    let is_ambiguous = codings.next().is_some_and(|first| {
-        has_length || !first.as_bytes().eq_ignore_ascii_case(b"chunked") || codings.next().is_some()
-    });
     let mut hosts = head.headers.get_all(HOST).iter();
     let host = hosts.next();
-    if is_ambiguous || hosts.next().is_some() || head.method == Method::CONNECT || !head.uri.path().starts_with('/') {
+    let has_several_hosts = hosts.next().is_some();
+    let asks_for_path = head.method != Method::CONNECT && head.uri.path().starts_with('/');
+    if has_ambiguous_framing(&head.headers, has_length) || has_several_hosts || !asks_for_path {
         return Err(StatusCode::BAD_REQUEST);
     }
-    match head.uri.authority() {
+    let authority = match head.uri.authority() {
         Some(authority) => HeaderValue::from_str(authority.as_str()).ok(),
         None => host.cloned(),
-    }
-    .ok_or(StatusCode::BAD_REQUEST)
+    };
+    authority.ok_or(StatusCode::BAD_REQUEST)
+}
+
+/// Returns whether servers could disagree on where the body ends, which would allow request smuggling.
+fn has_ambiguous_framing(headers: &HeaderMap, has_length: bool) -> bool {
+    let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
+    let Some(first) = codings.next() else { return false };
+    let is_only_chunked = first.as_bytes().eq_ignore_ascii_case(b"chunked") && codings.next().is_none();
+    has_length || !is_only_chunked
 }
 
 /// Returns the host, and the port with its colon.
@@ -67,11 +72,11 @@ pub(crate) fn host_name(authority: &HeaderValue) -> Result<String, StatusCode> {
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_')),
     };
-    let is_port = port
-        .strip_prefix(':')
-        .is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
-    let is_valid = !host.is_empty() && is_host && (port.is_empty() || is_port);
-    if is_valid {
+    let is_port = port.is_empty()
+        || port
+            .strip_prefix(':')
+            .is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
+    if !host.is_empty() && is_host && is_port {
         Ok(host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase())
     } else {
         Err(StatusCode::BAD_REQUEST)
@@ -91,18 +96,15 @@ pub(crate) fn stated_origin(
         }
         address = item
             .parse()
-            .or_else(|_| item.parse().map(|it: SocketAddr| it.ip()))
+            .or_else(|_| item.parse().map(|with_port: SocketAddr| with_port.ip()))
             .map_err(|_| StatusCode::BAD_REQUEST)?;
     }
     let is_secure = |scheme: &str| scheme.eq_ignore_ascii_case("https") || scheme.eq_ignore_ascii_case("wss");
-    Ok(Origin::new(
-        address,
-        items(headers, FORWARDED_PROTO)
-            .next_back()
-            .map_or(peer.is_tls, is_secure),
-    ))
+    let scheme = items(headers, FORWARDED_PROTO).next_back();
+    Ok(Origin::new(address, scheme.map_or(peer.is_tls, is_secure)))
 }
 
+/// Returns the comma-separated items of all headers with this name.
 pub(crate) fn items(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIterator<Item = &str> {
     let values = headers
         .get_all(name)
@@ -155,6 +157,7 @@ pub(crate) fn remove(headers: &mut HeaderMap, matches: impl Fn(&str) -> bool) {
         .cloned()
         .collect();
     if !names.is_empty() {
+        // `Connection` names further headers that belong to this hop.
         names.extend(
             items(headers, CONNECTION)
                 .filter(|name| *name != "keep-alive")
@@ -171,6 +174,7 @@ fn is_separator(character: char) -> bool {
     !character.is_ascii_alphanumeric() && character != '-'
 }
 
+/// Returns whether a task could take this header for a statement by a proxy.
 fn is_forwarding(name: &str) -> bool {
     if name.contains(is_separator) {
         return is_forwarding(&name.replace(is_separator, "-"));
@@ -182,18 +186,21 @@ fn is_forwarding(name: &str) -> bool {
         )
 }
 
-/// `is_trusted` says that the headers come from a trusted load balancer.
+/// Replaces the forwarding headers with those of this proxy. `is_trusted` says that the headers come from a trusted
+/// load balancer.
 pub(crate) fn rewrite_request(head: &mut Parts, authority: HeaderValue, origin: &Origin, is_trusted: bool) {
     let headers = &mut head.headers;
     let takes_trailers = items(headers, TE).any(|item| item == "trailers");
     let is_kept = |name: &str| is_trusted && name.starts_with("x-forwarded-") && !name.contains(is_separator);
     // hyper has answered `Expect` by the time the task could.
     remove(headers, |name| {
-        (is_forwarding(name) && !is_kept(name)) || name == "expect"
+        let may_be_forged = is_forwarding(name) && !is_kept(name);
+        may_be_forged || name == "expect"
     });
     if takes_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
+    // HTTP/2 may split the cookies over several headers, but HTTP/1 allows only one.
     if head.version == Version::HTTP_2 && headers.get_all(COOKIE).iter().nth(1).is_some() {
         let cookies: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
         if let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..])) {

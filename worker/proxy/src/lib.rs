@@ -39,6 +39,7 @@ mod table;
 mod task_tls;
 mod tls;
 mod upstream;
+mod watched;
 
 pub use access_log::LogEntry;
 pub use limits::{LATENCY_BOUNDS_MS, SHUTDOWN_TIME};

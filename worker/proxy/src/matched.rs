@@ -6,16 +6,16 @@ use hyper::{StatusCode, Uri};
 
 use crate::page::{self, Answer};
 use crate::state::Origin;
-use crate::table::{Host, Rule, Table};
+use crate::table::{Rule, Table, VirtualHost};
 use crate::{headers, path};
 
 /// A request and its route. It borrows the table, so it does not last across a wait.
 pub(crate) struct Matched<'a> {
     pub(crate) table: &'a Table,
-    pub(crate) host: &'a Host,
+    pub(crate) host: &'a VirtualHost,
     pub(crate) rule: &'a Rule,
     pub(crate) origin: &'a Origin,
-    /// The headers come from a trusted load balancer.
+    /// Whether the headers come from a trusted load balancer.
     pub(crate) is_trusted: bool,
     /// The host and the port, as the client wrote them.
     pub(crate) authority: &'a HeaderValue,
@@ -65,6 +65,7 @@ impl Matched<'_> {
         Ok(())
     }
 
+    /// Appends the request's query to `path`.
     pub(crate) fn with_query(&self, path: &str) -> String {
         self.uri
             .query()
@@ -73,25 +74,29 @@ impl Matched<'_> {
 
     /// Returns the port that the client named, with its colon.
     pub(crate) fn port(&self) -> &str {
-        headers::split_authority(self.authority).1
+        let (_, port) = headers::split_authority(self.authority);
+        port
     }
 
-    /// Returns the scheme and authority to redirect to. A client that named no port came through the default ones.
+    /// Returns the scheme and authority to redirect to, or `None` if the request is at the right ones.
     fn other_site(&self) -> Option<String> {
         let Self {
             rule, origin, table, ..
         } = self;
         let target = rule.options.redirect.as_deref().unwrap_or(self.name);
-        if target == self.name && (origin.is_tls || !rule.route.is_tls) {
+        let needs_https = rule.route.is_tls && !origin.is_tls;
+        if target == self.name && !needs_https {
             return None;
         }
-        let (scheme, port, default) = if origin.is_tls || rule.route.is_tls {
+        let (scheme, port, default_port) = if origin.is_tls || rule.route.is_tls {
             ("https", table.settings.https_port, 443)
         } else {
             ("http", table.settings.http_port, 80)
         };
-        let is_translated = self.port().is_empty() && (origin.is_tls || table.settings.http_port != 80);
-        Some(if port == default || is_translated {
+        // A client that named no port used the default one, so something in front of the proxy may translate its ports.
+        let may_listen_elsewhere = origin.is_tls || table.settings.http_port != 80;
+        let is_translated = self.port().is_empty() && may_listen_elsewhere;
+        Some(if port == default_port || is_translated {
             format!("{scheme}://{target}")
         } else {
             format!("{scheme}://{target}:{port}")

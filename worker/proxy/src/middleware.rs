@@ -31,6 +31,7 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
+    /// Takes the steps that need the table, up to the rewriting of `head` for the task.
     pub(crate) fn begin(
         matched: &Matched<'_>,
         rule: &Arc<Rule>,
@@ -57,6 +58,7 @@ impl Exchange {
         }
     }
 
+    /// Takes the remaining steps. A refusal gets the route's error page and response headers too.
     pub(crate) async fn run(
         mut self: Box<Self>,
         peer: &Peer,
@@ -71,16 +73,14 @@ impl Exchange {
         } else {
             None
         };
-        let mut reply = self
-            .forward(peer, request, upgrade, record)
-            .await
-            .unwrap_or_else(|answer| {
-                Pages {
-                    wants_html,
-                    custom: self.rule.page(&peer.shared.table.load().settings),
-                }
-                .reply(answer)
-            });
+        let mut reply = match self.forward(peer, request, upgrade, record).await {
+            Ok(reply) => reply,
+            Err(answer) => {
+                let table = peer.proxy.table.load();
+                let custom = self.rule.page(&table.settings);
+                Pages { wants_html, custom }.reply(answer)
+            }
+        };
         self.chain.headers.edit_response(reply.headers_mut(), self.is_tls);
         if self.chain.options.compress && !reply.body().is_text() {
             compress::apply(&mut reply, encoding);
@@ -124,7 +124,8 @@ impl Exchange {
     }
 }
 
-/// Rewrites the request for the task, and returns what the sign-in service is to be asked.
+/// Applies the subnets, the redirects and the rate limit, and rewrites the request for the task. Returns the request to
+/// the sign-in service, if the route has one.
 fn admit(
     matched: &Matched<'_>,
     chain: &Chain,
@@ -145,16 +146,15 @@ fn admit(
         return Err(redirect(matched, target, &head.method));
     }
     matched.rewrite(head)?;
-    let auth = chain.options.forward_auth.as_ref();
-    Ok(auth
-        .map(|auth| AuthRequest::new(matched, auth, &head.method))
-        .transpose()?)
+    match &chain.options.forward_auth {
+        Some(auth) => Ok(Some(AuthRequest::new(matched, auth, &head.method)?)),
+        None => Ok(None),
+    }
 }
 
 fn redirect(matched: &Matched<'_>, target: &Redirect, method: &Method) -> Answer {
-    let (address, fragment) = target
-        .location
-        .split_at(target.location.find('#').unwrap_or(target.location.len()));
+    let fragment_start = target.location.find('#').unwrap_or(target.location.len());
+    let (address, fragment) = target.location.split_at(fragment_start);
     let mut location = address.to_owned();
     if target.keeps_path {
         location.push_str(&matched.normal[matched.rule.route.path.len()..]);

@@ -9,7 +9,7 @@ use crate::body::Body;
 use crate::forward::Reply;
 use crate::limits::PAGE_MESSAGES_MAX;
 
-/// It names neither the product nor a service.
+/// The error page names neither the product nor a service.
 const DEFAULT_PAGE: &str = r#"<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
@@ -47,11 +47,11 @@ pub(crate) struct Pages<'a> {
     pub(crate) custom: Option<&'a str>,
 }
 
-/// Browsers name HTML first when they load a page. `*/*` does not count.
+/// Returns whether `Accept` names HTML, as browsers do when they load a page. `*/*` does not count.
 pub(crate) fn wants_html(headers: &HeaderMap) -> bool {
-    headers
-        .get(ACCEPT)
-        .is_some_and(|types| types.as_bytes().windows(9).any(|part| part == b"text/html"))
+    const HTML: &[u8] = b"text/html";
+    let Some(types) = headers.get(ACCEPT) else { return false };
+    types.as_bytes().windows(HTML.len()).any(|part| part == HTML)
 }
 
 impl Pages<'_> {
@@ -63,10 +63,12 @@ impl Pages<'_> {
     }
 
     pub(crate) fn error(self, status: StatusCode, message: Option<&str>) -> Reply {
-        let mut reply = match message {
-            _ if self.wants_html => self.html(status, message.unwrap_or(explanation(status))),
-            Some(message) => text(status, format!("{status}\n{message}\n")),
-            None => plain(status),
+        let mut reply = if self.wants_html {
+            self.html(status, message.unwrap_or(explanation(status)))
+        } else if let Some(message) = message {
+            text(status, format!("{status}\n{message}\n"))
+        } else {
+            plain(status)
         };
         if status == StatusCode::UNAUTHORIZED {
             let challenge = HeaderValue::from_static("Basic realm=\"Restricted\", charset=\"UTF-8\"");

@@ -2,6 +2,9 @@
 //!
 //! Routes match the normal form, but servers read a path in many ways. No reading of what a task gets may belong to another
 //! route, whose subnets and password the request has not passed.
+//!
+//! The *normal form* is the result of `normalize_path`. The *lenient reading* is what the least strict servers make of
+//! a path.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -9,10 +12,10 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use shoal_proto::model::normalize_path;
 
-use crate::table::{Host, Rule};
+use crate::table::{Rule, VirtualHost};
 
-/// Refuses a normal form that a lenient server would take for another route's.
-pub(crate) fn find_rule<'a>(host: &'a Host, normal: &str) -> Result<&'a Arc<Rule>, StatusCode> {
+/// Returns the route of a path in normal form. Refuses a path that a lenient server would take for another route's.
+pub(crate) fn find_rule<'a>(host: &'a VirtualHost, normal: &str) -> Result<&'a Arc<Rule>, StatusCode> {
     let rule = host.rule(normal).ok_or(StatusCode::NOT_FOUND)?;
     if !host.has_paths() && !rule.is_strict {
         return Ok(rule);
@@ -38,35 +41,31 @@ fn may_leave_route(rule: &Rule, normal: &str) -> bool {
         .split('/')
         .filter_map(|segment| segment.split('%').next())
         .collect();
-    let is_alike = |(one, other): (&str, &&str)| {
-        one.trim_end_matches('.')
-            .eq_ignore_ascii_case(other.trim_end_matches('.'))
+    segments.contains(&"..")
+        || rule
+            .guarded_paths
+            .iter()
+            .any(|guarded| starts_loosely_with(&segments, guarded))
+}
+
+/// Returns whether a path with these segments begins with `prefix`, if case and final dots are ignored.
+fn starts_loosely_with(segments: &[&str], prefix: &str) -> bool {
+    let is_alike = |left: &str, right: &str| {
+        left.trim_end_matches('.')
+            .eq_ignore_ascii_case(right.trim_end_matches('.'))
     };
-    let covers =
-        |path: &String| path.split('/').count() <= segments.len() && path.split('/').zip(&segments).all(is_alike);
-    segments.contains(&"..") || rule.guarded_paths.iter().any(covers)
+    prefix.split('/').count() <= segments.len()
+        && prefix
+            .split('/')
+            .zip(segments)
+            .all(|(expected, segment)| is_alike(expected, segment))
 }
 
 /// Returns the client's spelling if that is safe, or else the normal form. It strips or replaces the prefix if the route
 /// asks for that.
-pub(crate) fn for_task<'a>(host: &Host, rule: &Rule, original: &'a str, normal: &'a str) -> Cow<'a, str> {
-    let keeps_route = || {
-        if host.has_paths() || rule.is_strict {
-            let has_parent = lenient_reading(original).split('/').any(|segment| segment == "..");
-            rule.route.matches(original) && !has_parent && !names_host(stripped(rule, original))
-        } else {
-            // The path must not climb above the root. None contains a question mark.
-            normalize_path(&format!("/?{original}")).starts_with("/?/")
-        }
-    };
-    let rest = stripped(
-        rule,
-        if original == normal || keeps_route() {
-            original
-        } else {
-            normal
-        },
-    );
+pub(crate) fn for_task<'a>(host: &VirtualHost, rule: &Rule, original: &'a str, normal: &'a str) -> Cow<'a, str> {
+    let is_safe = original == normal || keeps_route(host, rule, original);
+    let rest = stripped(rule, if is_safe { original } else { normal });
     match rule.new_prefix.as_deref() {
         None | Some("") if rest.is_empty() => "/".into(),
         None | Some("") => rest.into(),
@@ -74,6 +73,18 @@ pub(crate) fn for_task<'a>(host: &Host, rule: &Rule, original: &'a str, normal: 
     }
 }
 
+/// Returns whether every reading of the client's spelling stays within the route.
+fn keeps_route(host: &VirtualHost, rule: &Rule, original: &str) -> bool {
+    if host.has_paths() || rule.is_strict {
+        let has_parent = lenient_reading(original).split('/').any(|segment| segment == "..");
+        rule.route.matches(original) && !has_parent && !names_host(stripped(rule, original))
+    } else {
+        // The path must not climb above the root. It would then remove the segment `?`, which no path contains itself.
+        normalize_path(&format!("/?{original}")).starts_with("/?/")
+    }
+}
+
+/// Removes the route's own path from the start, if the route strips or replaces it.
 fn stripped<'a>(rule: &Rule, path: &'a str) -> &'a str {
     if rule.new_prefix.is_some() {
         &path[rule.route.path.len()..]
@@ -103,7 +114,8 @@ fn lenient_reading(path: &str) -> String {
     format!("/{}", kept.join("/"))
 }
 
-/// A server that parses its target as a URL reads `//a/b` as the path `/b`.
+/// Returns whether the path looks like the start of a host name. A server that parses its target as a URL reads `//a/b`
+/// as the path `/b`.
 pub(crate) fn names_host(path: &str) -> bool {
     path.starts_with("//") || path.starts_with("/\\")
 }

@@ -8,10 +8,12 @@ use tokio::time::timeout_at;
 
 use crate::limits::HELD_REQUESTS_MAX;
 
-/// Only tables own it. The held requests are routed again when the last of those is dropped.
+/// The pause of one host. Only route tables own it, so it is dropped when the pause ends or changes. That wakes the
+/// held requests, which are then routed again.
 #[derive(Debug)]
 pub(crate) struct Pause {
     pub(crate) settings: HostPause,
+    /// Each held request has a receiver. Nothing is ever sent.
     held: watch::Sender<()>,
 }
 
@@ -29,7 +31,8 @@ impl Pause {
         }
     }
 
-    /// Returns `None` if a request that arrived at `start` gets the maintenance page.
+    /// Holds a request that arrived at `start`. Returns `None` if it cannot wait, and gets the maintenance page
+    /// instead.
     pub(crate) fn hold(&self, start: Instant) -> Option<Hold> {
         let until = start + self.settings.hold;
         let can_wait = until > Instant::now() && self.held.receiver_count() < HELD_REQUESTS_MAX;

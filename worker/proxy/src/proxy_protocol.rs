@@ -7,6 +7,15 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 const LINE_BYTES_MAX: usize = 107;
 
+/// The commands of version 2, with the version in the upper half.
+const COMMAND_LOCAL: u8 = 0x20;
+const COMMAND_PROXY: u8 = 0x21;
+
+/// The address families of version 2, with the transport in the lower half.
+const UNSPECIFIED: u8 = 0;
+const TCP_OVER_IPV4: u8 = 0x11;
+const TCP_OVER_IPV6: u8 = 0x21;
+
 /// Returns the client's address, or `peer` for the load balancer's own connections. `None` means an invalid header.
 pub(crate) async fn read_client(stream: &mut (impl AsyncRead + Unpin), peer: IpAddr) -> Option<IpAddr> {
     let mut header = vec![0; SIGNATURE.len()];
@@ -16,21 +25,19 @@ pub(crate) async fn read_client(stream: &mut (impl AsyncRead + Unpin), peer: IpA
         let mut rest = vec![0; u16::from_be_bytes([high, low]).into()];
         stream.read_exact(&mut rest).await.ok()?;
         return match (command, family) {
-            (0x21, 0x11) => Some((*rest.first_chunk::<4>()?).into()),
-            (0x21, 0x21) => Some((*rest.first_chunk::<16>()?).into()),
-            (0x20, _) | (0x21, 0) => Some(peer),
+            (COMMAND_PROXY, TCP_OVER_IPV4) => Some((*rest.first_chunk::<4>()?).into()),
+            (COMMAND_PROXY, TCP_OVER_IPV6) => Some((*rest.first_chunk::<16>()?).into()),
+            (COMMAND_LOCAL, _) | (COMMAND_PROXY, UNSPECIFIED) => Some(peer),
             _ => None,
         };
     }
+    // Version 1 is a line of text.
     while header.starts_with(b"PROXY ") && !header.ends_with(b"\r\n") && header.len() < LINE_BYTES_MAX {
         header.push(stream.read_u8().await.ok()?);
     }
-    match str::from_utf8(&header)
-        .ok()?
-        .strip_suffix("\r\n")?
-        .split(' ')
-        .collect::<Vec<_>>()[..]
-    {
+    let line = str::from_utf8(&header).ok()?.strip_suffix("\r\n")?;
+    let fields: Vec<&str> = line.split(' ').collect();
+    match fields[..] {
         ["PROXY", "TCP4" | "TCP6", client, _, _, _] => client.parse().ok(),
         ["PROXY", "UNKNOWN", ..] => Some(peer),
         _ => None,

@@ -44,17 +44,20 @@ impl Limiter {
         let interval = self.limit.period / self.limit.requests.max(1);
         let mut buckets = lock(&self.buckets);
         let full_at = buckets.find(client, now);
-        let refill = full_at.saturating_sub(now);
-        let wait = refill.saturating_sub(interval.saturating_mul(self.limit.burst.saturating_sub(1)));
+        let time_until_full = full_at.saturating_sub(now);
+        // The bucket has a token as long as it lacks fewer than `burst` of them.
+        let tolerance = interval.saturating_mul(self.limit.burst.saturating_sub(1));
+        let wait = time_until_full.saturating_sub(tolerance);
         if !wait.is_zero() {
             return Err(wait);
         }
-        *full_at = now.saturating_add(refill).saturating_add(interval);
+        *full_at = now.saturating_add(time_until_full).saturating_add(interval);
         Ok(())
     }
 }
 
 impl Buckets {
+    /// Returns when the bucket of a client will be full. Now and then, forgets the buckets that are full already.
     fn find(&mut self, client: IpAddr, now: Duration) -> &mut Duration {
         if now >= self.swept_at + RATE_SWEEP_INTERVAL {
             self.swept_at = now;

@@ -13,6 +13,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode, Version};
 use shoal_proto::model::{ProxySettings, normalize_path};
 
+use crate::access_log::AccessLog;
 use crate::activity::OpenRequest;
 use crate::body::Body;
 use crate::forward::{Forward, Reply};
@@ -22,14 +23,14 @@ use crate::middleware::Exchange;
 use crate::page::{self, Answer, Pages};
 use crate::pause::{Hold, Pause};
 use crate::state::{Origin, Peer};
-use crate::stats::{AccessLog, CLIENT_LEFT, Counters, Record};
-use crate::table::{Host, Rule};
+use crate::stats::{CLIENT_LEFT, Counters, Record};
+use crate::table::{Rule, VirtualHost};
 use crate::{headers, path};
 
 /// For the health checks of load balancers. It needs no host, and is not logged.
 const HEALTH_PATH: &str = "/.well-known/shoal-health";
 
-/// Logs a request even if its client leaves before the response.
+/// Counts and logs a request even if its client leaves before the response.
 struct Logged<'a> {
     log: &'a AccessLog,
     record: Option<Record>,
@@ -38,15 +39,18 @@ struct Logged<'a> {
 
 impl Drop for Logged<'_> {
     fn drop(&mut self) {
-        if let (Some(record), Some(status)) = (
-            self.record.take(),
-            self.status.or(StatusCode::from_u16(CLIENT_LEFT).ok()),
-        ) {
-            self.log.add(record, status);
+        let status = self.status.or(StatusCode::from_u16(CLIENT_LEFT).ok());
+        if let Some(record) = self.record.take()
+            && let Some(status) = status
+        {
+            let time = record.start.elapsed();
+            record.count(status, time);
+            self.log.add(&record, status.as_u16(), time);
         }
     }
 }
 
+/// Answers one request and logs it. Every failure becomes a response.
 pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Result<Reply, Infallible> {
     let open = OpenRequest::new(&peer.activity);
     let is_http2 = request.version() == Version::HTTP_2;
@@ -65,7 +69,7 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
         return Ok(page::plain(StatusCode::OK));
     }
     let mut logged = Logged {
-        log: &peer.shared.log,
+        log: &peer.proxy.log,
         record: None,
         status: None,
     };
@@ -84,8 +88,9 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
     let outcome = respond(&peer, request, record).await;
     let is_malformed = matches!(outcome, Err(Answer::Error(StatusCode::BAD_REQUEST)));
     let mut reply = outcome.unwrap_or_else(|answer| {
-        let table = peer.shared.table.load();
-        // A route that has the swarm's page has middleware, which has already made its reply.
+        let table = peer.proxy.table.load();
+        // The swarm's page is for requests without a route. A route that asks for it has middleware, which has already
+        // made its reply.
         let custom = if record.route.is_none() {
             table.settings.error_page.as_deref()
         } else {
@@ -95,7 +100,8 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
     });
     // The client may not send a body that was not asked for.
     let is_body_refused = has_body && reply.body().is_text();
-    if !is_http2 && (is_malformed || is_body_refused || *peer.shared.is_stopping.borrow()) {
+    let must_close = || is_malformed || is_body_refused || *peer.proxy.is_stopping.borrow();
+    if !is_http2 && must_close() {
         reply
             .headers_mut()
             .entry(CONNECTION)
@@ -132,28 +138,31 @@ async fn respond(peer: &Peer, request: Request<Incoming>, record: &mut Record) -
     }
     body.limit(rule.options.max_body)?;
     let request = Request::from_parts(head, body);
-    Ok(Forward {
+    let forward = Forward {
         rule: &rule,
         thread: peer.thread,
         record,
         upgrade,
-    }
-    .run(request)
-    .await?)
+    };
+    Ok(forward.run(request).await?)
 }
 
+/// Where a request goes next.
 enum Routed {
+    /// Straight to the tasks of a route without middleware.
     To(Arc<Rule>),
+    /// Through the rest of its route's middleware.
     Through(Box<Exchange>),
     /// The request is unchanged, and is routed again after the wait.
     Held(Hold),
 }
 
-/// Also rewrites the target and the headers for the task.
+/// Finds the request's route, and rewrites the target and the headers for the task.
 fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, Answer> {
-    let table = peer.shared.table.load();
+    let table = peer.proxy.table.load();
     let settings = &table.settings;
-    let authority = headers::check(head, peer.activity.has_length.swap(false, Relaxed))?;
+    let has_length = peer.activity.has_length.swap(false, Relaxed);
+    let authority = headers::check(head, has_length)?;
     let name = headers::host_name(&authority)?;
     let mut origin = Cow::Borrowed(&peer.origin);
     let is_trusted = !settings.proxy_protocol && settings.trusts(origin.address);
@@ -219,13 +228,13 @@ fn shortened(text: &str) -> &str {
     &text[..text.floor_char_boundary(LOG_TEXT_BYTES)]
 }
 
-fn challenge_answer(host: &Host, path: &str) -> Option<String> {
+/// Returns the response to an ACME HTTP-01 challenge, if the path is one.
+fn challenge_answer(host: &VirtualHost, path: &str) -> Option<String> {
     let thumbprint = host.record.as_ref()?.thumbprint.as_ref()?;
     let token = path.strip_prefix("/.well-known/acme-challenge/")?;
     // A token has at least 128 bits, in base64url.
-    (token.len() >= 22
-        && token
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')))
-    .then(|| format!("{token}.{thumbprint}"))
+    let is_base64url = token
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
+    (token.len() >= 22 && is_base64url).then(|| format!("{token}.{thumbprint}"))
 }

@@ -17,11 +17,11 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::access_log::AccessLog;
 use crate::connection::{self, Accepted};
 use crate::control::{Channel, ProxyRequest, Reply};
 use crate::limits::{CONNECTIONS_MAX, DRAIN_TIME, POOL_TIME, SHUTDOWN_TIME, THREADS_MAX};
-use crate::state::Shared;
-use crate::stats::AccessLog;
+use crate::state::ProxyState;
 use crate::tls::Acceptors;
 use crate::upstream::{Backend, tune};
 
@@ -72,16 +72,17 @@ pub async fn serve(
     let files = getrlimit(Resource::Nofile)
         .current
         .map_or(usize::MAX, |files| files as usize);
+    // A third of the descriptors is left for the connections to tasks.
     let capacity = CONNECTIONS_MAX.min(files / 3 * 2);
-    let shared = Arc::new(Shared {
+    let proxy = Arc::new(ProxyState {
         table: Default::default(),
         log: AccessLog::new(),
         is_stopping: Default::default(),
     });
-    let logged = Arc::clone(&shared);
-    let logging = std::thread::Builder::new().spawn(move || logged.log.lines.copy_to(&mut log))?;
+    let logged = Arc::clone(&proxy);
+    let logging = std::thread::Builder::new().spawn(move || logged.log.copy_to(&mut log))?;
     let acceptor = Acceptor {
-        shared: Arc::clone(&shared),
+        proxy: Arc::clone(&proxy),
         threads,
         connections: Arc::new(Semaphore::new(capacity)),
     };
@@ -105,12 +106,10 @@ pub async fn serve(
     let sweep = async {
         loop {
             sleep(POOL_TIME).await;
-            for upstream in shared.table.load().upstreams() {
-                upstream
-                    .backends
-                    .load()
-                    .iter()
-                    .for_each(|backend| backend.close_idle(POOL_TIME));
+            for upstream in proxy.table.load().upstreams() {
+                for backend in upstream.backends.load().iter() {
+                    backend.close_idle(POOL_TIME);
+                }
             }
         }
     };
@@ -121,9 +120,10 @@ pub async fn serve(
     }
     drop(control);
     server.accepting.shutdown().await;
-    shared.is_stopping.send_replace(true);
+    proxy.is_stopping.send_replace(true);
+    // Each open connection holds a permit.
     drop(timeout(SHUTDOWN_TIME, server.acceptor.connections.acquire_many(capacity as u32)).await);
-    shared.log.lines.close();
+    proxy.log.close();
     drop(logging.join());
     Ok(())
 }
@@ -131,18 +131,20 @@ pub async fn serve(
 /// The wait after a failed `accept`, usually for a free descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
+/// The state of the thread that answers the daemon.
 struct Server {
     acceptor: Acceptor,
     accepting: JoinSet<io::Result<()>>,
+    /// The removed backends that still have open requests, with the time of their removal.
     draining: Vec<(Arc<Backend>, Instant)>,
 }
 
 impl Server {
     async fn answer(&mut self, mut channel: Channel) -> io::Result<()> {
-        let shared = Arc::clone(&self.acceptor.shared);
+        let proxy = Arc::clone(&self.acceptor.proxy);
         let mut listeners = channel.receive_descriptors().await?;
         let mut records = RouteTable::default();
-        let urgent = Arc::clone(&shared.table.load().urgent);
+        let urgent = Arc::clone(&proxy.table.load().urgent);
         loop {
             tokio::select! {
                 tag = channel.next_tag() => tag?,
@@ -160,13 +162,13 @@ impl Server {
                     Reply::default()
                 }
                 ProxyRequest::Sample => Reply {
-                    load: shared.table.load().sample(),
+                    load: proxy.table.load().sample(),
                     ..Reply::default()
                 },
-                ProxyRequest::Stats => shared.table.load().stats(),
-                ProxyRequest::RouteStats => shared.table.load().route_stats(),
+                ProxyRequest::Stats => proxy.table.load().stats(),
+                ProxyRequest::RouteStats => proxy.table.load().route_stats(),
                 ProxyRequest::Log(after) => Reply {
-                    log: shared.log.lines.read(after),
+                    log: proxy.log.read(after),
                     ..Reply::default()
                 },
             };
@@ -184,7 +186,7 @@ impl Server {
     }
 
     fn apply(&mut self, records: &RouteTable) {
-        let table = &self.acceptor.shared.table;
+        let table = &self.acceptor.proxy.table;
         let mut removed = Vec::new();
         table.store(Arc::new(table.load().next(records, &mut removed)));
         for backend in removed {
@@ -193,10 +195,11 @@ impl Server {
         }
     }
 
-    /// Nothing is accepted before there are routes. A later daemon sends the same sockets again.
+    /// Starts to accept clients on the HTTP and the HTTPS listener, once there are routes. A later daemon sends the
+    /// same sockets again, and they are ignored.
     fn listen(&mut self, listeners: Vec<OwnedFd>) -> io::Result<()> {
         if self.accepting.is_empty() {
-            let tls = Acceptors::new(&self.acceptor.shared).map_err(io::Error::other)?;
+            let tls = Acceptors::new(&self.acceptor.proxy).map_err(io::Error::other)?;
             for (listener, tls) in listeners.into_iter().zip([None, Some(tls)]) {
                 tune(&listener)?;
                 self.accepting
@@ -207,9 +210,10 @@ impl Server {
     }
 }
 
+/// Accepts clients, and hands them to the threads in turn.
 #[derive(Clone)]
 struct Acceptor {
-    shared: Arc<Shared>,
+    proxy: Arc<ProxyState>,
     threads: Vec<Handle>,
     connections: Arc<Semaphore>,
 }
@@ -222,23 +226,20 @@ impl Acceptor {
                 .acquire_owned()
                 .await
                 .map_err(io::Error::other)?;
-            match listener
-                .accept()
-                .await
-                .and_then(|(stream, address)| Ok((stream.into_std()?, address.ip())))
-            {
-                Ok((stream, address)) => drop(handle.spawn(boxed(connection::open(
-                    Arc::clone(&self.shared),
-                    Accepted {
-                        stream,
-                        address,
-                        tls: tls.clone(),
-                        thread,
-                        permit,
-                    },
-                )))),
-                Err(_) => sleep(ACCEPT_PAUSE).await,
-            }
+            let incoming = listener.accept().await;
+            let Ok((stream, address)) = incoming.and_then(|(stream, address)| Ok((stream.into_std()?, address.ip())))
+            else {
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            let accepted = Accepted {
+                stream,
+                address,
+                tls: tls.clone(),
+                thread,
+                permit,
+            };
+            handle.spawn(boxed(connection::open(Arc::clone(&self.proxy), accepted)));
         }
         Ok(())
     }

@@ -23,11 +23,13 @@ struct Silence {
 }
 
 impl Silence {
+    /// Completes once there has been no progress for the whole limit.
     async fn exceeded(self) {
         while timeout(self.limit, self.progress.notified()).await.is_ok() {}
     }
 }
 
+/// Forwards a request. After `limit` of silence, answers 504 or, if the response has begun, breaks it off.
 pub(crate) async fn forward(
     forward: Forward<'_>,
     mut request: Request<Body>,
@@ -57,12 +59,13 @@ pub(crate) async fn forward(
     Ok(reply)
 }
 
+/// A body that reports its frames as progress.
 struct Timed {
     body: Body,
     silence: Silence,
     /// A request's body only reports progress.
     is_response: bool,
-    /// It runs only while the task is awaited, so a slow client does not count against the task.
+    /// Runs only while the proxy waits for the task, so a slow client does not count against the task.
     timer: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
@@ -77,12 +80,8 @@ impl hyper::body::Body for Timed {
             this.timer = None;
             this.silence.progress.notify_waiters();
         } else if this.is_response {
-            ready!(
-                this.timer
-                    .get_or_insert_with(|| boxed(this.silence.clone().exceeded()))
-                    .as_mut()
-                    .poll(context)
-            );
+            let timer = this.timer.get_or_insert_with(|| boxed(this.silence.clone().exceeded()));
+            ready!(timer.as_mut().poll(context));
             this.timer = None;
             return Poll::Ready(Some(Err(BodyError::Broken)));
         }

@@ -7,20 +7,23 @@ use arc_swap::ArcSwap;
 use hyper::header::HeaderValue;
 use tokio::sync::watch;
 
+use crate::access_log::AccessLog;
 use crate::activity::Activity;
-use crate::stats::AccessLog;
 use crate::table::Table;
 
+/// What all connections share.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct ProxyState {
     pub(crate) table: ArcSwap<Table>,
     pub(crate) log: AccessLog,
     pub(crate) is_stopping: watch::Sender<bool>,
 }
 
+/// One connection of a client, as its requests see it.
 #[derive(Debug)]
 pub(crate) struct Peer {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) proxy: Arc<ProxyState>,
+    /// The index of the thread that serves the connection, which selects the pools of connections to tasks.
     pub(crate) thread: usize,
     pub(crate) activity: Arc<Activity>,
     pub(crate) origin: Origin,

@@ -1,4 +1,4 @@
-//! Counts requests, and passes them to the access log.
+//! Counts the requests of each route and task.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -8,15 +8,30 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use hyper::{Method, StatusCode};
+use serde::{Deserialize, Serialize};
 
-use crate::access_log::Lines;
-use crate::control::Traffic;
 use crate::limits::{LATENCY_BOUNDS_MS, RECENT_REQUESTS, RECENT_TIME};
 use crate::lock;
 
 /// The status that nginx logs if a client leaves before the response.
 pub(crate) const CLIENT_LEFT: u16 = 499;
 
+/// The requests of a route or a task since the proxy started.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Traffic {
+    pub service: String,
+    pub name: String,
+    /// By the first digit of the status.
+    pub responses: [u64; 5],
+    /// By the time until the response's headers. The last one has no bound.
+    pub latencies: [u64; LATENCY_BOUNDS_MS.len() + 1],
+    pub total_micros: u64,
+    /// The latest requests that were meant for a task, and those of them that got a 5xx response.
+    pub recent_requests: u64,
+    pub recent_errors: u64,
+}
+
+/// The counters of one route or task. [`Traffic`] describes the fields.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) service: String,
@@ -39,9 +54,10 @@ impl Counters {
 
     pub(crate) fn add(&self, status: StatusCode, time: Duration) {
         let micros = micros(time);
-        self.responses[usize::from(status.as_u16() / 100).clamp(1, 5) - 1].fetch_add(1, Relaxed);
-        self.latencies[LATENCY_BOUNDS_MS.partition_point(|bound| u64::from(*bound) * 1000 < micros)]
-            .fetch_add(1, Relaxed);
+        let status_class = usize::from(status.as_u16() / 100).clamp(1, 5);
+        self.responses[status_class - 1].fetch_add(1, Relaxed);
+        let bucket = LATENCY_BOUNDS_MS.partition_point(|bound| u64::from(*bound) * 1000 < micros);
+        self.latencies[bucket].fetch_add(1, Relaxed);
         self.total_micros.fetch_add(micros, Relaxed);
     }
 
@@ -57,6 +73,7 @@ impl Counters {
         lock(&self.latest).clear();
     }
 
+    /// Returns `None` if there has been no request.
     pub(crate) fn read(&self) -> Option<Traffic> {
         let mut latest = lock(&self.latest);
         latest.retain(|(at, _)| at.elapsed() < RECENT_TIME);
@@ -86,30 +103,19 @@ pub(crate) struct Record {
     pub(crate) failed: Vec<Arc<Counters>>,
 }
 
-#[derive(Debug)]
-pub(crate) struct AccessLog {
-    pub(crate) lines: Lines,
-}
-
-impl AccessLog {
-    pub(crate) fn new() -> Self {
-        Self { lines: Lines::new() }
-    }
-
-    pub(crate) fn add(&self, record: Record, status: StatusCode) {
-        let time = record.start.elapsed();
-        record
-            .route
-            .iter()
-            .chain(&record.task)
-            .for_each(|counters| counters.add(status, time));
+impl Record {
+    /// Counts a request that took `time`, for its route and its task.
+    pub(crate) fn count(&self, status: StatusCode, time: Duration) {
+        for counters in self.route.iter().chain(&self.task) {
+            counters.add(status, time);
+        }
         // The proxy's own redirects and refusals, and cancelled requests, are no measure of the tasks' health.
-        if status.is_server_error() || (record.task.is_some() && status != CLIENT_LEFT) {
-            for counters in record.route.iter().chain(&record.task) {
-                counters.add_recent(record.start + time, status.is_server_error());
+        let is_answer_of_task = self.task.is_some() && status != CLIENT_LEFT;
+        if status.is_server_error() || is_answer_of_task {
+            for counters in self.route.iter().chain(&self.task) {
+                counters.add_recent(self.start + time, status.is_server_error());
             }
         }
-        self.lines.add(&record, status.as_u16(), time);
     }
 }
 

@@ -25,10 +25,11 @@ use crate::stats::Counters;
 use crate::task_tls::Trust;
 use crate::upstream::{Backend, Upstream, opaque};
 
+/// All routes. A table never changes; an update builds the next one.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     pub(crate) settings: Arc<ProxySettings>,
-    hosts: HashMap<String, Host>,
+    hosts: HashMap<String, VirtualHost>,
     /// The certificate of the host that is first in the alphabet.
     pub(crate) default_key: Option<Arc<CertifiedKey>>,
     services: BTreeMap<ServiceId, Arc<Service>>,
@@ -36,8 +37,9 @@ pub(crate) struct Table {
     pub(crate) urgent: Arc<Notify>,
 }
 
+/// The routes, the certificate and the pause of one host name.
 #[derive(Debug, Default)]
-pub(crate) struct Host {
+pub(crate) struct VirtualHost {
     /// The longest path comes first.
     rules: Vec<Arc<Rule>>,
     pub(crate) record: Option<Arc<HostRecord>>,
@@ -54,7 +56,8 @@ pub(crate) struct Rule {
     pub(crate) chain: Option<Arc<Chain>>,
     /// What replaces the route's path. It is empty if the path is stripped.
     pub(crate) new_prefix: Option<String>,
-    /// A path that its task reads differently could pass a restriction, a sign-in service's rules or the new prefix.
+    /// Whether ambiguous paths are refused, because a task that reads one differently could bypass a restriction, a
+    /// sign-in service's rules or the new prefix.
     pub(crate) is_strict: bool,
     /// The longer paths that the same tasks serve on this host, behind other restrictions.
     pub(crate) guarded_paths: Vec<String>,
@@ -92,13 +95,17 @@ struct Service {
     tasks: BTreeMap<String, Arc<Counters>>,
 }
 
-impl Host {
-    /// While a release moves a route, two services have it. The one with tasks serves it.
+impl VirtualHost {
+    /// Returns the route with the longest matching path. While a release moves a route, two services have it, and the
+    /// one with tasks serves it.
     pub(crate) fn rule(&self, path: &str) -> Option<&Arc<Rule>> {
-        let rules = &self.rules[self.rules.iter().position(|rule| rule.route.matches(path))?..];
-        let mut same = rules.iter().take_while(|rule| rule.route.path == rules[0].route.path);
-        same.find(|rule| !rule.upstream.backends.load().is_empty())
-            .or(rules.first())
+        let first = self.rules.iter().position(|rule| rule.route.matches(path))?;
+        let longest = &self.rules[first];
+        let mut with_same_path = self.rules[first..]
+            .iter()
+            .take_while(|rule| rule.route.path == longest.route.path);
+        let with_tasks = with_same_path.find(|rule| !rule.upstream.backends.load().is_empty());
+        Some(with_tasks.unwrap_or(longest))
     }
 
     /// Returns whether any route is for only a part of the host.
@@ -145,7 +152,7 @@ impl Chain {
 }
 
 impl Table {
-    pub(crate) fn host(&self, name: &str) -> Option<&Host> {
+    pub(crate) fn host(&self, name: &str) -> Option<&VirtualHost> {
         let wildcard = || self.hosts.get(&Route::wildcard_of(name)?);
         self.hosts
             .get(name)
@@ -177,45 +184,21 @@ impl Table {
                 if service.record != *record {
                     service = Arc::new(service.next(record, &self.urgent, removed));
                 }
-                for rule in &service.rules {
-                    next.hosts
-                        .entry(rule.route.host.clone())
-                        .or_default()
-                        .rules
-                        .push(Arc::clone(rule));
-                }
-                next.services.insert(*id, service);
+                next.add_service(*id, service);
             } else if let (RouteKey::Host(name), RouteRecord::Host(record)) = entry {
-                let before = self.hosts.get(name);
-                let is_same = before.is_some_and(|before| before.record.as_ref() == Some(record));
-                let parsed = if is_same {
-                    None
-                } else {
-                    certified_key(record.pem.reveal())
-                };
-                let host = next.hosts.entry(name.clone()).or_default();
-                // A missing or broken certificate does not replace one that works. `route ls` reports it.
-                host.key = parsed.or_else(|| before?.key.clone());
-                host.record = Some(Arc::clone(record));
-                host.pause = record.pause.as_ref().map(|pause| {
-                    let known = before
-                        .and_then(|before| before.pause.clone())
-                        .filter(|known| known.settings == *pause);
-                    known.unwrap_or_else(|| Arc::new(Pause::new(pause.clone())))
-                });
-                next.default_key = next.default_key.or_else(|| host.key.clone());
+                next.add_host(name, record, self.hosts.get(name));
             }
         }
-        next.hosts
-            .values_mut()
-            .for_each(|host| host.rules.sort_by_key(|rule| Reverse(rule.route.path.len())));
+        for host in next.hosts.values_mut() {
+            host.rules.sort_by_key(|rule| Reverse(rule.route.path.len()));
+        }
         for (id, service) in &self.services {
             for (key, upstream) in &service.upstreams {
-                if !next
+                let is_kept = next
                     .services
                     .get(id)
-                    .is_some_and(|kept| kept.upstreams.contains_key(key))
-                {
+                    .is_some_and(|kept| kept.upstreams.contains_key(key));
+                if !is_kept {
                     removed.extend(upstream.backends.load().iter().cloned());
                 }
             }
@@ -223,28 +206,56 @@ impl Table {
         next
     }
 
+    fn add_service(&mut self, id: ServiceId, service: Arc<Service>) {
+        for rule in &service.rules {
+            let host = self.hosts.entry(rule.route.host.clone()).or_default();
+            host.rules.push(Arc::clone(rule));
+        }
+        self.services.insert(id, service);
+    }
+
+    /// Sets a host's certificate and pause. `before` is the host in the last table.
+    fn add_host(&mut self, name: &str, record: &Arc<HostRecord>, before: Option<&VirtualHost>) {
+        let is_same = before.is_some_and(|before| before.record.as_ref() == Some(record));
+        let parsed = if is_same {
+            None
+        } else {
+            certified_key(record.pem.reveal())
+        };
+        let host = self.hosts.entry(name.to_owned()).or_default();
+        // A missing or broken certificate does not replace one that works. `route ls` reports it.
+        host.key = parsed.or_else(|| before?.key.clone());
+        host.record = Some(Arc::clone(record));
+        let known_pause = before.and_then(|before| before.pause.as_ref());
+        host.pause = record.pause.as_ref().map(|settings| match known_pause {
+            Some(known) if known.settings == *settings => Arc::clone(known),
+            _ => Arc::new(Pause::new(settings.clone())),
+        });
+        if self.default_key.is_none() {
+            self.default_key.clone_from(&host.key);
+        }
+    }
+
     pub(crate) fn upstreams(&self) -> impl Iterator<Item = &Arc<Upstream>> {
         self.services.values().flat_map(|service| service.upstreams.values())
     }
 
+    /// Returns the load of the measured services and the counts of the canaries, since the last sample.
     pub(crate) fn sample(&self) -> LoadReport {
         let mut report = LoadReport::default();
         let requests = report.requests.insert(BTreeMap::new());
         for (id, service) in &self.services {
             if let Some(gauge) = &service.gauge {
-                // A WebSocket may be older than the gauge.
-                let older = || {
-                    service
-                        .upstreams
-                        .values()
-                        .any(|upstream| upstream.is_busy())
-                        .then_some(0)
-                };
-                requests.extend(gauge.sample().or_else(older).map(|mean| (*id, mean)));
+                if let Some(mean) = gauge.sample() {
+                    requests.insert(*id, mean);
+                } else if service.upstreams.values().any(|upstream| upstream.is_busy()) {
+                    // A WebSocket may be older than the gauge, and the service is still in use then.
+                    requests.insert(*id, 0);
+                }
             }
-            report
-                .canaries
-                .extend(service.split.as_ref().map(|split| (*id, split.id, split.take_counts())));
+            if let Some(split) = &service.split {
+                report.canaries.push((*id, split.id, split.take_counts()));
+            }
         }
         report
     }
@@ -283,6 +294,7 @@ impl Table {
 }
 
 impl Service {
+    /// Builds the service for a changed record, and keeps the connections and counters that still apply.
     fn next(&self, record: &Arc<ServiceRecord>, urgent: &Arc<Notify>, removed: &mut Vec<Arc<Backend>>) -> Self {
         let mut next = Self {
             record: Arc::clone(record),
@@ -329,18 +341,20 @@ impl Service {
                 .cloned()
                 .unwrap_or_else(|| Upstream::new(trust));
             let known = upstream.backends.load_full();
-            let all = backends.iter().map(|(id, task)| {
-                let address = SocketAddr::new(task.address, task.ports.get(&port).copied().unwrap_or(port));
-                match known.binary_search_by_key(id, |backend| backend.task) {
+            let mut current = Vec::new();
+            for (id, task) in backends {
+                let task_port = task.ports.get(&port).copied().unwrap_or(port);
+                let address = SocketAddr::new(task.address, task_port);
+                current.push(match known.binary_search_by_key(id, |backend| backend.task) {
                     Ok(index) if known[index].address == address => Arc::clone(&known[index]),
                     _ => {
                         let counters = Arc::clone(&self.tasks[&task.name]);
                         counters.forget_recent();
                         Backend::new(*id, address, counters)
                     }
-                }
-            });
-            removed.extend(upstream.set(all.collect()));
+                });
+            }
+            removed.extend(upstream.set(current));
             self.upstreams.insert(key, upstream);
         }
     }
@@ -359,44 +373,55 @@ impl Service {
 
     fn add_rules(&mut self, last: &Self) {
         let record = &self.record;
-        let known: HashMap<String, _> = last.rules.iter().map(|rule| (rule.route.to_string(), rule)).collect();
+        let known: HashMap<String, &Rule> = last
+            .rules
+            .iter()
+            .map(|rule| (rule.route.to_string(), rule.as_ref()))
+            .collect();
         let middleware = specs(record).iter().filter_map(|spec| spec.middleware.as_ref());
         let identity: BTreeSet<&String> = middleware.flat_map(|options| &options.identity_headers).collect();
         let identity: Vec<String> = identity.into_iter().cloned().collect();
-        let rule = |(route, spec): (&Route, &Arc<RouteSpec>)| {
-            let known = known.get(&route.to_string());
-            let endpoint = (route.port, Trust::of(spec, record));
-            let new_prefix = spec
-                .middleware
-                .as_ref()
-                .and_then(|options| options.replace_prefix.clone());
-            let mut guarded_paths = guarded_paths(record, route, spec);
-            let is_strict = !guarded_paths.is_empty() || new_prefix.is_some() || forward_auth(spec).is_some();
-            guarded_paths.retain(|path| path.len() > route.path.len());
-            Rule {
-                route: route.clone(),
-                options: Arc::clone(spec),
-                service: Arc::clone(record),
-                chain: Chain::new(spec, &identity, known.and_then(|known| known.chain.as_deref())),
-                new_prefix: new_prefix.or(spec.strip_prefix.then(String::new)),
-                is_strict,
-                guarded_paths,
-                users: spec.basic_auth.as_ref().map(|name| Arc::clone(&self.users[name])),
-                cookie: spec.sticky.then(|| format!("shoal_{}", opaque(&record.name))),
-                upstream: Arc::clone(&self.upstreams[&(endpoint.clone(), Side::Stable)]),
-                canary: self
-                    .split
-                    .clone()
-                    .zip(self.upstreams.get(&(endpoint, Side::Canary)).cloned()),
-                gauge: self.gauge.clone(),
-                can_sleep: record.can_sleep,
-                counters: known.map_or_else(
-                    || Counters::new(&record.name, route.to_string()),
-                    |known| Arc::clone(&known.counters),
-                ),
-            }
-        };
-        self.rules = routes(record).map(rule).map(Arc::new).collect();
+        let mut rules = Vec::new();
+        for (route, spec) in routes(record) {
+            let last_rule = known.get(&route.to_string()).copied();
+            rules.push(Arc::new(self.new_rule(route, spec, &identity, last_rule)));
+        }
+        self.rules = rules;
+    }
+
+    /// `identity` has the identity headers of all the service's routes. `known` is the same route in the last table.
+    fn new_rule(&self, route: &Route, spec: &Arc<RouteSpec>, identity: &[String], known: Option<&Rule>) -> Rule {
+        let record = &self.record;
+        let endpoint = (route.port, Trust::of(spec, record));
+        let new_prefix = spec
+            .middleware
+            .as_ref()
+            .and_then(|options| options.replace_prefix.clone());
+        let mut guarded_paths = guarded_paths(record, route, spec);
+        let is_strict = !guarded_paths.is_empty() || new_prefix.is_some() || forward_auth(spec).is_some();
+        guarded_paths.retain(|path| path.len() > route.path.len());
+        Rule {
+            route: route.clone(),
+            options: Arc::clone(spec),
+            service: Arc::clone(record),
+            chain: Chain::new(spec, identity, known.and_then(|known| known.chain.as_deref())),
+            new_prefix: new_prefix.or(spec.strip_prefix.then(String::new)),
+            is_strict,
+            guarded_paths,
+            users: spec.basic_auth.as_ref().map(|name| Arc::clone(&self.users[name])),
+            cookie: spec.sticky.then(|| format!("shoal_{}", opaque(&record.name))),
+            upstream: Arc::clone(&self.upstreams[&(endpoint.clone(), Side::Stable)]),
+            canary: self
+                .split
+                .clone()
+                .zip(self.upstreams.get(&(endpoint, Side::Canary)).cloned()),
+            gauge: self.gauge.clone(),
+            can_sleep: record.can_sleep,
+            counters: known.map_or_else(
+                || Counters::new(&record.name, route.to_string()),
+                |known| Arc::clone(&known.counters),
+            ),
+        }
     }
 }
 
@@ -432,10 +457,11 @@ fn forward_auth(spec: &RouteSpec) -> Option<&ForwardAuth> {
 fn guarded_paths(record: &ServiceRecord, route: &Route, spec: &RouteSpec) -> Vec<String> {
     let rate_limit = |spec: &RouteSpec| spec.middleware.as_ref()?.rate_limit;
     let is_stricter = |other: &&Arc<RouteSpec>| {
-        (!other.allow.is_empty() && other.allow != spec.allow)
-            || (other.basic_auth.is_some() && other.basic_auth != spec.basic_auth)
-            || (forward_auth(other).is_some() && forward_auth(other) != forward_auth(spec))
-            || (rate_limit(other).is_some() && rate_limit(other) != rate_limit(spec))
+        let has_own_subnets = !other.allow.is_empty() && other.allow != spec.allow;
+        let has_own_users = other.basic_auth.is_some() && other.basic_auth != spec.basic_auth;
+        let has_own_sign_in = forward_auth(other).is_some() && forward_auth(other) != forward_auth(spec);
+        let has_own_rate_limit = rate_limit(other).is_some() && rate_limit(other) != rate_limit(spec);
+        has_own_subnets || has_own_users || has_own_sign_in || has_own_rate_limit
     };
     let others = record
         .overrides
@@ -450,11 +476,7 @@ fn guarded_paths(record: &ServiceRecord, route: &Route, spec: &RouteSpec) -> Vec
 
 fn certified_key(pem: &[u8]) -> Option<Arc<CertifiedKey>> {
     let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().ok()?;
-    CertifiedKey::from_der(
-        chain,
-        PrivateKeyDer::from_pem_slice(pem).ok()?,
-        &rustls::crypto::ring::default_provider(),
-    )
-    .ok()
-    .map(Arc::new)
+    let key = PrivateKeyDer::from_pem_slice(pem).ok()?;
+    let provider = rustls::crypto::ring::default_provider();
+    CertifiedKey::from_der(chain, key, &provider).ok().map(Arc::new)
 }

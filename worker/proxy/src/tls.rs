@@ -8,26 +8,29 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio_rustls::TlsAcceptor;
 
-use crate::state::Shared;
+use crate::state::ProxyState;
 
 #[derive(Clone)]
 pub(crate) struct Acceptors {
     pub(crate) public: TlsAcceptor,
-    /// Load balancers often send no name, and check no certificate. Strangers must not learn a site's name that way.
+    /// For trusted load balancers, which often send no name and check no certificate. They get a default certificate,
+    /// which would tell a site's name to strangers.
     pub(crate) trusted: TlsAcceptor,
 }
 
 impl Acceptors {
-    pub(crate) fn new(shared: &Arc<Shared>) -> Result<Self, rustls::Error> {
-        let [public, trusted] = [false, true].map(|has_default| {
-            acceptor(Resolver {
-                shared: Arc::clone(shared),
-                has_default,
-            })
-        });
+    pub(crate) fn new(proxy: &Arc<ProxyState>) -> Result<Self, rustls::Error> {
+        let public = Resolver {
+            proxy: Arc::clone(proxy),
+            has_default: false,
+        };
+        let trusted = Resolver {
+            proxy: Arc::clone(proxy),
+            has_default: true,
+        };
         Ok(Self {
-            public: public?,
-            trusted: trusted?,
+            public: acceptor(public)?,
+            trusted: acceptor(trusted)?,
         })
     }
 }
@@ -46,13 +49,13 @@ fn acceptor(resolver: Resolver) -> Result<TlsAcceptor, rustls::Error> {
 
 #[derive(Debug)]
 struct Resolver {
-    shared: Arc<Shared>,
+    proxy: Arc<ProxyState>,
     has_default: bool,
 }
 
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let table = self.shared.table.load();
+        let table = self.proxy.table.load();
         // Without a name, only the catch-all host matches.
         let name = hello.server_name().unwrap_or_default().trim_end_matches('.');
         let key = table.host(name).and_then(|host| host.key.clone());

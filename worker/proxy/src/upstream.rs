@@ -33,13 +33,15 @@ use crate::lock;
 use crate::stats::Counters;
 use crate::task_tls::Trust;
 
+/// The backends behind one port of a service, sorted by task ID.
 #[derive(Debug, Default)]
 pub(crate) struct Upstream {
     pub(crate) backends: ArcSwap<Vec<Arc<Backend>>>,
     /// `None` means plain HTTP.
     pub(crate) trust: Option<Arc<Trust>>,
+    /// Rotates the backend that wins a tie.
     turn: AtomicUsize,
-    /// While it has no backends, the last ones.
+    /// The backends that were removed last, as long as there are no others.
     leaving: Mutex<Vec<Arc<Backend>>>,
     pub(crate) changed: Notify,
 }
@@ -75,11 +77,11 @@ impl Upstream {
 
     /// Returns until when a replacement for the last task may be about to start.
     pub(crate) fn expects_task_until(&self) -> Option<Instant> {
-        let left_at = |it: &Arc<Backend>| {
-            if it.requests.load(Relaxed) > 0 {
+        let left_at = |backend: &Arc<Backend>| {
+            if backend.requests.load(Relaxed) > 0 {
                 Some(Instant::now())
             } else {
-                *lock(&it.left_at)
+                *lock(&backend.left_at)
             }
         };
         lock(&self.leaving)
@@ -94,22 +96,21 @@ impl Upstream {
     }
 
     pub(crate) fn is_busy(&self) -> bool {
-        self.backends
-            .load()
-            .iter()
-            .any(|backend| backend.requests.load(Relaxed) + backend.tunnels.load(Relaxed) > 0)
+        self.backends.load().iter().any(|backend| backend.load() > 0)
     }
 
     /// Picks the task of the sticky session, or else the one with the fewest open requests. Ties go round.
     pub(crate) fn pick(&self, session: Option<&str>, tried: &[TaskId], thread: usize) -> Option<Lease> {
         let backends = self.backends.load();
-        let (before, after) = backends.split_at(self.turn.fetch_add(1, Relaxed).checked_rem(backends.len())?);
-        let rank = |it: &&Arc<Backend>| {
+        let turn = self.turn.fetch_add(1, Relaxed);
+        let (before, after) = backends.split_at(turn.checked_rem(backends.len())?);
+        // The lowest rank wins, and `false` sorts before `true`.
+        let rank = |backend: &&Arc<Backend>| {
             (
-                tried.contains(&it.task),
-                session != Some(&it.session),
-                it.has_failed.load(Relaxed),
-                it.requests.load(Relaxed) + it.tunnels.load(Relaxed),
+                tried.contains(&backend.task),
+                session != Some(&backend.session),
+                backend.has_failed.load(Relaxed),
+                backend.load(),
             )
         };
         let backend = Arc::clone(after.iter().chain(before).min_by_key(rank)?);
@@ -122,6 +123,7 @@ impl Upstream {
     }
 }
 
+/// One port of one task, with the connections to it.
 #[derive(Debug)]
 pub(crate) struct Backend {
     pub(crate) task: TaskId,
@@ -130,21 +132,37 @@ pub(crate) struct Backend {
     pub(crate) session: String,
     pub(crate) counters: Arc<Counters>,
     pub(crate) requests: AtomicUsize,
+    /// The open WebSockets and other upgraded connections.
     pub(crate) tunnels: AtomicUsize,
     has_failed: AtomicBool,
     is_removed: AtomicBool,
     /// When it was removed or, if that was later, when a request to it last ended.
     left_at: Mutex<Option<Instant>>,
-    /// By thread, with the time of the last use.
-    pools: [Mutex<Vec<(Sender, Instant)>>; THREADS_MAX],
+    /// The idle connections of each thread.
+    pools: [Mutex<Vec<IdleConnection>>; THREADS_MAX],
     /// The Tokio tasks that run its connections.
     drivers: Mutex<Vec<AbortHandle>>,
+}
+
+#[derive(Debug)]
+struct IdleConnection {
+    sender: Sender,
+    last_used: Instant,
 }
 
 #[derive(Debug)]
 enum Sender {
     Http1(http1::SendRequest<Body>),
     Http2(http2::SendRequest<Body>),
+}
+
+impl Sender {
+    fn is_closed(&self) -> bool {
+        match self {
+            Self::Http1(sender) => sender.is_closed(),
+            Self::Http2(sender) => sender.is_closed(),
+        }
+    }
 }
 
 /// Returns a short name that is the same on every node and reveals nothing.
@@ -172,35 +190,46 @@ impl Backend {
         })
     }
 
+    /// Returns the number of open requests and tunnels.
+    fn load(&self) -> usize {
+        self.requests.load(Relaxed) + self.tunnels.load(Relaxed)
+    }
+
+    /// Closes the pooled connections that have been unused for `age`.
     pub(crate) fn close_idle(&self, age: Duration) {
         for pool in &self.pools {
-            lock(pool).retain(|(_, used)| used.elapsed() < age);
+            lock(pool).retain(|idle| idle.last_used.elapsed() < age);
         }
         lock(&self.drivers).retain(|driver| !driver.is_finished());
     }
 
-    /// Open requests go on, unless the task's host is cut off. They then fail at once, so that they can be retried.
+    /// Takes the backend out of service. Open requests go on, unless the task's host is cut off. They then fail at
+    /// once, so that they can be retried.
     pub(crate) fn retire(self: Arc<Self>) {
         self.is_removed.store(true, Relaxed);
         self.close_idle(Duration::ZERO);
         shoal_spawn::spawn(async move {
             sleep(PROBE_TIME / 10).await;
-            if self.requests.load(Relaxed) + self.tunnels.load(Relaxed) == 0 {
+            if self.load() == 0 {
                 return;
             }
-            let probe = timeout(PROBE_TIME, TcpStream::connect(self.address)).await;
-            if !probe.is_ok_and(|outcome| {
-                outcome
-                    .err()
-                    .is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused)
-            }) {
-                lock(&self.drivers).iter().for_each(AbortHandle::abort);
+            let is_host_reachable = match timeout(PROBE_TIME, TcpStream::connect(self.address)).await {
+                Ok(Ok(_)) => true,
+                Ok(Err(error)) => error.kind() == io::ErrorKind::ConnectionRefused,
+                Err(_elapsed) => false,
+            };
+            if !is_host_reachable {
+                for driver in lock(&self.drivers).iter() {
+                    driver.abort();
+                }
             }
         });
     }
 
+    /// Makes the backend the last choice for a while.
     pub(crate) fn penalize(self: &Arc<Self>) {
-        if !self.has_failed.swap(true, Relaxed) {
+        let is_penalized = self.has_failed.swap(true, Relaxed);
+        if !is_penalized {
             let backend = Arc::clone(self);
             shoal_spawn::spawn(async move {
                 sleep(PENALTY_TIME).await;
@@ -209,17 +238,16 @@ impl Backend {
         }
     }
 
+    /// Runs a connection in the background, until it ends or the backend is found to be cut off.
     pub(crate) fn drive(&self, connection: impl Future + Send + 'static) {
         let mut drivers = lock(&self.drivers);
         if drivers.len() == drivers.capacity() {
             drivers.retain(|driver| !driver.is_finished());
         }
-        drivers.push(
-            shoal_spawn::spawn(async {
-                drop(connection.await);
-            })
-            .abort_handle(),
-        );
+        let driver = shoal_spawn::spawn(async {
+            drop(connection.await);
+        });
+        drivers.push(driver.abort_handle());
     }
 }
 
@@ -236,18 +264,23 @@ pub(crate) struct Lease {
 pub(crate) struct Connection(Sender);
 
 impl Lease {
-    /// Takes a connection that has been in use since `since`.
+    /// Takes the newest idle connection of the protocol. An HTTP/1 connection must have been in use since `since`.
     pub(crate) fn reuse(&self, is_http2: bool, since: Option<Instant>) -> Option<Connection> {
         let mut pool = lock(&self.backend.pools[self.thread]);
         for index in (0..pool.len()).rev() {
-            match &pool[index] {
-                (Sender::Http1(sender), _) if sender.is_closed() => drop(pool.remove(index)),
-                (Sender::Http2(sender), _) if sender.is_closed() => drop(pool.remove(index)),
-                (Sender::Http1(sender), used) if !is_http2 && sender.is_ready() && Some(*used) >= since => {
-                    return Some(Connection(pool.remove(index).0));
+            let idle = &pool[index];
+            if idle.sender.is_closed() {
+                pool.remove(index);
+                continue;
+            }
+            let is_usable = match &idle.sender {
+                Sender::Http1(sender) => {
+                    !is_http2 && sender.is_ready() && since.is_none_or(|since| idle.last_used >= since)
                 }
-                (Sender::Http2(_), _) if is_http2 => return Some(Connection(pool.remove(index).0)),
-                (Sender::Http1(_) | Sender::Http2(_), _) => {}
+                Sender::Http2(_) => is_http2,
+            };
+            if is_usable {
+                return Some(Connection(pool.remove(index).sender));
             }
         }
         None
@@ -312,7 +345,10 @@ impl Drop for Lease {
         if let Some(sender) = self.sender.take() {
             let mut pool = lock(&self.backend.pools[self.thread]);
             if pool.len() < POOL_SIZE && !self.backend.is_removed.load(Relaxed) {
-                pool.push((sender, Instant::now()));
+                pool.push(IdleConnection {
+                    sender,
+                    last_used: Instant::now(),
+                });
             }
         }
         if self.backend.is_removed.load(Relaxed) {
@@ -322,7 +358,7 @@ impl Drop for Lease {
     }
 }
 
-/// Accepted connections inherit these options from their listener.
+/// Sets `TCP_NODELAY` and keepalive. Accepted connections inherit these options from their listener.
 pub(crate) fn tune(socket: impl std::os::fd::AsFd) -> io::Result<()> {
     sockopt::set_tcp_nodelay(&socket, true)?;
     sockopt::set_socket_keepalive(&socket, true)?;
