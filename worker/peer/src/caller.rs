@@ -63,13 +63,13 @@ impl Caller {
     }
 
     async fn is_at_one_of(&self, addresses: &[String]) -> bool {
-        if self
+        let was_found_before = self
             .peers
             .state()
             .found
             .in_list(addresses, Instant::now())
-            .contains(&self.node())
-        {
+            .contains(&self.node());
+        if was_found_before {
             return true;
         }
         // Other managers log the failed handshake, so they are tried only for a caller with several addresses or NAT.
@@ -143,7 +143,8 @@ mod tests {
 
     #[test]
     fn a_manager_is_checked_again_after_a_demotion_and_after_a_while() {
-        let (node, now) = (NodeId::from_random(1), Instant::now());
+        let node = NodeId::from_random(1);
+        let now = Instant::now();
         let list = ["10.0.0.1:2377".to_owned(), "10.0.0.2:2377".to_owned()];
         let mut found = FoundManagers::default();
         found.in_list(&list, now).insert(node);

@@ -67,7 +67,8 @@ async fn accept(socket: TcpListener, acceptor: TlsAcceptor, peers: Peers) {
                 continue;
             }
         };
-        let (handshake, peers) = (timeout(OPEN_TIMEOUT, acceptor.accept(connection)), peers.clone());
+        let handshake = timeout(OPEN_TIMEOUT, acceptor.accept(connection));
+        let peers = peers.clone();
         handshakes.spawn(boxed(async move {
             if let Ok(Ok(connection)) = handshake.await {
                 peers.accept(connection);

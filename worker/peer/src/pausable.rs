@@ -38,12 +38,11 @@ impl PausableStream {
     /// Fails if the connection is lost or file descriptors have run out.
     pub fn opened(stream: Stream) -> io::Result<Self> {
         let mut stream = Self::new(stream)?;
-        let (address, socket) = (
-            stream.socket().peer_addr()?,
-            stream.socket().as_fd().try_clone_to_owned()?,
-        );
+        let address = stream.socket().peer_addr()?;
+        let socket = stream.socket().as_fd().try_clone_to_owned()?;
         stream.probes.spawn(boxed(async move {
-            let (probe, mut last) = (Probe::shared(address), Instant::now());
+            let probe = Probe::shared(address);
+            let mut last = Instant::now();
             while let Ok(next) = timeout_at(last + PROBE_TIMEOUT, probe.response_after(last)).await {
                 last = next;
             }
@@ -61,8 +60,10 @@ impl PausableStream {
     /// Fails if file descriptors have run out.
     pub fn accepted(stream: Stream) -> io::Result<(Self, impl Future<Output = ()> + Send)> {
         let mut stream = Self::new(stream)?;
-        let (moved, socket) = (duplicate(stream.socket())?, duplicate(stream.socket())?);
-        *stream.tls.get_mut().0 = moved;
+        let moved = duplicate(stream.socket())?;
+        let socket = duplicate(stream.socket())?;
+        let (registered, _) = stream.tls.get_mut();
+        *registered = moved;
         let closed = async move {
             while socket
                 .ready(Interest::READABLE)
@@ -125,7 +126,7 @@ impl Probe {
         }
         while TcpStream::connect(self.address)
             .await
-            .is_err_and(|it| it.kind() != io::ErrorKind::ConnectionRefused)
+            .is_err_and(|error| error.kind() != io::ErrorKind::ConnectionRefused)
         {
             sleep(PROBE_INTERVAL).await;
         }
@@ -160,7 +161,8 @@ impl AsyncWrite for PausableStream {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.tls.get_mut().1.send_close_notify();
+        let (_, session) = self.tls.get_mut();
+        session.send_close_notify();
         self.poll_flush(context)
     }
 }

@@ -63,9 +63,9 @@ pub enum PeerError {
 
 /// A cloneable handle to this daemon's connections with other nodes. It exists before the node joins a swarm.
 #[derive(Clone)]
-pub struct Peers(Arc<Shared>);
+pub struct Peers(Arc<PeersInner>);
 
-struct Shared {
+struct PeersInner {
     state: Mutex<State>,
     address: watch::Sender<Option<String>>,
     streams: Arc<Semaphore>,
@@ -85,7 +85,7 @@ type Refusal = Option<String>;
 impl Default for Peers {
     fn default() -> Self {
         let streams = Arc::new(Semaphore::new(STREAMS_MAX));
-        Self(Arc::new(Shared {
+        Self(Arc::new(PeersInner {
             state: Mutex::default(),
             address: watch::Sender::new(None),
             streams,
@@ -128,9 +128,11 @@ impl Peers {
 
     /// Publishes a new value of [`Peers::address`].
     pub fn set_address(&self, address: Option<String>) {
-        self.0
-            .address
-            .send_if_modified(|current| std::mem::replace(current, address) != *current);
+        self.0.address.send_if_modified(|current| {
+            let has_changed = *current != address;
+            *current = address;
+            has_changed
+        });
     }
 
     /// Opens a stream to a service of `node`, at `address` (host:port).
@@ -169,10 +171,8 @@ impl Peers {
         let Some(credentials) = self.state().credentials.clone() else {
             return false;
         };
-        matches!(
-            timeout(OPEN_TIMEOUT, dial(&*credentials, Some(node), address)).await,
-            Ok(Ok(_))
-        )
+        let dialled = timeout(OPEN_TIMEOUT, dial(&*credentials, Some(node), address)).await;
+        dialled.is_ok_and(|stream| stream.is_ok())
     }
 
     /// Serves, in a new task, a connection whose handshake selected [`PROTOCOL`]. A caller that is not a node of this
@@ -193,30 +193,32 @@ impl Peers {
         };
         let peers = self.clone();
         shoal_spawn::spawn(async move {
-            if let Ok(Ok(Some(handler))) = timeout(OPEN_TIMEOUT, peers.select_service(&mut stream)).await {
-                handler
-                    .handle(
-                        Caller {
-                            holder,
-                            source: source.ip(),
-                            peers,
-                        },
-                        stream,
-                    )
-                    .await;
+            if let Some(handler) = peers.select_service(&mut stream).await {
+                let caller = Caller {
+                    holder,
+                    source: source.ip(),
+                    peers,
+                };
+                handler.handle(caller, stream).await;
             }
             drop(permit);
         });
     }
 
-    async fn select_service(&self, stream: &mut Stream) -> io::Result<Option<Arc<dyn Handler>>> {
-        let service: String = stream.receive().await?;
-        let handler = self.state().services.get(service.as_str()).cloned();
-        let refusal: Refusal = handler
-            .is_none()
-            .then(|| "its version of shoald lacks this feature".to_owned());
-        stream.send(&refusal).await?;
-        Ok(handler)
+    /// Reads the name of a service, and answers whether this node has it. Returns `None` if it does not, or if the
+    /// stream fails or is too slow.
+    async fn select_service(&self, stream: &mut Stream) -> Option<Arc<dyn Handler>> {
+        let exchange = async {
+            let service: String = stream.receive().await.ok()?;
+            let handler = self.state().services.get(service.as_str()).cloned();
+            let refusal: Refusal = match handler {
+                Some(_) => None,
+                None => Some("its version of shoald lacks this feature".to_owned()),
+            };
+            stream.send(&refusal).await.ok()?;
+            handler
+        };
+        timeout(OPEN_TIMEOUT, exchange).await.ok()?
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -239,7 +241,7 @@ async fn open(
     timeout(OPEN_TIMEOUT, opening).await?
 }
 
-/// Without a node, it accepts any manager.
+/// Connects to `address`, and checks that `node` is there. Without a node, any manager is accepted.
 async fn dial(credentials: &dyn Credentials, node: Option<NodeId>, address: &str) -> io::Result<Stream> {
     let mut tls = ClientConfig::clone(&credentials.client());
     tls.alpn_protocols = vec![PROTOCOL.to_vec()];
@@ -251,8 +253,13 @@ async fn dial(credentials: &dyn Credentials, node: Option<NodeId>, address: &str
     let socket = TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
     let stream = Stream::new(TlsConnector::from(Arc::new(tls)).connect(name, socket).await?)?;
-    match stream.certificate().and_then(|der| credentials.identify(der)) {
-        Some(holder) if node.map_or(holder.role == Role::Manager, |node| holder.node == node) => Ok(stream),
-        _ => Err(io::Error::other("the address belongs to another node or swarm")),
+    let holder = stream.certificate().and_then(|der| credentials.identify(der));
+    let is_expected = holder.is_some_and(|holder| match node {
+        Some(node) => holder.node == node,
+        None => holder.role == Role::Manager,
+    });
+    if !is_expected {
+        return Err(io::Error::other("the address belongs to another node or swarm"));
     }
+    Ok(stream)
 }

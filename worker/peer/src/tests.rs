@@ -115,7 +115,8 @@ async fn both_ends_must_be_the_expected_nodes_of_one_swarm() {
     let ((a, _), (b, listener)) = (start(&authority, A).await, start(&authority, B).await);
     let (outsider, outsider_listener) = start(&authority, OUTSIDER).await;
     let (foreign, _) = start(&other_authority, A).await;
-    let (address, outsider_address) = (listener.address().to_string(), outsider_listener.address().to_string());
+    let address = listener.address().to_string();
+    let outsider_address = outsider_listener.address().to_string();
     for (caller, node, address) in [
         (&a, A, &address),
         (&outsider, B, &address),

@@ -105,7 +105,8 @@ impl Plugin {
                 Ok(connection) => return Ok(connection),
                 Err(_) if self.managed.is_some() && Instant::now() + CONNECT_RETRY < last_attempt => {}
                 Err(source) => {
-                    let (name, address) = (self.name.clone(), self.address.to_string());
+                    let name = self.name.clone();
+                    let address = self.address.to_string();
                     return Err(PluginError::Unreachable { name, address, source });
                 }
             }
@@ -140,7 +141,8 @@ impl Registration {
         if propagated.chain([&self.rootfs]).any(|own| resolved.starts_with(own)) {
             return Ok(());
         }
-        let (path, name) = (host_path.display().to_string(), &self.name);
+        let path = host_path.display().to_string();
+        let name = &self.name;
         Err(io::Error::other(format!(
             "{path:?} leads out of plugin {name}: replace the symbolic link with a directory"
         )))

@@ -61,7 +61,7 @@ impl Directories {
         if name.split('/').any(|segment| matches!(segment, "" | "." | "..")) || name.contains(char::is_control) {
             return Err(not_found());
         }
-        let is_socket = |path: &PathBuf| path.metadata().is_ok_and(|it| it.file_type().is_socket());
+        let is_socket = |path: &PathBuf| path.metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
         if let Some(path) = candidate_paths(&self.sockets, name, "sock").into_iter().find(is_socket) {
             return Ok(Address::Socket(path));
         }

@@ -19,7 +19,7 @@ use crate::{Capability, Directories, Plugin, PluginError};
 
 /// The plugin registry. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct Plugins(Arc<Shared>);
+pub struct Plugins(Arc<Registry>);
 
 /// An installed managed plugin.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub struct Reference {
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct Registry {
     directories: Directories,
     state: Mutex<State>,
     drivers: watch::Sender<Drivers>,
@@ -57,8 +57,8 @@ struct Shared {
 struct State {
     /// By ID.
     managed: BTreeMap<String, Registration>,
-    /// The interfaces that each socket plugin named when it was activated.
-    activated: BTreeMap<String, (Instance, Vec<String>)>,
+    /// The socket plugins that have been activated, by name.
+    activated: BTreeMap<String, Activation>,
     /// The socket plugins that the last scan reached.
     scanned: Drivers,
     /// By short name.
@@ -66,7 +66,18 @@ struct State {
 }
 
 /// Identifies a run of a socket plugin, which creates a new socket when it restarts.
-type Instance = (Address, Option<SystemTime>);
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Instance {
+    address: Address,
+    socket_created: Option<SystemTime>,
+}
+
+/// What a run of a socket plugin answered when it was activated.
+#[derive(Debug, Clone)]
+struct Activation {
+    instance: Instance,
+    interfaces: Vec<String>,
+}
 
 /// The response to `Plugin.Activate`.
 #[derive(Deserialize)]
@@ -86,9 +97,9 @@ pub fn short_name(name: &str) -> &str {
 impl Plugins {
     #[must_use]
     pub fn new(directories: Directories) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(Registry {
             directories,
-            ..Shared::default()
+            ..Registry::default()
         }))
     }
 
@@ -136,16 +147,19 @@ impl Plugins {
     /// Returns the names of the plugins that may have a capability now, without calling any.
     #[must_use]
     pub fn candidates(&self, capability: Capability) -> BTreeSet<String> {
-        let (mut names, state) = (self.0.directories.names(), self.state());
+        let mut names = self.0.directories.names();
+        let state = self.state();
         names.retain(|name| {
-            let lacks_it = |(_, interfaces): &(_, Vec<String>)| !capabilities(interfaces).contains(&capability);
-            state.find(name).is_none() && !state.activated.get(name).is_some_and(lacks_it)
+            let is_hidden = state.find(name).is_some();
+            let activation = state.activated.get(name);
+            let may_have_it = activation.is_none_or(|known| capabilities(&known.interfaces).contains(&capability));
+            !is_hidden && may_have_it
         });
         let managed = state
             .managed
             .values()
-            .filter(|it| it.enabled && it.capabilities.contains(&capability));
-        names.extend(managed.map(|it| it.name.clone()));
+            .filter(|plugin| plugin.enabled && plugin.capabilities.contains(&capability));
+        names.extend(managed.map(|plugin| plugin.name.clone()));
         names
     }
 
@@ -155,8 +169,11 @@ impl Plugins {
     /// Fails if the plugin is disabled or lacks the capability.
     pub fn managed(&self, name: &str, wanted: Capability) -> Result<Option<Registration>, PluginError> {
         match self.state().find(name).cloned() {
-            Some(it) if !it.capabilities.contains(&wanted) => Err(PluginError::WrongKind { name: it.name, wanted }),
-            Some(it) if !it.enabled => Err(PluginError::Disabled(it.name)),
+            Some(plugin) if !plugin.capabilities.contains(&wanted) => Err(PluginError::WrongKind {
+                name: plugin.name,
+                wanted,
+            }),
+            Some(plugin) if !plugin.enabled => Err(PluginError::Disabled(plugin.name)),
             found => Ok(found),
         }
     }
@@ -167,10 +184,9 @@ impl Plugins {
     /// Fails if the plugin is missing or disabled, cannot be activated, or lacks the capability.
     pub async fn get(&self, name: &str, wanted: Capability) -> Result<Plugin, PluginError> {
         if let Some(managed) = self.managed(name, wanted)? {
-            let (name, address) = (managed.name.clone(), Address::Socket(managed.socket.clone()));
             return Ok(Plugin {
-                name,
-                address,
+                name: managed.name.clone(),
+                address: Address::Socket(managed.socket.clone()),
                 managed: Some(managed),
             });
         }
@@ -178,9 +194,10 @@ impl Plugins {
         if capabilities(&interfaces).contains(&wanted) {
             return Ok(plugin);
         }
-        interfaces
-            .iter()
-            .try_for_each(|name| Capability::parse(name).map(drop))?;
+        // An unsupported interface gives the more helpful error.
+        for interface in &interfaces {
+            Capability::parse(interface)?;
+        }
         Err(PluginError::WrongKind {
             name: plugin.name,
             wanted,
@@ -210,17 +227,15 @@ impl Plugins {
 
     pub(crate) async fn scan(&self) {
         let names = self.0.directories.names();
-        let reached = join_all(names.iter().map(|name| self.activate(name)))
-            .await
-            .into_iter()
-            .flatten();
-        let drivers = reached.flat_map(|(plugin, interfaces)| {
-            capabilities(&interfaces)
-                .into_iter()
-                .map(move |capability| (capability, plugin.name.clone()))
-        });
+        let activations = join_all(names.iter().map(|name| self.activate(name))).await;
+        let mut drivers = Drivers::new();
+        for (plugin, interfaces) in activations.into_iter().flatten() {
+            for capability in capabilities(&interfaces) {
+                drivers.insert((capability, plugin.name.clone()));
+            }
+        }
         self.update(|state| {
-            state.scanned = drivers.collect();
+            state.scanned = drivers;
             state.activated.retain(|name, _| self.0.directories.find(name).is_ok());
         });
     }
@@ -241,16 +256,16 @@ impl Plugins {
             Address::Socket(path) => path.metadata().and_then(|socket| socket.modified()).ok(),
             Address::Host(_) => None,
         };
-        let instance = (plugin.address.clone(), created);
-        let known = self
-            .state()
-            .activated
-            .get(name)
-            .filter(|(known, _)| *known == instance)
-            .cloned();
-        if let Some((_, interfaces)) = known {
+        let instance = Instance {
+            address: plugin.address.clone(),
+            socket_created: created,
+        };
+        let known = self.state().activated.get(name).cloned();
+        if let Some(known) = known
+            && known.instance == instance
+        {
             plugin.connect(Instant::now() + ACTIVATE_TIMEOUT).await?;
-            return Ok((plugin, interfaces));
+            return Ok((plugin, known.interfaces));
         }
         let manifest: Manifest = plugin
             .call("Plugin.Activate", &serde_json::json!({}), ACTIVATE_TIMEOUT)
@@ -259,22 +274,32 @@ impl Plugins {
         for error in interfaces.iter().filter_map(|name| Capability::parse(name).err()) {
             tracing::warn!(plugin = name, "{error}");
         }
-        self.state()
-            .activated
-            .insert(name.to_owned(), (instance, interfaces.clone()));
+        let activation = Activation {
+            instance,
+            interfaces: interfaces.clone(),
+        };
+        self.state().activated.insert(name.to_owned(), activation);
         Ok((plugin, interfaces))
     }
 
+    /// Changes the state, and publishes the drivers if they differ.
     fn update(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state();
         change(&mut state);
-        let enabled = state.managed.values().filter(|it| it.enabled);
-        let managed = enabled.flat_map(|it| it.capabilities.iter().map(|capability| (*capability, it.name.clone())));
+        let enabled = state.managed.values().filter(|plugin| plugin.enabled);
+        let managed = enabled.flat_map(|plugin| {
+            plugin
+                .capabilities
+                .iter()
+                .map(|capability| (*capability, plugin.name.clone()))
+        });
         let visible = state.scanned.iter().filter(|(_, name)| state.find(name).is_none());
         let drivers: Drivers = managed.chain(visible.cloned()).collect();
-        self.0
-            .drivers
-            .send_if_modified(|known| std::mem::replace(known, drivers.clone()) != drivers);
+        self.0.drivers.send_if_modified(|known| {
+            let has_changed = *known != drivers;
+            *known = drivers;
+            has_changed
+        });
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -286,7 +311,7 @@ impl State {
     fn find(&self, name: &str) -> Option<&Registration> {
         self.managed
             .values()
-            .find(|it| it.id == name || short_name(&it.name) == short_name(name))
+            .find(|plugin| plugin.id == name || short_name(&plugin.name) == short_name(name))
     }
 }
 

@@ -36,6 +36,7 @@ pub(crate) struct Entry {
     pub(crate) changed: Time,
     /// Zero unless this is a regular file.
     pub(crate) size: u64,
+    /// The disk space in bytes.
     pub(crate) allocated: u64,
     has_other_names: bool,
 }
@@ -130,7 +131,7 @@ pub(crate) fn list(root: &Root, pass: Pass, expected: usize) -> Result<Listing, 
             listing.push(entry);
         }
     }
-    listing.sort_unstable_by(|one, other| one.path.cmp(&other.path));
+    listing.sort_unstable_by(|left, right| left.path.cmp(&right.path));
     mark_hard_links(&mut listing);
     Ok(listing)
 }
@@ -147,6 +148,7 @@ fn read_names(directory: &OwnedFd) -> io::Result<Vec<OsString>> {
     Ok(names)
 }
 
+/// Returns whether an error means that an entry or its directory was removed, or replaced by one of another type.
 pub(crate) fn was_replaced(error: &io::Error) -> bool {
     matches!(
         Errno::from_io_error(error),
@@ -211,7 +213,8 @@ fn mark_hard_links(listing: &mut [Entry]) {
             entry.kind = Kind::HardLink {
                 target: first.as_os_str().as_bytes().to_vec(),
             };
-            (entry.size, entry.allocated) = (0, 0);
+            entry.size = 0;
+            entry.allocated = 0;
         }
     }
 }
@@ -236,6 +239,7 @@ pub(crate) fn fingerprint(listing: &[Entry]) -> Hash {
             extended,
             ..
         } = attributes;
+        let (modified_seconds, _) = *modified;
         let fields = (
             path.as_os_str().as_bytes(),
             kind,
@@ -243,7 +247,7 @@ pub(crate) fn fingerprint(listing: &[Entry]) -> Hash {
             uid,
             gid,
             mode,
-            modified.0,
+            modified_seconds,
             extended,
         );
         hasher.update(&rmp_serde::to_vec(&fields).unwrap_or_default());

@@ -17,21 +17,20 @@ pub struct LocalCopy {
 }
 
 impl LocalCopy {
-    /// Waits until no other copy writes to `to`, and reads what it has.
+    /// Waits until no other copy writes to `to`, and reads what `to` already contains.
     pub fn open(from: &Path, to: &Path) -> Result<Self, TransferError> {
         let lock = File::open(to).at(to)?;
         lock.lock().at(to)?;
         let receiver = Receiver::with_margin(to.to_owned())?;
         let mut sender = Sender::new(from.to_owned());
+        // As between hosts, the receiver describes what it has, so that the sender leaves that out.
         let (input, mut output) = io::pipe()?;
         std::thread::scope(|scope| {
             let receiver = &receiver;
             let indexing = scope.spawn(move || receiver.send_index(&mut output));
             let read = sender.read_index(&mut BufReader::new(input));
-            indexing
-                .join()
-                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-                .and(read)
+            let indexed = indexing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            indexed.and(read)
         })?;
         Ok(Self {
             sender,
@@ -42,11 +41,7 @@ impl LocalCopy {
 
     /// Runs one pass, and returns once it is on disk.
     pub fn pass(&mut self, pass: Pass) -> Result<(), TransferError> {
-        let reading = if pass == Pass::Live {
-            Reading::Live
-        } else {
-            Reading::Stopped
-        };
+        let reading = Reading::of(pass);
         let scan = self.sender.scan(pass)?;
         self.sender.write_pass(
             scan,

@@ -120,6 +120,7 @@ impl Receiver {
         received.ok_or(TransferError::Mismatch)
     }
 
+    /// Applies one message of a pass. `data` is the payload of a `Data` message.
     pub(crate) fn apply(&mut self, message: Message, data: &[u8]) -> Result<(), TransferError> {
         if let Some(margin) = &mut self.margin {
             margin.before_write(data)?;
@@ -127,14 +128,7 @@ impl Receiver {
         match (message, &self.open) {
             (Message::Begin { entries, .. }, _) => self.entries = entries as usize,
             (Message::Remove { path }, _) => with_path(path, |path| self.remove(path))?,
-            (Message::Create { path, kind }, _) => {
-                with_path(path, |path| match self.create_entry(path, kind.clone()) {
-                    Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                        self.remove(path).and_then(|()| self.create_entry(path, kind))
-                    }
-                    created => created,
-                })?
-            }
+            (Message::Create { path, kind }, _) => with_path(path, |path| self.replace_entry(path, kind))?,
             // A pass sets the attributes of everything that it has changed.
             (Message::SetAttributes { path, attributes }, _) => with_path(path, |path| {
                 if self.unsynced.len() <= FILE_SYNCS_MAX {
@@ -188,6 +182,17 @@ impl Receiver {
     fn remove(&self, path: &Path) -> io::Result<()> {
         let (parent, name) = self.root.parent(path)?;
         shoal_fs::remove_tree(&descriptor_path(&parent).join(name))
+    }
+
+    /// Creates an entry, and first removes whatever is in its way.
+    fn replace_entry(&self, path: &Path, kind: Kind) -> io::Result<()> {
+        match self.create_entry(path, kind.clone()) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                self.remove(path)?;
+                self.create_entry(path, kind)
+            }
+            created => created,
+        }
     }
 
     fn create_entry(&self, path: &Path, kind: Kind) -> io::Result<()> {

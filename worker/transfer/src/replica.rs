@@ -26,7 +26,9 @@ const UNCOMMITTED: &str = "journal.new";
 
 /// The directory of a copy. The caller keeps others from using it, and validates the trees' names.
 #[derive(Debug)]
-pub struct Replica(PathBuf);
+pub struct Replica {
+    directory: PathBuf,
+}
 
 impl Replica {
     pub const MANIFEST: &str = MANIFEST;
@@ -36,19 +38,19 @@ impl Replica {
     pub fn open(directory: PathBuf) -> Result<Self, TransferError> {
         fs::create_dir_all(directory.join(DATA))?;
         remove_tree(&directory.join(UNCOMMITTED))?;
-        let replica = Self(directory);
+        let replica = Self { directory };
         replica.apply_journal()?;
         Ok(replica)
     }
 
     #[must_use]
     pub fn tree(&self, name: &str) -> PathBuf {
-        self.0.join(DATA).join(name)
+        self.directory.join(DATA).join(name)
     }
 
     /// Returns the caller's description of the snapshot, or `None` if the first one is incomplete.
     pub fn manifest(&self) -> io::Result<Option<Vec<u8>>> {
-        match fs::read(self.0.join(MANIFEST)) {
+        match fs::read(self.directory.join(MANIFEST)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             read => read.map(Some),
         }
@@ -58,8 +60,8 @@ impl Replica {
     pub fn set_manifest(&self, manifest: &[u8]) -> io::Result<()> {
         // `state_file::replace` would wait for the lock that the caller may hold on the directory.
         shoal_fs::write_atomic(
-            &self.0.join("manifest.new"),
-            &self.0.join(MANIFEST),
+            &self.directory.join("manifest.new"),
+            &self.directory.join(MANIFEST),
             manifest,
             0o600,
             Durability::Synced,
@@ -68,7 +70,7 @@ impl Replica {
 
     /// Returns how much the copy must grow to reach this size.
     pub fn growth(&self, size: Size) -> io::Result<Size> {
-        let own = measure(&self.0.join(DATA))?;
+        let own = measure(&self.directory.join(DATA))?;
         Ok(Size {
             bytes: size.bytes.saturating_sub(own.bytes),
             entries: size.entries.saturating_sub(own.entries),
@@ -89,9 +91,9 @@ impl Replica {
             // Applying the journal must not run out of space.
             let written = self
                 .write_journal(&mut input, trees, manifest)
-                .and_then(|()| Ok(check_space(&self.0, growth)?));
+                .and_then(|()| Ok(check_space(&self.directory, growth)?));
             if written.is_err() {
-                remove_tree(&self.0.join(UNCOMMITTED))?;
+                remove_tree(&self.directory.join(UNCOMMITTED))?;
                 return written;
             }
             self.commit()?;
@@ -100,10 +102,10 @@ impl Replica {
             for_each_pass(trees, |_, tree| {
                 apply(&mut input, &mut Receiver::with_margin(self.tree(tree))?)
             })?;
-            Receiver::resume(&self.0)?.sync_all()?;
+            Receiver::resume(&self.directory)?.sync_all()?;
             self.set_manifest(manifest)?;
         }
-        for path in children(&self.0.join(DATA))? {
+        for path in children(&self.directory.join(DATA))? {
             if !trees.iter().any(|tree| path.ends_with(tree)) {
                 remove_tree(&path)?;
             }
@@ -117,25 +119,25 @@ impl Replica {
         trees: &[String],
         manifest: &[u8],
     ) -> Result<(), TransferError> {
-        let journal = self.0.join(UNCOMMITTED);
+        let journal = self.directory.join(UNCOMMITTED);
         for_each_pass(trees, |round, tree| {
             let directory = journal.join(round.to_string());
             fs::create_dir_all(&directory)?;
             let mut spool = SpoolFile::create(directory.join(tree))?;
             let summary = wire::read_pass(input, &Progress::default(), |message, data| {
                 if let wire::Message::SetAttributes { path, attributes } = &message {
-                    try_attributes(&self.0.join("probe"), attributes).at(Path::new(OsStr::from_bytes(path)))?;
+                    try_attributes(&self.directory.join("probe"), attributes).at(Path::new(OsStr::from_bytes(path)))?;
                 }
                 Sink::Spool(&mut spool).write(message, data)
             })?;
             spool.flush()?;
             Ok(summary)
         })?;
-        // Only now, because a connection that is not read for a long time is closed.
+        // The files are synced only now, because a connection that is not read for a long time is closed.
         for round in children(&journal)? {
-            children(&round)?
-                .iter()
-                .try_for_each(|pass| File::open(pass)?.sync_all())?;
+            for pass in children(&round)? {
+                File::open(pass)?.sync_all()?;
+            }
             sync_directory(&round)?;
         }
         Ok(state_file::replace(
@@ -146,39 +148,46 @@ impl Replica {
     }
 
     pub(crate) fn commit(&self) -> io::Result<()> {
-        fs::rename(self.0.join(UNCOMMITTED), self.0.join(JOURNAL))?;
-        sync_directory(&self.0)
+        fs::rename(self.directory.join(UNCOMMITTED), self.directory.join(JOURNAL))?;
+        sync_directory(&self.directory)
     }
 
     fn apply_journal(&self) -> Result<(), TransferError> {
-        let journal = self.0.join(JOURNAL);
+        let journal = self.directory.join(JOURNAL);
         if !journal.join(MANIFEST).try_exists()? {
             return Ok(remove_tree(&journal)?);
         }
         for round in children(&journal)?.iter().filter(|path| !path.ends_with(MANIFEST)) {
             for pass in children(round)? {
-                let mut receiver = Receiver::resume(&self.0.join(DATA).join(pass.file_name().unwrap_or_default()))?;
+                let mut receiver =
+                    Receiver::resume(&self.directory.join(DATA).join(pass.file_name().unwrap_or_default()))?;
                 let applied = apply(
                     &mut BufReader::with_capacity(BUFFER_BYTES, File::open(&pass)?),
                     &mut receiver,
                 );
-                if matches!(applied, Err(TransferError::Mismatch))
-                    || matches!(&applied, Err(TransferError::File { source, .. }) if was_replaced(source))
-                {
+                if applied.as_ref().is_err_and(is_foreign_change) {
                     // Something else has changed the copy. It is incomplete until the next snapshot has repaired it.
-                    remove_tree(&self.0.join(MANIFEST))?;
+                    remove_tree(&self.directory.join(MANIFEST))?;
                     shoal_fs::remove_directory(&journal)?;
                 }
                 applied?;
                 receiver.sync_changes()?;
-                sync_directory(&self.0.join(DATA))?;
+                sync_directory(&self.directory.join(DATA))?;
                 fs::remove_file(&pass)?;
                 sync_parent(&pass)?;
             }
         }
-        fs::rename(journal.join(MANIFEST), self.0.join(MANIFEST))?;
-        sync_directory(&self.0)?;
+        fs::rename(journal.join(MANIFEST), self.directory.join(MANIFEST))?;
+        sync_directory(&self.directory)?;
         Ok(remove_tree(&journal)?)
+    }
+}
+
+/// Returns whether a pass failed because the tree was not what the previous pass had left.
+fn is_foreign_change(error: &TransferError) -> bool {
+    match error {
+        TransferError::File { source, .. } => was_replaced(source),
+        error => matches!(error, TransferError::Mismatch),
     }
 }
 
@@ -195,6 +204,7 @@ fn try_attributes(probe: &Path, attributes: &wire::Attributes) -> io::Result<()>
     fs::remove_dir(probe).and(tried)
 }
 
+/// Applies one pass. That may be repeated after an interruption.
 pub(crate) fn apply(input: &mut impl Read, receiver: &mut Receiver) -> Result<Summary, TransferError> {
     wire::read_pass(input, &Progress::default(), |message, data| {
         let is_removal = matches!(message, wire::Message::Remove { .. });
@@ -206,6 +216,7 @@ pub(crate) fn apply(input: &mut impl Read, receiver: &mut Receiver) -> Result<Su
     })
 }
 
+/// Calls `read` for each tree in each round, until all passes of a round are final.
 fn for_each_pass(
     trees: &[String],
     mut read: impl FnMut(usize, &str) -> Result<Summary, TransferError>,

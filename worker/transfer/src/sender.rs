@@ -1,11 +1,11 @@
 //! The sending side: compares the tree with what earlier passes sent, and sends the difference.
 //!
-//! A file is read again if its change time (ctime) differs. A write through a memory mapping updates that time only
-//! if the page was clean, so a live pass syncs the changed files after it has listed the tree and before it reads them.
+//! A file is read again if its change time (ctime) differs. A write through a memory mapping updates that time only if
+//! the page was clean, so a live pass syncs the changed files after it has listed the tree and before it reads them. A
+//! file is *settled* if its last change is old enough that the next write must give it a different change time.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
-
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -60,6 +60,13 @@ pub(crate) enum Reading<'a> {
     Clones(&'a Path),
 }
 
+impl Reading<'_> {
+    /// Returns how a pass reads the tree itself, without clones.
+    pub(crate) fn of(pass: Pass) -> Self {
+        if pass == Pass::Live { Self::Live } else { Self::Stopped }
+    }
+}
+
 /// The state of one pass.
 struct Output<'a, 's> {
     sink: &'a mut Sink<'s>,
@@ -93,11 +100,7 @@ impl Sender {
         progress: &Progress,
     ) -> Result<Summary, TransferError> {
         let mut output = BufWriter::with_capacity(BUFFER_BYTES, &mut *stream);
-        let reading = if pass == Pass::Live {
-            Reading::Live
-        } else {
-            Reading::Stopped
-        };
+        let reading = Reading::of(pass);
         let summary = self.write_pass(self.scan(pass)?, reading, &mut Sink::Stream(&mut output), progress)?;
         output.flush().map_err(TransferError::Connection)?;
         drop(output);
@@ -138,6 +141,7 @@ impl Sender {
                 });
                 continue;
             }
+            // The blocks so far belong to the entry that preceded them.
             if let Some(content) = self.contents.last_mut() {
                 content.blocks = blocks.drain(..).collect();
             }
@@ -195,7 +199,7 @@ impl Sender {
         };
         let settled = self
             .outdated(&listing)
-            .filter(|(_, entry)| entry.changed.0 < settled_before);
+            .filter(|(_, entry)| has_settled(entry, settled_before));
         root.sync_entries(settled.map(|(_, entry)| &*entry.path))
             .at(&self.root)?;
         let size = listing::size(&listing);
@@ -239,7 +243,8 @@ impl Sender {
         let mut touched = vec![false; listing.len()];
         let parent_of = |entry: &Entry| position(&listing, entry.path.parent()?);
         for old in self.sent.iter().rev() {
-            if !position(&listing, &old.path).is_some_and(|new| is_same_object(old, &listing[new])) {
+            let is_kept = position(&listing, &old.path).is_some_and(|new| is_same_object(old, &listing[new]));
+            if !is_kept {
                 output.write(Message::Remove {
                     path: path_bytes(&old.path),
                 })?;
@@ -263,9 +268,10 @@ impl Sender {
                 })?;
                 touched[parent] = true;
             }
-            let before = old
-                .map(|old| std::mem::take(&mut self.contents[old]))
-                .unwrap_or_default();
+            let before = match old {
+                Some(old) => std::mem::take(&mut self.contents[old]),
+                None => Content::default(),
+            };
             contents.push(if needs_data {
                 output.send_file(index, entry, &before.blocks)?
             } else {
@@ -309,7 +315,7 @@ impl Output<'_, '_> {
     /// Sends the blocks of a file that differ from `before`, and returns what the receiver then has.
     fn send_file(&mut self, index: usize, entry: &Entry, before: &[Block]) -> Result<Content, TransferError> {
         let path = &*entry.path;
-        let is_settled = entry.changed.0 < self.settled_before;
+        let is_settled = has_settled(entry, self.settled_before);
         let opened = match self.reading {
             Reading::Settled if !is_settled => {
                 return Ok(Content {
@@ -353,7 +359,8 @@ impl Output<'_, '_> {
             self.progress.check()?;
             block.read(&file, &mut data).at(path)?;
             let length = u64::from(block.length);
-            let hash = *block.hash.insert(hash(&data));
+            let hash = hash(&data);
+            block.hash = Some(hash);
             self.sink.write(
                 Message::Data {
                     offset: block.offset,
@@ -389,5 +396,11 @@ pub(crate) fn open_entry(root: &Root, entry: &Entry) -> io::Result<File> {
 fn is_same_object(old: &Entry, new: &Entry) -> bool {
     // A hard link from the receiver's index is created again, because its target may be.
     let is_indexed = old.inode == UNKNOWN_INODE && !matches!(old.kind, Kind::HardLink { .. });
-    old.kind == new.kind && (old.inode == new.inode || is_indexed || old.kind == Kind::Directory)
+    let may_be_reused = old.inode == new.inode || is_indexed || old.kind == Kind::Directory;
+    old.kind == new.kind && may_be_reused
+}
+
+fn has_settled(entry: &Entry, settled_before: i64) -> bool {
+    let (changed_seconds, _) = entry.changed;
+    changed_seconds < settled_before
 }

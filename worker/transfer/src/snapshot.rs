@@ -93,7 +93,7 @@ impl Snapshotter {
         let read: Vec<_> = self
             .sender
             .outdated(&scan.listing)
-            .map(|(_, it)| (it.path.clone(), it.changed, it.size))
+            .map(|(_, entry)| (entry.path.clone(), entry.changed, entry.size))
             .collect();
 
         self.can_clone = self.can_clone && self.clone_files(&scan).is_ok();
@@ -105,7 +105,7 @@ impl Snapshotter {
                 .write_pass(scan, Reading::Stopped, &mut Sink::Spool(&mut spool), progress)?;
             spool.flush()?;
         }
-        // A process of the host is not frozen.
+        // A process of the host is not frozen, so check that the files have not changed while they were saved.
         let root = Root::open(&self.root).at(&self.root)?;
         for (path, changed, size) in read {
             let status = root
@@ -167,9 +167,11 @@ pub fn copy_tree(from: &Path, to: &Path, progress: &Progress) -> Result<(), Tran
 
 /// Returns whether the files in one directory can be cloned into another.
 fn can_clone(from: &Path, into: &Path) -> io::Result<bool> {
-    let paths = ["original", "clone"].map(|name| into.join(name));
-    fs::write(&paths[0], "probe")?;
-    let is_cloned = ioctl_ficlone(File::create(&paths[1])?, File::open(&paths[0])?).is_ok();
-    paths.iter().try_for_each(fs::remove_file)?;
+    let original = into.join("original");
+    let clone = into.join("clone");
+    fs::write(&original, "probe")?;
+    let is_cloned = ioctl_ficlone(File::create(&clone)?, File::open(&original)?).is_ok();
+    fs::remove_file(&original)?;
+    fs::remove_file(&clone)?;
     Ok(is_cloned && from.metadata()?.dev() == into.metadata()?.dev())
 }

@@ -28,9 +28,11 @@ struct Trees {
 impl Trees {
     fn new() -> Self {
         let directory = TempDir::new().unwrap();
-        let (source, target) = (directory.path().join("source"), directory.path().join("target"));
+        let source = directory.path().join("source");
+        let target = directory.path().join("target");
         fs::create_dir(&source).unwrap();
-        let (sender, receiver) = (Sender::new(source.clone()), Receiver::create(target.clone()).unwrap());
+        let sender = Sender::new(source.clone());
+        let receiver = Receiver::create(target.clone()).unwrap();
         Self {
             _directory: directory,
             source,
@@ -42,7 +44,8 @@ impl Trees {
 
     fn pass(&mut self, pass: Pass) -> Result<Summary, TransferError> {
         let (mut near, mut far) = UnixStream::pair().unwrap();
-        let (sender, receiver) = (&mut self.sender, &mut self.receiver);
+        let sender = &mut self.sender;
+        let receiver = &mut self.receiver;
         std::thread::scope(|scope| {
             let sending = scope.spawn(move || sender.send(&mut near, pass, &Progress::default()));
             let received = receiver.receive(&mut far, &Progress::default());
@@ -60,7 +63,8 @@ impl Trees {
 
 /// Returns the attributes and a hash of the content of each entry.
 fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
-    let (mut entries, mut pending) = (BTreeMap::new(), vec![root.to_owned()]);
+    let mut entries = BTreeMap::new();
+    let mut pending = vec![root.to_owned()];
     while let Some(path) = pending.pop() {
         let status = path.symlink_metadata().unwrap();
         if status.is_dir() {
@@ -188,7 +192,8 @@ fn a_mount_that_appears_after_the_first_pass_fails_the_copy() {
 fn change(root: &Path, random: &mut ChaCha8Rng) -> std::io::Result<()> {
     let names = ["a", "b", "c", "d", "a/a", "a/b", "b/a", "a/a/a"];
     let [path, other] = [(); 2].map(|()| root.join(names[random.random_range(..names.len())]));
-    let (offset, length) = (random.random_range(0..100_000u64), random.random_range(1..50_000u64));
+    let offset = random.random_range(0..100_000u64);
+    let length = random.random_range(1..50_000u64);
     let open = || File::options().write(true).create(true).truncate(false).open(&path);
     match random.random_range(0..12) {
         0 => fs::create_dir(&path),
@@ -211,7 +216,8 @@ fn change(root: &Path, random: &mut ChaCha8Rng) -> std::io::Result<()> {
 #[test]
 fn the_final_pass_is_exact_after_random_changes_during_live_passes() {
     for seed in 0..12 {
-        let (mut trees, mut random) = (Trees::new(), ChaCha8Rng::seed_from_u64(seed));
+        let mut trees = Trees::new();
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
         let source = trees.source.clone();
         let mut changes = |count| (0..count).filter(|_| change(&source, &mut random).is_ok()).count();
         assert!(changes(40) > 0);

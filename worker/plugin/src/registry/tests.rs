@@ -66,7 +66,8 @@ async fn errors_give_the_reason_and_never_the_data() {
         .get("disk:latest", Capability::Volume)
         .await
         .unwrap();
-    let (request, limit) = (json!({}), Duration::from_secs(60));
+    let request = json!({});
+    let limit = Duration::from_secs(60);
     assert_eq!(plugin.call::<Value>("Empty", &request, limit).await.unwrap(), json!({}));
     for (method, limit, expected) in [
         ("Refuses", limit, "Refuses: no [2J"),
