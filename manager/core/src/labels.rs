@@ -4,6 +4,7 @@ pub(crate) mod backups;
 pub(crate) mod dns;
 pub(crate) mod floating;
 pub(crate) mod network_options;
+pub(crate) mod routes;
 pub(crate) mod variables;
 
 /// The prefix of the swarm's labels that turn ACME on.

@@ -6,6 +6,7 @@ use shoal_proto::model::{ControlError, RouteSpec, SecretOrConfig, ServiceRoutes,
 use shoal_syntax::label::VERSION_OF;
 
 use super::Problems;
+use crate::labels::routes::effective_routes;
 use crate::limits::CERTIFICATE_CLOCK_SKEW;
 use crate::routes::{CertificateSource, Leaf, certificate_source, fitting_version, secret};
 use crate::store::Tables;
@@ -21,9 +22,7 @@ pub(crate) fn check_certificates<'a>(
     let mut problems = Problems::default();
     let mut parsed = BTreeMap::new();
     let groups = specs.into_iter().flat_map(|spec| {
-        let routes = ServiceRoutes::from_labels(&spec.labels)
-            .unwrap_or_default()
-            .unwrap_or_default();
+        let routes = effective_routes(spec);
         by_certificate(&routes).into_iter().map(move |group| (spec, group))
     });
     for (spec, routes) in groups {

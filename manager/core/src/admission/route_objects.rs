@@ -8,6 +8,7 @@ use shoal_proto::model::{
 use shoal_syntax::text;
 
 use super::Problems;
+use crate::labels::routes::effective_routes;
 use crate::limits::ROUTE_SECRET_BYTES;
 use crate::routes::{Content, default_error_page, named_contents, named_object, named_service, sign_in_service};
 use crate::store::Tables;
@@ -98,9 +99,7 @@ pub(super) fn route_users(tables: &Tables, object: &SecretOrConfig) -> Vec<(Stri
 /// Without the object, its name could then mean another stack's.
 pub(super) fn is_awaited_by_routes(tables: &Tables, object: &SecretOrConfig) -> bool {
     let uses = |spec: &ServiceSpec| {
-        let routes = ServiceRoutes::from_labels(&spec.labels)
-            .unwrap_or_default()
-            .unwrap_or_default();
+        let routes = effective_routes(spec);
         !content_for(tables, spec, &routes, object).is_empty()
     };
     let mut updating = tables.services().filter(|it| {
@@ -127,9 +126,7 @@ pub(super) fn check_new_content(
 /// A sign-in service may be missing or have no route yet, because Docker's client creates and updates a stack's services
 /// in any order. Until it has its route, the proxy admits nobody.
 pub(crate) fn check_sign_in_services(tables: &Tables, spec: &ServiceSpec) -> Result<(), String> {
-    let routes = ServiceRoutes::from_labels(&spec.labels)
-        .unwrap_or_default()
-        .unwrap_or_default();
+    let routes = effective_routes(spec);
     for auth in routes.forward_auths() {
         let name = &auth.service;
         let Some(found) = named_service(tables, spec, name) else {

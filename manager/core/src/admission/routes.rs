@@ -10,6 +10,7 @@ use super::Problems;
 use super::route_objects::{check_content, check_named_objects};
 use crate::constraint::Constraint;
 use crate::labels::ACME_PREFIX;
+use crate::labels::routes::effective_routes;
 use crate::routes::{
     CertificateSource, Content, check_serving_nodes, has_provider, issuing_source, no_provider, settings,
 };
@@ -32,9 +33,9 @@ pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &S
     if !spec.endpoint.ports.is_empty()
         && let Some(port) = proxy_port_of(spec, &settings(tables))
     {
-        let other = tables
-            .routed_services()
-            .find(|(other, _)| is_other(other) && !gives_up(tables, other, spec, |next| !routes_of(next).is_empty()));
+        let other = tables.routed_services().find(|(other, _)| {
+            is_other(other) && !gives_up(tables, other, spec, |next| !effective_routes(next).routes.is_empty())
+        });
         let user = routes
             .as_ref()
             .map(|_| &spec.name)
@@ -112,7 +113,9 @@ fn check_hosts(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, prob
                     "host {} belongs to {owner}: choose another host, or remove its route first",
                     route.host
                 ));
-            } else if has_it(&its.routes) && !gives_up(tables, other, spec, |next| has_it(&routes_of(next))) {
+            } else if has_it(&its.routes)
+                && !gives_up(tables, other, spec, |next| has_it(&effective_routes(next).routes))
+            {
                 problems.add(format!(
                     "route {route} belongs to service {name}: choose another path, or remove its route first"
                 ));
@@ -123,13 +126,6 @@ fn check_hosts(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, prob
 
 const MOVE_PORTS: &str =
     "move the routes to other ports with `shoal swarm update --proxy-http-port PORT --proxy-https-port PORT`";
-
-fn routes_of(spec: &ServiceSpec) -> Vec<Route> {
-    ServiceRoutes::from_labels(&spec.labels)
-        .unwrap_or_default()
-        .unwrap_or_default()
-        .routes
-}
 
 /// Returns whether a release of the claimant's stack is about to give `holder` a spec that no longer `has` something.
 fn gives_up(tables: &Tables, holder: &Service, claimant: &ServiceSpec, has: impl Fn(&ServiceSpec) -> bool) -> bool {

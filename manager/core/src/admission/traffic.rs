@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    CANARY, CanaryDeadlines, ControlError, MountKind, ROUTE, RouteSpec, ServiceRoutes, ServiceSpec, Share, TaskTls,
+    CANARY, CanaryDeadlines, ControlError, MountKind, ROUTE, RouteSpec, ServiceSpec, Share, TaskTls,
 };
 
 use super::Problems;
 use crate::labels::backups::is_requested;
+use crate::labels::routes::effective_routes;
 use crate::reconcile::scale::autoscale_problem;
 use crate::store::mounts::local_mounts;
 
@@ -88,11 +89,8 @@ pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> R
     if let Some(reason) = runs_alone(stable) {
         refuse(reason.to_owned());
     }
-    let [old, new] = [stable, spec].map(|spec| {
-        ServiceRoutes::from_labels(&spec.labels)
-            .unwrap_or_default()
-            .unwrap_or_default()
-    });
+    let old = effective_routes(stable);
+    let new = effective_routes(spec);
     if let Some(route) = new
         .to_tasks()
         .find(|route| old.to_tasks().all(|known| known.port != route.port))

@@ -8,7 +8,7 @@ use shoal_proto::model::{
     BindOptions, CONFINED, ContainerSpec, DEPENDS_ON, DnsConfig, EndpointSpec, HealthCheck, Labels, LogDriver, Mount,
     MountKind, MountPropagation, NetworkAttachmentSpec, NetworkDriver, NetworkSpec, Placement, PortConfig, Privileges,
     ROUTE, Resources, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec,
-    ServiceRoutes, ServiceSpec, TaskSpec, TmpfsOptions, VolumeOptions,
+    ServiceSpec, TaskSpec, TmpfsOptions, VolumeOptions,
 };
 use shoal_syntax::access::Allowance;
 use shoal_syntax::hooks::Hook;
@@ -21,6 +21,7 @@ use shoal_syntax::namespaces::{Namespaces, Owner};
 use super::ownership::{may_name_service, may_take_name, may_use_volume};
 use super::{capability, is_allowed};
 use crate::labels::backups::{Settings, bind_source};
+use crate::labels::routes::effective_routes;
 use crate::limits::CONFINED_SERVICE_NAME_LENGTH;
 use crate::store::Tables;
 
@@ -184,9 +185,7 @@ impl<'a> AllowList<'a> {
     }
 
     fn routes(&mut self, spec: &ServiceSpec) {
-        let routes = ServiceRoutes::from_labels(&spec.labels)
-            .unwrap_or_default()
-            .unwrap_or_default();
+        let routes = effective_routes(spec);
         for route in &routes.routes {
             self.require(Allowance::Host, &route.host);
         }

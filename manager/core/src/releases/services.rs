@@ -12,6 +12,7 @@ use super::canary::{self, UpdateKind};
 use crate::ObjectKey;
 use crate::admission::{check_service, check_service_change};
 use crate::allowances::confine_for_author;
+use crate::labels::routes::effective_routes;
 use crate::lookup::find_service;
 use crate::objects::{check_version, conflict_diff, not_found, unused_id, with_fields};
 use crate::predicates::{baseline, update_state};
@@ -176,11 +177,8 @@ pub(super) fn update_service(
 
 /// Such a change is an update even if it replaces no task, so that it fails if the port is closed.
 fn adds_route_port(before: &ServiceSpec, after: &ServiceSpec) -> bool {
-    let [old, new] = [before, after].map(|spec| {
-        ServiceRoutes::from_labels(&spec.labels)
-            .unwrap_or_default()
-            .unwrap_or_default()
-    });
+    let old = effective_routes(before);
+    let new = effective_routes(after);
     new.to_tasks()
         .any(|route| old.to_tasks().all(|known| known.port != route.port))
 }

@@ -11,8 +11,8 @@ use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AccessRequest, AssignmentDiff, BackupRecord, ClusterSpec, ContainerSpec, ControlRequest, DataWork, EndpointOptions,
     Labels, MountKind, NetworkSpec, NodeSpec, Privileges, ProxySettings, Release, ReleasePolicy, ReleaseTarget,
-    Resources, Rollback, Route, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode,
-    ServiceRoutes, ServiceSpec, Task, TaskSpec, TmpfsOptions, VolumeSpec, WaitForVolumes,
+    Resources, Rollback, Route, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec,
+    Task, TaskSpec, TmpfsOptions, VolumeSpec, WaitForVolumes,
 };
 use shoal_syntax::access::{Allowance, Allowances};
 use shoal_syntax::host_access::HostAccess;
@@ -23,6 +23,7 @@ use crate::ObjectKey;
 use crate::labels::ACME_PREFIX;
 use crate::labels::backups::{is_manual, is_requested};
 use crate::labels::network_options::{encrypts_by_default, is_encrypted_by_yaml_boolean};
+use crate::labels::routes::effective_routes;
 
 const V1: FormatVersion = FormatVersion::V1;
 const V3: FormatVersion = FormatVersion::V3;
@@ -61,9 +62,7 @@ fn newest(cases: &[(bool, FormatVersion)]) -> FormatVersion {
 fn for_service_labels(spec: &ServiceSpec) -> FormatVersion {
     // An older leader would refuse `manual`, or take `always` for `false`.
     let always_waits = WaitForVolumes::from_labels(&spec.labels) == Ok(Some(WaitForVolumes::Always));
-    let routes = ServiceRoutes::from_labels(&spec.labels)
-        .unwrap_or_default()
-        .unwrap_or_default();
+    let routes = effective_routes(spec);
     let for_values = newest(&[
         (routes.has_new_syntax, V16),
         (is_manual(&spec.labels), V12),

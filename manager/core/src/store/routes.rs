@@ -21,7 +21,7 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    /// Invalid labels, which an earlier release may have stored, give no routes.
+    /// Indexes a service's routes. Labels that do not parse give none, as in `effective_routes`.
     pub(super) fn set_service(&mut self, id: ServiceId, service: Option<&Service>, cluster: Option<&Cluster>) {
         let defaults = defaults_of(cluster);
         let spec = service
