@@ -15,6 +15,8 @@ mod volumes;
 
 use std::time::Duration;
 
+use shoal_backoff::Backoff;
+
 pub(crate) use access::*;
 pub(crate) use alerts::*;
 pub(crate) use backups::*;
@@ -74,12 +76,12 @@ pub const SECRET_AND_CONFIG_TOTAL_BYTES: usize = 256 << 20;
 /// milliseconds serves a thousand tasks per second.
 pub const DRIVER_CONCURRENCY: usize = 8;
 
-/// The initial delay before a failed driver request is retried. It is short so that a plugin that has just started is
-/// found soon.
-pub const DRIVER_RETRY: Duration = Duration::from_secs(1);
-
-/// The cap on the doubling retry delay, so that a fixed driver is noticed within a minute.
-pub const DRIVER_RETRY_MAX: Duration = Duration::from_secs(60);
+/// The delays before a failed driver request is retried. The first is short so that a plugin that has just started is
+/// found soon, and a driver that has been fixed is noticed within a minute.
+pub const DRIVER_BACKOFF: Backoff = Backoff {
+    first: Duration::from_secs(1),
+    longest: Duration::from_secs(60),
+};
 
 /// The maximum length of a driver name. It is part of a file name, which is limited to 255 characters.
 pub const DRIVER_NAME_LENGTH: usize = 200;
@@ -235,18 +237,21 @@ pub const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// The stop grace period if the task sets none. It is swarm mode's default.
 pub const STOP_GRACE: Duration = Duration::from_secs(10);
 
-/// The cap on the doubling restart delay. A thousand tasks that never start then cost a few log entries per second, and
-/// an external fix is noticed within minutes.
-pub const RESTART_DELAY_MAX: Duration = Duration::from_secs(5 * 60);
+/// The restart delays of a task that keeps exiting. At the longest, a thousand tasks that never start cost a few log
+/// entries per second, and an external fix is noticed within minutes.
+pub const RESTART_BACKOFF: Backoff = Backoff {
+    first: RESTART_DELAY,
+    longest: Duration::from_secs(5 * 60),
+};
 
 /// How long a task without a health check must run to reset the restart backoff.
 pub const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
-/// [`RESTART_DELAY`] for a task with Compose's life cycle. It is that of Docker's restart policies.
-pub const COMPOSE_RESTART_DELAY: Duration = Duration::from_millis(100);
-
-/// [`RESTART_DELAY_MAX`] for a task with Compose's life cycle, as in Docker.
-pub const COMPOSE_RESTART_DELAY_MAX: Duration = Duration::from_secs(60);
+/// [`RESTART_BACKOFF`] for a task with Compose's life cycle. It is that of Docker's restart policies.
+pub const COMPOSE_RESTART_BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(100),
+    longest: Duration::from_secs(60),
+};
 
 /// [`BACKOFF_RESET_AFTER`] for a task with Compose's life cycle, as in Docker.
 pub const COMPOSE_BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);

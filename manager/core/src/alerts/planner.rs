@@ -16,8 +16,8 @@ use super::due::{causes, delay_cap, is_in_stacks, news};
 use super::message::{Item, Message, Purpose};
 use super::outage::{DescribeOutage, Outage, speaks_at};
 use crate::limits::{
-    ALERT_HEARTBEAT_INTERVAL, DELIVERY_REPORT_RETRY, DELIVERY_RETRY_AFTER_MAX, DELIVERY_RETRY_FIRST,
-    DELIVERY_RETRY_LAST, MESSAGE_GATHER, MESSAGE_ITEMS_MAX, MESSAGE_RECORDS_MAX,
+    ALERT_HEARTBEAT_INTERVAL, DELIVERY_BACKOFF, DELIVERY_REPORT_RETRY, DELIVERY_RETRY_AFTER_MAX, MESSAGE_GATHER,
+    MESSAGE_ITEMS_MAX, MESSAGE_RECORDS_MAX,
 };
 use crate::store::Tables;
 
@@ -201,12 +201,11 @@ impl Planner {
                 retry_after,
             }) => {
                 // An outside service would take a long pause of the heartbeat for the loss of the swarm.
-                let doublings = if message.purpose == Purpose::Heartbeat {
-                    0
+                let backoff = if message.purpose == Purpose::Heartbeat {
+                    DELIVERY_BACKOFF.first
                 } else {
-                    pace.failures.min(16)
+                    DELIVERY_BACKOFF.delay(pace.failures)
                 };
-                let backoff = (DELIVERY_RETRY_FIRST * (1 << doublings)).min(DELIVERY_RETRY_LAST);
                 let asked = retry_after.unwrap_or_default().min(DELIVERY_RETRY_AFTER_MAX);
                 pace.next_send = pace.next_send.max(now + backoff.max(asked));
                 pace.failures = pace.failures.saturating_add(1);

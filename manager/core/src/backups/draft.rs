@@ -1,7 +1,6 @@
 //! The change of one record that is being planned.
 
-use std::time::Duration;
-
+use shoal_backoff::Backoff;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, ActivityOutcome, BackupRecord, BackupRecordId, DataJob, DataJobSuccess, DataWork, MovePhase, NodeId,
@@ -9,7 +8,7 @@ use shoal_proto::model::{
 };
 
 use super::slot::lost_at;
-use crate::limits::DATA_JOB_RETRY;
+
 use crate::names::truncate_middle;
 use crate::plan::Step;
 use crate::random::Random;
@@ -193,11 +192,13 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Returns whether an activity is neither running nor waiting after a failure, for at most `longest`.
-    pub(super) fn may_begin(&self, activity: Activity, longest: Duration) -> bool {
-        let is_backing_off = self.record.outcomes.get(&activity).is_some_and(|last| {
-            last.failures > 0 && self.now < last.at + longest.min(DATA_JOB_RETRY * (1 << (last.failures - 1).min(16)))
-        });
+    /// Returns whether an activity is neither running nor waiting out its `backoff` after a failure.
+    pub(super) fn may_begin(&self, activity: Activity, backoff: Backoff) -> bool {
+        let is_backing_off = self
+            .record
+            .outcomes
+            .get(&activity)
+            .is_some_and(|last| last.failures > 0 && self.now < last.at + backoff.delay(last.failures - 1));
         self.record.job(activity).is_none() && !is_backing_off
     }
 }

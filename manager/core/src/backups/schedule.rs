@@ -6,7 +6,7 @@ use shoal_proto::model::{Activity, DataJob, DataJobSuccess, DataWork, SwitchStag
 use super::credentials;
 use super::draft::Draft;
 use super::risk::has_failed_verification;
-use crate::limits::{BACKUP_RETRY_MAX, DATA_JOB_RETRY, DATA_JOB_RETRY_MAX};
+use crate::limits::{BACKUP_BACKOFF, DATA_JOB_BACKOFF, DATA_JOB_RETRY};
 use crate::versions::can_store;
 use crate::volumes::backed_up::ready_manager;
 
@@ -104,7 +104,7 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
         .outcomes
         .get(&Activity::Check)
         .is_some_and(|outcome| outcome.failures == 0);
-    if !is_checked && draft.may_begin(Activity::Check, DATA_JOB_RETRY_MAX) {
+    if !is_checked && draft.may_begin(Activity::Check, DATA_JOB_BACKOFF) {
         draft.add_job(node, DataWork::Check, Vec::new());
     }
     // The pause lets a client see that the previous backup has ended.
@@ -113,7 +113,7 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
         .outcomes
         .get(&Activity::Backup)
         .is_none_or(|last| draft.now >= last.at + DATA_JOB_RETRY);
-    if is_due && has_paused && draft.may_begin(Activity::Backup, BACKUP_RETRY_MAX) {
+    if is_due && has_paused && draft.may_begin(Activity::Backup, BACKUP_BACKOFF) {
         let trees = draft.slot.trees_on(node);
         // A directory, unlike a volume, gets a new identity in a restore or a failover, which drop the old one.
         let may_begin_series = draft

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use shoal_backoff::Backoff;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, Availability, DataJob, DataJobSuccess, DataWork, Node, NodeId, RecoveryPoint, StagedCopy, Standby, Task,
@@ -13,7 +14,7 @@ use shoal_proto::model::{
 
 use super::draft::Draft;
 use crate::constraint::satisfies_all;
-use crate::limits::{DATA_JOB_RETRY_MAX, DATA_JOBS_MAX, STANDBY_PATIENCE};
+use crate::limits::{DATA_JOB_BACKOFF, DATA_JOBS_MAX, STANDBY_PATIENCE, STANDBY_RETRY_MAX};
 use crate::predicates::is_live;
 use crate::reconcile::scheduler::{check_room, label_value};
 use crate::volumes::backed_up::{BackedUpSlot, check_node, has_tree, is_up};
@@ -51,7 +52,11 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
         }
         None => has_started,
     };
-    if !is_due || !draft.may_begin(Activity::Standby, DATA_JOB_RETRY_MAX.max(settings.interval)) {
+    let backoff = Backoff {
+        longest: settings.interval.clamp(DATA_JOB_BACKOFF.longest, STANDBY_RETRY_MAX),
+        ..DATA_JOB_BACKOFF
+    };
+    if !is_due || !draft.may_begin(Activity::Standby, backoff) {
         return;
     }
     choose_successor(draft, home);

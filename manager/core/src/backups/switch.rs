@@ -15,7 +15,7 @@ use super::draft::Draft;
 use super::risk::age;
 use super::slot::{lost_at, unreachable_home, uses};
 use super::standby::check_fit;
-use crate::limits::DATA_JOB_RETRY_MAX;
+use crate::limits::DATA_JOB_BACKOFF;
 use crate::names::{node_name, utc};
 use crate::plan::Step;
 use crate::predicates::{confirm_stopped, is_in_maintenance, is_live};
@@ -274,7 +274,7 @@ fn begin_automatic(draft: &mut Draft<'_>) {
         .failover_delay()
         .is_some_and(|delay| draft.now >= lost_at + delay);
     if (is_home_removed || has_waited)
-        && draft.may_begin(Activity::Failover, DATA_JOB_RETRY_MAX)
+        && draft.may_begin(Activity::Failover, DATA_JOB_BACKOFF)
         && let Ok(switch) = plan_automatic(&draft.slot, &draft.record, lost_at)
     {
         begin(draft, switch);

@@ -12,7 +12,7 @@ use shoal_proto::model::{
 };
 
 use crate::admission::check_secret_or_config_size;
-use crate::limits::{DRIVER_CONCURRENCY, DRIVER_RETRY, DRIVER_RETRY_MAX};
+use crate::limits::{DRIVER_BACKOFF, DRIVER_CONCURRENCY};
 use crate::names::truncate_middle;
 use crate::output::DriverRequest;
 use crate::store::Tables;
@@ -51,7 +51,8 @@ impl DriverRequests {
     /// Queues a request for a driver-backed secret that a task needs.
     pub(super) fn begin(&mut self, (node, task): (NodeId, TaskId), secret: &SecretOrConfig) {
         let Some(driver) = &secret.spec.driver else { return };
-        let (id, due) = (secret.id.for_task(task), Timestamp::default());
+        let id = secret.id.for_task(task);
+        let due = Timestamp::default();
         let request = PendingRequest {
             node,
             task,
@@ -80,17 +81,21 @@ impl DriverRequests {
 
     /// Returns the requests that are due, up to each driver's concurrency limit.
     pub(super) fn take_due(&mut self, tables: &Tables, now: Timestamp) -> Vec<DriverRequest> {
-        let (open, mut calls) = (&self.open, Vec::new());
+        let mut calls = Vec::new();
         self.drivers.retain(|name, driver| {
             while driver.in_flight.len() < DRIVER_CONCURRENCY
-                && let Some((due, id)) = driver.waiting.first().copied().filter(|(due, _)| *due <= now)
+                && let Some(&(due, id)) = driver.waiting.first()
+                && due <= now
             {
                 driver.waiting.pop_first();
-                let request = open.get(&id).filter(|request| request.due == due);
+                // The request may have been cancelled or rescheduled since it was queued.
+                let request = self.open.get(&id).filter(|request| request.due == due);
+                let Some(call) = request.and_then(|request| request.to_call(id, name, tables)) else {
+                    continue;
+                };
                 // If an earlier session's identical request is in flight, its response will do.
-                if let Some(call) = request.and_then(|it| it.to_call(id, name, tables))
-                    && driver.in_flight.insert(id)
-                {
+                let is_new = driver.in_flight.insert(id);
+                if is_new {
                     calls.push(call);
                 }
             }
@@ -112,46 +117,42 @@ impl DriverRequests {
         }
         let request = self.open.get_mut(&id)?;
         let secret = tables.secret_or_config(request.secret)?;
-        let (node, kind, name) = (request.node, secret.kind, &secret.spec.driver.as_ref()?.name);
-        match response.and_then(|data| check_secret_or_config_size(kind, data.len()).map(|()| data)) {
+        let driver = &secret.spec.driver.as_ref()?.name;
+        let node = request.node;
+        let kind = secret.kind;
+        let checked = response.and_then(|data| check_secret_or_config_size(kind, data.len()).map(|()| data));
+        let assignment = match checked {
             Ok(data) => {
                 self.open.remove(&id);
-                Some((
-                    node,
-                    SecretOrConfigAssignment {
-                        kind,
-                        data,
-                        template: secret.spec.template,
-                        unavailable_reason: None,
-                    },
-                ))
+                SecretOrConfigAssignment {
+                    kind,
+                    data,
+                    template: secret.spec.template,
+                    unavailable_reason: None,
+                }
             }
             Err(error) => {
+                request.due = now + DRIVER_BACKOFF.delay(request.failures);
                 request.failures += 1;
-                request.due = now + delay(request.failures);
-                self.drivers
-                    .entry(name.clone())
-                    .or_default()
-                    .waiting
-                    .insert((request.due, id));
+                let queue = self.drivers.entry(driver.clone()).or_default();
+                queue.waiting.insert((request.due, id));
                 let message = truncate_middle(format!(
-                    "failed to get {kind} {} from its driver {name} on {manager}: {error}",
+                    "failed to get {kind} {} from its driver {driver} on {manager}: {error}",
                     secret.spec.name
                 ));
-                let reason = Some(message.clone()).filter(|new| *new != request.last_error)?;
-                request.last_error = message;
-                let data = SensitiveBytes::default();
-                Some((
-                    node,
-                    SecretOrConfigAssignment {
-                        kind,
-                        data,
-                        template: None,
-                        unavailable_reason: Some(reason),
-                    },
-                ))
+                if message == request.last_error {
+                    return None;
+                }
+                request.last_error.clone_from(&message);
+                SecretOrConfigAssignment {
+                    kind,
+                    data: SensitiveBytes::default(),
+                    template: None,
+                    unavailable_reason: Some(message),
+                }
             }
-        }
+        };
+        Some((node, assignment))
     }
 }
 
@@ -168,13 +169,3 @@ impl PendingRequest {
         })
     }
 }
-
-/// Returns the retry delay after this many consecutive failures.
-fn delay(failures: u32) -> Duration {
-    DRIVER_RETRY
-        .saturating_mul(1 << failures.saturating_sub(1).min(DOUBLINGS_MAX))
-        .min(DRIVER_RETRY_MAX)
-}
-
-/// With this many doublings, any initial delay exceeds the maximum.
-const DOUBLINGS_MAX: u32 = 16;

@@ -5,7 +5,7 @@
 
 use shoal_proto::model::{FloatingCommandStatus, Timestamp};
 
-use crate::limits::{FLOATING_COMMAND_RETRY, FLOATING_COMMAND_SETTLE};
+use crate::limits::{FLOATING_COMMAND_BACKOFF, FLOATING_COMMAND_SETTLE};
 
 #[derive(Debug)]
 pub(crate) struct Runs<Work> {
@@ -80,8 +80,7 @@ impl<Work: Clone + PartialEq> Runs<Work> {
             self.failures = 0;
             self.succeeded_at = Some(now);
         } else {
-            let (first, longest) = FLOATING_COMMAND_RETRY;
-            self.not_before = now + first.saturating_mul(2u32.saturating_pow(self.failures)).min(longest);
+            self.not_before = now + FLOATING_COMMAND_BACKOFF.delay(self.failures);
             self.failures = self.failures.saturating_add(1);
         }
     }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use shoal_backoff::Backoff;
+
 /// Every change of a problem's record is checked against each channel.
 pub(crate) const CHANNELS_MAX: usize = 50;
 
@@ -31,9 +33,13 @@ pub(crate) const MESSAGE_RECORDS_MAX: usize = 1000;
 /// A headline must fit in a mail's subject and in PagerDuty's summary.
 pub(crate) const MESSAGE_TITLE_BYTES: usize = 200;
 
-/// The pause after a failed delivery doubles from the first to the last. A receiver can ask for a longer one.
-pub(crate) const DELIVERY_RETRY_FIRST: Duration = Duration::from_secs(2);
-pub(crate) const DELIVERY_RETRY_LAST: Duration = Duration::from_secs(300);
+/// The pauses after failed deliveries.
+pub(crate) const DELIVERY_BACKOFF: Backoff = Backoff {
+    first: Duration::from_secs(2),
+    longest: Duration::from_secs(300),
+};
+
+/// The longest pause that a receiver can ask for.
 pub(crate) const DELIVERY_RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
 
 /// How often a result is sent to the leader until it is stored.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use shoal_backoff::Backoff;
+
 /// The replicas that have backups or a standby copy. The leader examines each once in a `BACKUP_POLL`.
 pub(crate) const BACKED_UP_SLOTS_MAX: u64 = 1000;
 
@@ -29,11 +31,20 @@ pub(crate) const BACKUP_SLACK: Duration = Duration::from_mins(10);
 /// The first delay before failed work is repeated. It doubles, because each attempt may freeze the service.
 pub(crate) const DATA_JOB_RETRY: Duration = Duration::from_secs(2);
 
-/// The longest such delay for a scheduled backup.
-pub(crate) const BACKUP_RETRY_MAX: Duration = Duration::from_hours(1);
+/// The delays before a scheduled backup is repeated.
+pub(crate) const BACKUP_BACKOFF: Backoff = Backoff {
+    first: DATA_JOB_RETRY,
+    longest: Duration::from_hours(1),
+};
 
-/// The longest such delay for other work, unless the standby's interval is longer.
-pub(crate) const DATA_JOB_RETRY_MAX: Duration = Duration::from_mins(1);
+/// The delays before other work is repeated. Those of a standby copy grow to its interval, if that is longer.
+pub(crate) const DATA_JOB_BACKOFF: Backoff = Backoff {
+    first: DATA_JOB_RETRY,
+    longest: Duration::from_mins(1),
+};
+
+/// The longest delay for a standby copy, whatever its interval: 16 doublings, or about 36 hours.
+pub(crate) const STANDBY_RETRY_MAX: Duration = DATA_JOB_RETRY.saturating_mul(1 << 16);
 
 /// The secret of a DNS provider or of a repository. The latter is part of each of its jobs.
 pub(crate) const CREDENTIALS_BYTES: usize = 16 << 10;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use shoal_backoff::Backoff;
+
 /// Each decision compares every address with every node.
 pub(crate) const FLOATING_ADDRESSES_MAX: usize = 16;
 
@@ -17,5 +19,8 @@ pub(crate) const FAILED_HOLDER_PAUSE: Duration = Duration::from_mins(10);
 /// How long a new leader waits for the nodes' reports before it runs the command, unless it moves an address.
 pub(crate) const FLOATING_COMMAND_SETTLE: Duration = Duration::from_secs(5);
 
-/// The first and the longest pause after the command has failed. Providers limit the rate of requests.
-pub(crate) const FLOATING_COMMAND_RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));
+/// The pauses after the command has failed. Providers limit the rate of requests.
+pub(crate) const FLOATING_COMMAND_BACKOFF: Backoff = Backoff {
+    first: Duration::from_secs(1),
+    longest: Duration::from_mins(1),
+};
