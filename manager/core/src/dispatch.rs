@@ -466,12 +466,13 @@ impl Dispatcher {
     /// Handles the result of a secret driver request made on the host `manager`.
     pub(crate) fn on_driver_response(
         &mut self,
-        response: (SecretOrConfigId, DriverResponse),
+        id: SecretOrConfigId,
+        response: DriverResponse,
         manager: &str,
-        at: (&Tables, Timestamp),
+        tables: &Tables,
+        now: Timestamp,
     ) {
-        let id = response.0;
-        let Some((node, assignment)) = self.driver_requests.on_response(response, manager, at) else {
+        let Some((node, assignment)) = self.driver_requests.on_response(id, response, manager, tables, now) else {
             return;
         };
         if let Some(session) = self.sessions.get_mut(&node) {

@@ -319,13 +319,14 @@ impl LeaderState {
     /// Handles the result of a secret driver request.
     pub(crate) fn on_driver_response(
         &mut self,
-        response: (SecretOrConfigId, DriverResponse),
+        id: SecretOrConfigId,
+        response: DriverResponse,
         tables: &Tables,
         own: NodeId,
     ) {
         let manager = node_name(tables, own);
         self.dispatcher
-            .on_driver_response(response, &manager, (tables, self.now));
+            .on_driver_response(id, response, &manager, tables, self.now);
     }
 
     /// Handles a committed change. If a node was removed, returns the output that closes its session.

@@ -212,7 +212,8 @@ pub(crate) fn same_spec(one: &Arc<TaskSpec>, other: &Arc<TaskSpec>) -> bool {
 pub(crate) fn is_current(tables: &Tables, service: &Service, task: &Task) -> bool {
     is_current_by(
         |spec| **spec == service.slot_spec(task.slot).0.task,
-        (tables, service),
+        tables,
+        service,
         task,
     )
 }
@@ -221,7 +222,8 @@ pub(crate) fn is_current(tables: &Tables, service: &Service, task: &Task) -> boo
 /// comparison for each task.
 pub(crate) fn is_current_by(
     matches_spec: impl Fn(&Arc<TaskSpec>) -> bool,
-    (tables, service): (&Tables, &Service),
+    tables: &Tables,
+    service: &Service,
     task: &Task,
 ) -> bool {
     // In a group, a task may have its lease from another member. `homes` replaces it when that ends.

@@ -54,9 +54,7 @@ fn apply(
             spec,
             rotation,
         } => update_cluster(pending_state, version, *spec, rotation),
-        ControlRequest::UpdateNode { node, version, spec } => {
-            update_node(pending_state, members, (node, version), spec)
-        }
+        ControlRequest::UpdateNode { node, version, spec } => update_node(pending_state, members, node, version, spec),
         ControlRequest::RemoveNode { reference, force } => remove_node(pending_state, &reference, force),
         ControlRequest::CreateService { spec } => direct::create(pending_state, random, *spec),
         ControlRequest::UpdateService {
@@ -64,7 +62,7 @@ fn apply(
             version,
             spec,
             rollback,
-        } => direct::update(pending_state, random, (service, version), *spec, rollback),
+        } => direct::update(pending_state, random, service, version, *spec, rollback),
         ControlRequest::RemoveService { reference } => direct::remove(pending_state, random, &reference),
         ControlRequest::PromoteService { reference, version } => {
             services::promote_service(pending_state, random, &reference, version)
@@ -77,7 +75,7 @@ fn apply(
             reference,
             version,
             spec,
-        } => secrets::update(pending_state, random, (kind, &reference), version, *spec),
+        } => secrets::update(pending_state, random, kind, &reference, version, *spec),
         ControlRequest::RemoveSecretOrConfig { kind, reference } => secrets::remove(pending_state, kind, &reference),
         ControlRequest::CreateVolume { spec } => volumes::create(pending_state, random, *spec),
         ControlRequest::UpdateVolume {
@@ -197,7 +195,8 @@ fn update_cluster(
 fn update_node(
     pending_state: &mut PendingState,
     members: &MembersView,
-    (id, version): (NodeId, Version),
+    id: NodeId,
+    version: Version,
     spec: NodeSpec,
 ) -> Result<ControlReply, ControlError> {
     let node = pending_state.tables().node(id).ok_or_else(|| not_found("node", id))?;

@@ -52,7 +52,7 @@ impl ControlPlane {
             }
             Input::DriverAnswered { id, answer } => {
                 if let Some(leader_state) = &mut self.leader {
-                    leader_state.on_driver_response((id, answer), &self.tables, self.config.node);
+                    leader_state.on_driver_response(id, answer, &self.tables, self.config.node);
                 }
             }
             Input::FloatingCommandEnded { started, result } => {
@@ -91,9 +91,9 @@ impl ControlPlane {
             return;
         };
         let output = match input {
-            Input::Request { id, request } => leader_state.request((id, request), None, &self.tables, &members),
+            Input::Request { id, request } => leader_state.request(id, request, None, &self.tables, &members),
             Input::ClientRequest { id, request, actor } => {
-                leader_state.request((id, request), Some(actor), &self.tables, &members)
+                leader_state.request(id, request, Some(actor), &self.tables, &members)
             }
             Input::AdmitNode {
                 id,
@@ -101,7 +101,7 @@ impl ControlPlane {
                 role,
                 availability,
             } => {
-                leader_state.admit_node(id, (node, role, availability), &self.tables);
+                leader_state.admit_node(id, node, role, availability, &self.tables);
                 None
             }
             Input::JoinMember {

@@ -287,7 +287,8 @@ pub(super) fn service_endpoints(
 pub(super) fn network_service(
     tables: &Tables,
     suspects: &BTreeSet<NodeId>,
-    (network, id): (NetworkId, ServiceId),
+    network: NetworkId,
+    id: ServiceId,
 ) -> Option<NetworkService> {
     let service = tables.service(id)?;
     let (stored, attachment) = overlays(tables, &service.spec.task).find(|(requested, _)| requested.id == network)?;
@@ -350,7 +351,7 @@ pub(super) fn exclude_suspects<T>(backends: &mut BTreeMap<TaskId, T>, is_suspect
     }
 }
 
-pub(super) fn peer_endpoints(tables: &Tables, (network, node): (NetworkId, NodeId)) -> Option<PeerEndpoints> {
+pub(super) fn peer_endpoints(tables: &Tables, network: NetworkId, node: NodeId) -> Option<PeerEndpoints> {
     let stored = tables.node(node)?;
     let host = stored.data_path_address.parse().ok()?;
     let is_ingress = tables.ingress().is_some_and(|ingress| ingress.id == network);

@@ -65,7 +65,8 @@ impl DiscoveryChanges {
     /// has.
     pub(super) fn add_to_diff(
         &self,
-        (node, format_version): (NodeId, FormatVersion),
+        node: NodeId,
+        format_version: FormatVersion,
         has: impl Fn(&NetworkId) -> bool,
         diff: &mut AssignmentDiff,
     ) {
@@ -122,20 +123,18 @@ impl Discovery {
                 changes.services.insert(id, record);
             }
         }
-        for key in stale.peers {
-            if let Some(records) = self.networks.get_mut(&key.0) {
-                let record = assignments::peer_endpoints(tables, key);
-                changes
-                    .peers
-                    .extend(replace(&mut records.peers, key.1, record).map(|record| (key, record)));
+        for (network, node) in stale.peers {
+            if let Some(records) = self.networks.get_mut(&network) {
+                let record = assignments::peer_endpoints(tables, network, node);
+                let changed = replace(&mut records.peers, node, record);
+                changes.peers.extend(changed.map(|record| ((network, node), record)));
             }
         }
-        for key in stale.names {
-            if let Some(records) = self.networks.get_mut(&key.0) {
-                let record = assignments::network_service(tables, suspects, key);
-                changes
-                    .names
-                    .extend(replace(&mut records.names, key.1, record).map(|record| (key, record)));
+        for (network, service) in stale.names {
+            if let Some(records) = self.networks.get_mut(&network) {
+                let record = assignments::network_service(tables, suspects, network, service);
+                let changed = replace(&mut records.names, service, record);
+                changes.names.extend(changed.map(|record| ((network, service), record)));
             }
         }
         changes
@@ -158,7 +157,7 @@ impl Discovery {
     }
 
     /// Adds all published services to a worker's diff.
-    pub(super) fn add_services(&mut self, (tables, suspects): (&Tables, &BTreeSet<NodeId>), diff: &mut AssignmentDiff) {
+    pub(super) fn add_services(&mut self, tables: &Tables, suspects: &BTreeSet<NodeId>, diff: &mut AssignmentDiff) {
         let build = || {
             let entry = |id| Some((id, Arc::new(assignments::service_endpoints(tables, suspects, id)?)));
             tables.services().filter_map(|service| entry(service.id)).collect()
@@ -173,8 +172,10 @@ impl Discovery {
     /// Adds all records of a network that is new to the worker.
     pub(super) fn add_network(
         &mut self,
-        (network, node): (NetworkId, NodeId),
-        (tables, suspects): (&Tables, &BTreeSet<NodeId>),
+        network: NetworkId,
+        node: NodeId,
+        tables: &Tables,
+        suspects: &BTreeSet<NodeId>,
         diff: &mut AssignmentDiff,
     ) {
         let records = self
@@ -195,7 +196,8 @@ impl Discovery {
     /// Removes all records of a network from the worker.
     pub(super) fn retract_network(
         &self,
-        (network, node): (NetworkId, NodeId),
+        network: NetworkId,
+        node: NodeId,
         changes: &DiscoveryChanges,
         diff: &mut AssignmentDiff,
     ) {
@@ -236,11 +238,11 @@ impl Discovery {
 
 impl NetworkRecords {
     fn build(network: NetworkId, tables: &Tables, suspects: &BTreeSet<NodeId>) -> Self {
-        let peer = |node| Some((node, Arc::new(assignments::peer_endpoints(tables, (network, node))?)));
+        let peer = |node| Some((node, Arc::new(assignments::peer_endpoints(tables, network, node)?)));
         let name = |service| {
             Some((
                 service,
-                Arc::new(assignments::network_service(tables, suspects, (network, service))?),
+                Arc::new(assignments::network_service(tables, suspects, network, service)?),
             ))
         };
         Self {

@@ -5,7 +5,6 @@
 //! need it. The shell makes the calls and the session holds the data; none is kept here.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use shoal_proto::model::{
     NodeId, SecretOrConfig, SecretOrConfigAssignment, SecretOrConfigId, SensitiveBytes, TaskId, Timestamp,
@@ -49,7 +48,7 @@ pub(crate) type DriverResponse = Result<SensitiveBytes, String>;
 
 impl DriverRequests {
     /// Queues a request for a driver-backed secret that a task needs.
-    pub(super) fn begin(&mut self, (node, task): (NodeId, TaskId), secret: &SecretOrConfig) {
+    pub(super) fn begin(&mut self, node: NodeId, task: TaskId, secret: &SecretOrConfig) {
         let Some(driver) = &secret.spec.driver else { return };
         let id = secret.id.for_task(task);
         let due = Timestamp::default();
@@ -108,9 +107,11 @@ impl DriverRequests {
     /// the call.
     pub(super) fn on_response(
         &mut self,
-        (id, response): (SecretOrConfigId, DriverResponse),
+        id: SecretOrConfigId,
+        response: DriverResponse,
         manager: &str,
-        (tables, now): (&Tables, Timestamp),
+        tables: &Tables,
+        now: Timestamp,
     ) -> Option<(NodeId, SecretOrConfigAssignment)> {
         for driver in self.drivers.values_mut() {
             driver.in_flight.remove(&id);

@@ -31,9 +31,11 @@ impl SessionSecrets {
     /// this node refers to nothing.
     pub(super) fn update_references(
         &mut self,
-        (node, id): (NodeId, TaskId),
+        node: NodeId,
+        id: TaskId,
         task: Option<&Task>,
-        (tables, driver_requests): (&Tables, &mut DriverRequests),
+        tables: &Tables,
+        driver_requests: &mut DriverRequests,
     ) {
         let previous = self.by_task.remove(&id).unwrap_or_default();
         let mut wanted = BTreeSet::new();
@@ -48,7 +50,7 @@ impl SessionSecrets {
             };
             let is_new = !previous.contains(&sent_as);
             if is_new && let Some(secret) = driver_backed {
-                driver_requests.begin((node, id), secret);
+                driver_requests.begin(node, id, secret);
             }
             wanted.insert(sent_as);
         }

@@ -178,7 +178,7 @@ impl Session {
                 verify: self.stale.verify,
                 ..all_stale(flush, node)
             };
-            flush.discovery.add_services((tables, flush.suspects), &mut diff);
+            flush.discovery.add_services(tables, flush.suspects, &mut diff);
         }
         self.add_stale(flush, node, &mut diff);
         if self.format_version >= PROXY_VERSION {
@@ -234,7 +234,8 @@ impl Session {
             self.add_networks(flush, node, diff);
         } else {
             flush.changes.add_to_diff(
-                (node, self.format_version),
+                node,
+                self.format_version,
                 |network| self.networks.contains_key(network),
                 diff,
             );
@@ -260,7 +261,7 @@ impl Session {
             diff.floating = changes(&before, &self.floating);
         }
         for id in stale.tasks {
-            self.add_task(flush, (node, id), diff);
+            self.add_task(flush, node, id, diff);
         }
         for id in stale.drained {
             let now = if self.tasks.contains_key(&id) {
@@ -278,11 +279,11 @@ impl Session {
         }
     }
 
-    fn add_task(&mut self, flush: &mut FlushContext<'_>, (node, id): (NodeId, TaskId), diff: &mut AssignmentDiff) {
+    fn add_task(&mut self, flush: &mut FlushContext<'_>, node: NodeId, id: TaskId, diff: &mut AssignmentDiff) {
         let tables = flush.tables;
         let task = assignments::task(tables, node, id);
         self.secrets
-            .update_references((node, id), task.map(|task| &**task), (tables, flush.driver_requests));
+            .update_references(node, id, task.map(|task| &**task), tables, flush.driver_requests);
         let Some(task) = task else {
             if self.tasks.remove(&id).is_some() {
                 diff.tasks.insert(id, None);
@@ -312,12 +313,12 @@ impl Session {
             .collect();
         let before = std::mem::replace(&mut self.networks, now);
         let stays = |id: &NetworkId| before.contains_key(id) && self.networks.contains_key(id);
-        flush.changes.add_to_diff((node, self.format_version), stays, diff);
+        flush.changes.add_to_diff(node, self.format_version, stays, diff);
         for id in before.keys().filter(|id| !self.networks.contains_key(id)) {
-            flush.discovery.retract_network((*id, node), &flush.changes, diff);
+            flush.discovery.retract_network(*id, node, &flush.changes, diff);
         }
         for id in self.networks.keys().filter(|id| !before.contains_key(id)) {
-            flush.discovery.add_network((*id, node), (tables, flush.suspects), diff);
+            flush.discovery.add_network(*id, node, tables, flush.suspects, diff);
         }
         diff.networks = changes(&before, &self.networks);
         let attachments = stored.map(|node| node.attachments.clone()).unwrap_or_default();

@@ -87,7 +87,7 @@ impl FailureAnalysis {
             let Some(domain) = self.remaining.pop_front() else {
                 break;
             };
-            let result = self.lose(domain, (cache, members), budget);
+            let result = self.lose(domain, cache, members, budget);
             self.results.push(result);
             self.sandbox.reset(&self.cursor);
         }
@@ -114,7 +114,8 @@ impl FailureAnalysis {
     fn lose(
         &mut self,
         domain: FailureDomain,
-        (cache, members): (&LeaderCache, &MembersView),
+        cache: &LeaderCache,
+        members: &MembersView,
         budget: &mut Budget,
     ) -> DomainSurvival {
         let lost: BTreeSet<NodeId> = domain.hosts.iter().map(|host| host.node).collect();

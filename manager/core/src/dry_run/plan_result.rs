@@ -100,7 +100,7 @@ impl PlanRun {
             .map(|id| ServiceSnapshot::capture(self.sandbox.tables(), *id, None));
         let pairs = before.zip(after).zip(&touched);
         let forecasts =
-            pairs.filter_map(|((before, after), (id, counts))| service_forecast(*id, *counts, (before, after)));
+            pairs.filter_map(|((before, after), (id, counts))| service_forecast(*id, *counts, before, after));
         let mut services: Vec<ServiceForecast> = forecasts.collect();
         services.sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
         let tables = self.sandbox.tables();
@@ -318,7 +318,8 @@ fn apply_spec(sandbox: &mut Sandbox, spec: &ServiceSpec, members: &MembersView) 
 fn service_forecast(
     id: ServiceId,
     counts: RunningCounts,
-    (before, after): (ServiceSnapshot, ServiceSnapshot),
+    before: ServiceSnapshot,
+    after: ServiceSnapshot,
 ) -> Option<ServiceForecast> {
     let service = after.service.as_ref().or(before.service.as_ref())?;
     let update = after.update().filter(|status| before.update() != Some(status));

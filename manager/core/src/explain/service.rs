@@ -60,9 +60,12 @@ pub fn service(tables: &Tables, service: &Service, now: Timestamp) -> ServiceExp
 /// Returns the per-node filter results for a global service that has no task to explain.
 fn filter_results_without_task(tables: &Tables, service: &Service, now: Timestamp) -> Vec<NodeFilterResult> {
     let sample_task = new_task(
-        (tables, now),
+        tables,
+        now,
         TaskId::from_random(0),
-        (service.id, Slot::FIRST, None),
+        service.id,
+        Slot::FIRST,
+        None,
         TaskState::Running,
     );
     sample_task

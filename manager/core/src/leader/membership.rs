@@ -96,8 +96,8 @@ impl LeaderState {
                 ConfChangeKind::Join {
                     address,
                     format_version,
-                } => self.grant_join(raft_node, (id, node), address, format_version)?,
-                ConfChangeKind::Leave => self.grant_leave(raft_node, (id, node), members)?,
+                } => self.grant_join(raft_node, id, node, address, format_version)?,
+                ConfChangeKind::Leave => self.grant_leave(raft_node, id, node, members)?,
             };
             if let Err(error) = granted {
                 outputs.push(Output::Reply {
@@ -113,7 +113,8 @@ impl LeaderState {
     fn grant_join(
         &mut self,
         raft_node: &mut RaftNode,
-        (id, node): (RequestId, NodeId),
+        id: RequestId,
+        node: NodeId,
         address: String,
         format_version: FormatVersion,
     ) -> Result<Result<(), ControlError>, LeadershipLost> {
@@ -156,7 +157,8 @@ impl LeaderState {
     fn grant_leave(
         &mut self,
         raft_node: &mut RaftNode,
-        (id, node): (RequestId, NodeId),
+        id: RequestId,
+        node: NodeId,
         members: &MembersView,
     ) -> Result<Result<(), ControlError>, LeadershipLost> {
         let manager = self

@@ -17,7 +17,8 @@ impl LeaderState {
     /// Handles a control API request. `tables` is the committed state.
     pub(crate) fn request(
         &mut self,
-        (id, mut request): (RequestId, ControlRequest),
+        id: RequestId,
+        mut request: ControlRequest,
         actor: Option<Actor>,
         tables: &Tables,
         members: &MembersView,
@@ -112,7 +113,9 @@ impl LeaderState {
     pub(crate) fn admit_node(
         &mut self,
         id: RequestId,
-        (node, role, availability): (NodeId, Role, Availability),
+        node: NodeId,
+        role: Role,
+        availability: Availability,
         tables: &Tables,
     ) {
         let index = tables.index();

@@ -33,7 +33,8 @@ pub(crate) struct AdmittedMove {
 /// Validates the move of a standalone container.
 pub(crate) fn admit_container_move(
     tables: &Tables,
-    (id, name): (String, String),
+    id: String,
+    name: String,
     source: &Node,
     target: &Node,
 ) -> Result<AdmittedMove, ControlError> {

@@ -34,7 +34,7 @@ pub(crate) fn create(
     let mut confinement = None;
     let admitted = match request {
         MoveRequest::Container { node, id, name } => {
-            admit_container_move(tables, (id, name), find_node(tables, &node.to_string())?, target)?
+            admit_container_move(tables, id, name, find_node(tables, &node.to_string())?, target)?
         }
         MoveRequest::Task { reference } => {
             let (service, slot) = find_slot(tables, &reference)?;

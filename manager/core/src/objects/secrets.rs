@@ -54,12 +54,13 @@ pub(crate) fn create(
 pub(crate) fn update(
     pending_state: &mut PendingState,
     random: &mut Random,
-    object: (SecretOrConfigKind, &str),
+    kind: SecretOrConfigKind,
+    reference: &str,
     version: Version,
     spec: SecretOrConfigSpec,
 ) -> Result<ControlReply, ControlError> {
     guarding_routes(pending_state, random, |state, random| {
-        update_unguarded(state, random, object, version, spec.clone())
+        update_unguarded(state, random, kind, reference, version, spec.clone())
     })
 }
 
@@ -96,7 +97,8 @@ fn put(
 pub(crate) fn update_unguarded(
     pending_state: &mut PendingState,
     random: &mut Random,
-    (kind, reference): (SecretOrConfigKind, &str),
+    kind: SecretOrConfigKind,
+    reference: &str,
     version: Version,
     mut spec: SecretOrConfigSpec,
 ) -> Result<ControlReply, ControlError> {

@@ -13,9 +13,12 @@ use crate::store::{Slot, Tables};
 
 /// Builds a task from the spec that its slot should run.
 pub(crate) fn new_task(
-    (tables, now): (&Tables, Timestamp),
+    tables: &Tables,
+    now: Timestamp,
     id: TaskId,
-    (service, slot, run): (ServiceId, Slot, Option<Version>),
+    service: ServiceId,
+    slot: Slot,
+    run: Option<Version>,
     desired: TaskState,
 ) -> Option<Task> {
     let service = tables.service(service)?;
@@ -58,9 +61,12 @@ pub(crate) fn new_task(
 pub(crate) fn next_task(tables: &Tables, service: ServiceId, service_name: &str, slot: u64) -> Task {
     let id = TaskId::from_random(0);
     let task = new_task(
-        (tables, Timestamp::default()),
+        tables,
+        Timestamp::default(),
         id,
-        (service, Slot::Number(slot), None),
+        service,
+        Slot::Number(slot),
+        None,
         TaskState::Running,
     );
     task.unwrap_or_else(|| Task {

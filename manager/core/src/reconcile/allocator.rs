@@ -93,8 +93,7 @@ fn allocate_ports(tables: &Tables, service: &Service, cursor: &mut AllocatorCurs
         if port.mode == PublishMode::Ingress && port.published_port == 0 {
             let kept = previously_allocated_port(service, requested)
                 .filter(|number| !taken.contains(&(requested.protocol, *number)));
-            port.published_port =
-                kept.or_else(|| free_port(tables, service.id, (requested.protocol, &taken), cursor))?;
+            port.published_port = kept.or_else(|| free_port(tables, service.id, requested.protocol, &taken, cursor))?;
             taken.insert((port.protocol, port.published_port));
         }
         ports.push(port);
@@ -188,7 +187,8 @@ fn previously_allocated_port(service: &Service, requested: &PortConfig) -> Optio
 fn free_port(
     tables: &Tables,
     service: ServiceId,
-    (protocol, taken): (PortProtocol, &BTreeSet<(PortProtocol, u16)>),
+    protocol: PortProtocol,
+    taken: &BTreeSet<(PortProtocol, u16)>,
     cursor: &mut AllocatorCursor,
 ) -> Option<u16> {
     let after = cursor
@@ -254,7 +254,7 @@ pub fn decide_tasks(tables: &Tables, cursor: &mut AllocatorCursor) -> Plan {
         };
         let error = match errors.entry((task.service, task.spec_version)) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(unknown) => match attachments(tables, (service, task), &mut pools, cursor) {
+            Entry::Vacant(unknown) => match attachments(tables, service, task, &mut pools, cursor) {
                 Ok(attachments) => {
                     plan.push(Step::Admit {
                         task: task.id,
@@ -279,7 +279,8 @@ pub fn decide_tasks(tables: &Tables, cursor: &mut AllocatorCursor) -> Plan {
 /// Allocates an address on each of the task's networks. The error explains what is missing and how to fix it.
 fn attachments(
     tables: &Tables,
-    (service, task): (&Service, &Task),
+    service: &Service,
+    task: &Task,
     pools: &mut Pools<'_>,
     cursor: &mut AllocatorCursor,
 ) -> Result<Vec<NetworkAttachment>, String> {

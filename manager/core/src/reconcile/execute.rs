@@ -38,7 +38,7 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
             desired,
         } => {
             let id = fresh_id(pending, random);
-            if let Some(task) = new_task((pending.tables(), now), id, (service, slot, run), desired) {
+            if let Some(task) = new_task(pending.tables(), now, id, service, slot, run, desired) {
                 pending.put(task);
             }
         }

@@ -119,7 +119,7 @@ impl FaultReports {
         let message = |(reporter, report): (&NodeId, &FaultReport)| {
             (
                 *reporter,
-                report.message(tables, &self.last_heard, (now, min_duration), port),
+                report.message(tables, &self.last_heard, now, min_duration, port),
             )
         };
         self.by_node
@@ -135,7 +135,8 @@ impl FaultReport {
         &self,
         tables: &Tables,
         last_heard: &BTreeMap<NodeId, Timestamp>,
-        (now, min_duration): (Timestamp, Duration),
+        now: Timestamp,
+        min_duration: Duration,
         port: u16,
     ) -> String {
         let is_ready = |host: &NodeId| {

@@ -57,7 +57,7 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
     let config = config(service, rolling_back);
     let slots = tables
         .service_slots(service.id)
-        .filter_map(|slot_tasks| SlotView::new(tables, service, slot_tasks));
+        .filter_map(|(slot, tasks)| SlotView::new(tables, service, slot, tasks));
     let slots: Vec<_> = slots.collect();
     let mut update = Update {
         tables,
@@ -181,7 +181,7 @@ fn may_be_outdated(tables: &Tables, service: &Service) -> bool {
     // A service that was only scaled shares its spec with its existing tasks.
     let shared = tables.shared_spec(service.id, service.spec_version);
     let matches_spec = |spec: &Arc<TaskSpec>| shared.as_ref().is_some_and(|shared| same_spec(shared, spec));
-    let is_outdated = |task: &&Arc<Task>| !is_current_by(matches_spec, (tables, service), task);
+    let is_outdated = |task: &&Arc<Task>| !is_current_by(matches_spec, tables, service, task);
     // Steady slots need no reconciling and are counted by spec version. The other, open slots are examined one by one.
     let has_others = tables
         .steady_slots(service.id)
@@ -230,7 +230,7 @@ struct SlotView<'a> {
 }
 
 impl<'a> SlotView<'a> {
-    fn new(tables: &'a Tables, service: &Service, (slot, tasks): (Slot, Vec<&'a Arc<Task>>)) -> Option<Self> {
+    fn new(tables: &'a Tables, service: &Service, slot: Slot, tasks: Vec<&'a Arc<Task>>) -> Option<Self> {
         // Tasks on an unreachable node are replaced or waited for separately, whatever their spec.
         let counts = |task: &&Arc<Task>| is_live(task) && !is_presumed_running(tables, service, task);
         let live = tasks.iter().copied().filter(counts);
@@ -532,9 +532,12 @@ impl Update<'_> {
             return;
         }
         let new = new_task(
-            (self.tables, self.now),
+            self.tables,
+            self.now,
             TaskId::from_random(0),
-            (service, slot_id, None),
+            service,
+            slot_id,
+            None,
             desired,
         );
         if let Some(old) = slot.serving()

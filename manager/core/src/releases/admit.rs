@@ -294,7 +294,8 @@ fn entries(
                 update_service(
                     pending,
                     random,
-                    (service.id, service.meta.version),
+                    service.id,
+                    service.meta.version,
                     spec.clone(),
                     UpdateKind::Forward,
                 )?;

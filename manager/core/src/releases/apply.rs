@@ -81,7 +81,7 @@ fn write_spec(
         UpdateKind::Back
     };
     match &current {
-        Some(current) => update_service(pending, random, (current.id, current.meta.version), spec.clone(), kind)?,
+        Some(current) => update_service(pending, random, current.id, current.meta.version, spec.clone(), kind)?,
         None => create_service(pending, random, spec.clone())?,
     };
     if direction != Direction::Forward {

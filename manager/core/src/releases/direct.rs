@@ -46,7 +46,8 @@ pub(crate) fn create(
 pub(crate) fn update(
     pending: &mut PendingState,
     random: &mut Random,
-    (id, version): (ServiceId, Version),
+    id: ServiceId,
+    version: Version,
     spec: ServiceSpec,
     rollback: Rollback,
 ) -> Result<ControlReply, ControlError> {
@@ -75,7 +76,7 @@ pub(crate) fn update(
     } else {
         UpdateKind::Rollback(rollback)
     };
-    let reply = update_service(pending, random, (id, version), spec, kind)?;
+    let reply = update_service(pending, random, id, version, spec, kind)?;
     let after = stored(pending)?;
     if rollback != Rollback::No {
         pending.change(id, |service| service.is_held = false);

@@ -59,7 +59,7 @@ pub(super) fn run_hook(
     let mut spec = job_spec(parent, name.clone(), hook);
     spec.task.force_update = pending.index();
     match job_named(pending.tables(), &name) {
-        Some(job) => update_service(pending, random, (job.id, job.meta.version), spec, UpdateKind::Forward)?,
+        Some(job) => update_service(pending, random, job.id, job.meta.version, spec, UpdateKind::Forward)?,
         None => create_service(pending, random, spec)?,
     };
     Ok(find_service(pending.tables(), &name)?.id)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use shoal_proto::model::{
     CANARY, CONFINED, ContainerSpec, ControlError, ControlErrorKind, ControlReply, CronState, DEPENDS_ON, Endpoint,
-    Meta, Rollback, Service, ServiceId, ServiceRoutes, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
+    Meta, Rollback, Service, ServiceId, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
 };
 use shoal_syntax::label::{COMPLETED, SCHEDULE, STOPPED};
 
@@ -78,7 +78,8 @@ pub(super) fn create_service(
 pub(super) fn update_service(
     pending_state: &mut PendingState,
     random: &mut Random,
-    (id, version): (ServiceId, Version),
+    id: ServiceId,
+    version: Version,
     spec: ServiceSpec,
     kind: UpdateKind,
 ) -> Result<ControlReply, ControlError> {

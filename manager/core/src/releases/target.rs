@@ -114,7 +114,8 @@ fn write_objects(
         secrets::update_unguarded(
             pending,
             random,
-            (*kind, &known.id.to_string()),
+            *kind,
+            &known.id.to_string(),
             known.meta.version,
             spec.clone(),
         )?;

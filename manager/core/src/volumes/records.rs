@@ -89,11 +89,14 @@ pub(crate) fn next_task(tables: &Tables, user: &VolumeUser, node: NodeId) -> Opt
     } else {
         Slot::Number(user.slot)
     };
-    let place = (service.id, slot, service.job_iteration);
+
     new_task(
-        (tables, Timestamp::default()),
+        tables,
+        Timestamp::default(),
         TaskId::from_random(0),
-        place,
+        service.id,
+        slot,
+        service.job_iteration,
         TaskState::Running,
     )
 }

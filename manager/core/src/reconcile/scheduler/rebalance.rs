@@ -177,7 +177,7 @@ fn best_move<'a>(
     let mut worst = placed
         .into_iter()
         .filter(|(_, index)| branches.insert(&scores[*index].path));
-    worst.find_map(|(task, from)| Some((task, better_node(task, from, (&scores, nodes), now)?)))
+    worst.find_map(|(task, from)| Some((task, better_node(task, from, &scores, nodes, now)?)))
 }
 
 /// Returns the source node if `next` is the replacement in a rebalancing move and the service has spread preferences.
@@ -197,13 +197,14 @@ pub(super) fn rebalance_source(tables: &Tables, next: &Task) -> Option<NodeId> {
 
 /// Returns the best node for the task among those that are better than node `from`.
 pub(super) fn destination(task: &Task, from: usize, nodes: &[Candidate<'_>], now: Timestamp) -> Option<usize> {
-    better_node(task, from, (&SpreadScore::all(&task.spec, nodes), nodes), now)
+    better_node(task, from, &SpreadScore::all(&task.spec, nodes), nodes, now)
 }
 
 fn better_node(
     task: &Task,
     from: usize,
-    (scores, nodes): (&[SpreadScore], &[Candidate<'_>]),
+    scores: &[SpreadScore],
+    nodes: &[Candidate<'_>],
     now: Timestamp,
 ) -> Option<usize> {
     let is_settled = |node: &Node| {
