@@ -1,8 +1,15 @@
 //! Backups, standby copies, restores and failovers: the leader's decisions. docs/internals/backups.md has the protocol.
 //!
-//! Each slot has one [`BackupRecord`](shoal_proto::model::BackupRecord) record, which lists the jobs of the nodes. A result
+//! Each slot has one [`BackupRecord`](shoal_proto::model::BackupRecord), which lists the jobs of the nodes. A result
 //! counts only while its job is listed, so removing a job fences it. A record and the volume records and tasks that
 //! change with it are written in one log entry.
+//!
+//! The code uses these terms:
+//!
+//! - A *tree* is a volume or a host directory that is copied.
+//! - The *home* is the node that has the slot's current data.
+//! - An *activity* is one kind of work, such as a backup or a restore. The record has the last outcome of each.
+//! - A *switch* is a restore or a failover: it makes another copy the current data.
 
 pub(crate) mod assignments;
 pub(crate) mod controller;

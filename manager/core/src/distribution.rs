@@ -28,7 +28,7 @@ use crate::store::Tables;
 use crate::volumes::slot_set::members;
 use crate::{Answer, Change, ObjectKey, Output, SessionId};
 use reachability::Reachability;
-use records::{Image, NodeImages, Nodes, Request, RequestState};
+use records::{Image, NodeImages, Nodes, RequestState, TrackedRequest};
 use sources::SourceContext;
 
 /// The distribution of all images in one term.
@@ -419,7 +419,7 @@ impl Distribution {
             changes.push((digest, state));
             record.requests.insert(
                 digest,
-                Request {
+                TrackedRequest {
                     reported,
                     source,
                     has_task,

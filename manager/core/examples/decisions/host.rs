@@ -8,7 +8,7 @@ use shoal_manager_core::{ControlPlane, Input, Output, PlaneConfig, Restored, Ses
 use shoal_proto::model::{Id as _, NodeId, TaskReport, TaskState, TaskStatus, Timestamp};
 
 /// A control plane and its timings.
-pub(crate) struct Host {
+pub(crate) struct TimedPlane {
     pub(crate) plane: ControlPlane,
     now: Timestamp,
     /// The inputs for the next call.
@@ -19,7 +19,7 @@ pub(crate) struct Host {
     pub(crate) longest: Duration,
 }
 
-impl Host {
+impl TimedPlane {
     /// Starts from a snapshot of this store.
     pub(crate) fn start(tables: Tables) -> Self {
         let bytes = Bytes::from(StoreSnapshot::new(&tables, vec![1], Vec::new()).encode().unwrap());

@@ -2,12 +2,12 @@
 
 use shoal_manager_core::store::StoreSnapshot;
 
-use crate::host::{Host, cpu_time, resident_bytes};
+use crate::host::{TimedPlane, cpu_time, resident_bytes};
 use crate::shapes::Shape;
 
 /// Measures the time from a new leader's first reconcile until the last placement is committed.
 pub(crate) fn schedule(shape: &Shape) {
-    let mut host = Host::start(shape.tables());
+    let mut host = TimedPlane::start(shape.tables());
     let started = cpu_time();
     host.run_until_leader();
     while host.plane.tables().unplaced_tasks().next().is_some() {
@@ -24,7 +24,7 @@ pub(crate) fn schedule(shape: &Shape) {
 /// Measures a new leader's first iteration, a full resync, and the handling of one task failure.
 pub(crate) fn change(shape: &Shape) {
     let before = resident_bytes();
-    let mut host = Host::start(shape.tables());
+    let mut host = TimedPlane::start(shape.tables());
     host.run_until_leader();
     println!(
         "| {shape}: new leader's first iteration | ms | {:.1} |",

@@ -31,8 +31,8 @@ pub(super) struct Routes {
     pub(super) changes: RouteDiff,
     stale_hosts: BTreeSet<String>,
     /// The services with forward authentication. Their records depend on other services.
-    protected: BTreeSet<ServiceId>,
-    are_protected_stale: bool,
+    with_forward_auth: BTreeSet<ServiceId>,
+    is_forward_auth_stale: bool,
     /// False if any record may be stale.
     is_built: bool,
 }
@@ -51,10 +51,11 @@ impl Routes {
         ) {
             self.is_built = false;
         } else if let Change::Service(service) = change {
-            let [before, after] = [&service.before, &service.after].map(|it| it.as_ref().map(|it| &it.spec.labels));
-            self.are_protected_stale |= before != after;
+            let before = service.before.as_ref().map(|service| &service.spec.labels);
+            let after = service.after.as_ref().map(|service| &service.spec.labels);
+            self.is_forward_auth_stale |= before != after;
         } else if matches!(change, Change::StackPolicy(_)) {
-            self.are_protected_stale = true;
+            self.is_forward_auth_stale = true;
         }
     }
 
@@ -79,8 +80,8 @@ impl Routes {
             hosts.extend(tables.routed_hosts().cloned());
             self.is_built = true;
         }
-        if std::mem::take(&mut self.are_protected_stale) {
-            services.extend(self.protected.iter().copied());
+        if std::mem::take(&mut self.is_forward_auth_stale) {
+            services.extend(self.with_forward_auth.iter().copied());
         }
         for id in services {
             let after = service_record(tables, suspects, id);
@@ -98,9 +99,9 @@ impl Routes {
                 .route_spec(id)
                 .is_some_and(|routes| routes.forward_auths().next().is_some())
             {
-                self.protected.insert(id);
+                self.with_forward_auth.insert(id);
             } else {
-                self.protected.remove(&id);
+                self.with_forward_auth.remove(&id);
             }
             self.set(
                 RouteKey::Service(id),

@@ -24,7 +24,7 @@ pub(super) struct NodeImages {
     pub(super) address: Option<String>,
     pub(super) platform: Platform,
     pub(super) held: BTreeMap<ImageDigest, HeldImage>,
-    pub(super) requests: BTreeMap<ImageDigest, Request>,
+    pub(super) requests: BTreeMap<ImageDigest, TrackedRequest>,
     /// One for each upload in progress.
     pub(super) grants: BTreeSet<ImageGrant>,
     /// The images to keep, with their references.
@@ -32,9 +32,9 @@ pub(super) struct NodeImages {
     sent: ImagePlan,
 }
 
-/// A node's request and its answer.
+/// A node's request for an image, and the leader's answer.
 #[derive(Debug)]
-pub(super) struct Request {
+pub(super) struct TrackedRequest {
     pub(super) reported: ImageRequest,
     /// The answer of this leader or an earlier one.
     pub(super) source: Option<ImageSource>,
@@ -75,7 +75,7 @@ impl NodeImages {
             return None;
         }
         let session = self.session?;
-        let answer = |(digest, request): (&ImageDigest, &Request)| {
+        let answer = |(digest, request): (&ImageDigest, &TrackedRequest)| {
             Some((
                 *digest,
                 ImageAnswer {
@@ -144,7 +144,7 @@ impl Image {
         &'a self,
         digest: ImageDigest,
         nodes: &'a Nodes,
-    ) -> impl Iterator<Item = (NodeId, &'a NodeImages, &'a Request)> {
+    ) -> impl Iterator<Item = (NodeId, &'a NodeImages, &'a TrackedRequest)> {
         self.requesters.iter().filter_map(move |id| {
             let node = nodes.get(id)?;
             let request = node.requests.get(&digest)?;

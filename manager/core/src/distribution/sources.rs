@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_proto::model::{ImageDigest, ImagePeer, ImageSource, NodeId, PEER_ATTEMPTS_MAX, Platform};
 
 use super::reachability::Reachability;
-use super::records::{Image, NodeImages, Nodes, Request};
+use super::records::{Image, NodeImages, Nodes, TrackedRequest};
 use crate::limits::{PEER_ATTEMPTS_BEFORE_REGISTRY, UPLOADS_PER_NODE};
 use crate::store::Tables;
 
@@ -99,7 +99,7 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    fn choose(&mut self, id: NodeId, node: &'a NodeImages, request: &Request) -> Option<ImageSource> {
+    fn choose(&mut self, id: NodeId, node: &'a NodeImages, request: &TrackedRequest) -> Option<ImageSource> {
         let SourceContext {
             digest,
             nodes,

@@ -40,7 +40,8 @@ impl Tables {
     ) -> impl Iterator<Item = &'a Arc<BackupRecord>> + use<'a> {
         let name = fold_case(service);
         let from = self.backup_records.by_slot.iter_from((name.clone(), 0));
-        from.take_while(move |(key, _)| key.0 == name).map(|(_, object)| object)
+        from.take_while(move |((service, _), _)| *service == name)
+            .map(|(_, record)| record)
     }
 
     /// Returns the jobs in which the node takes part, queued ones too.
@@ -49,18 +50,18 @@ impl Tables {
             .backup_records
             .by_node
             .iter_from((node, BackupRecordId::from_random(0)));
-        let objects = from
-            .take_while(move |(key, _)| key.0 == node)
-            .map(|(_, object)| &**object);
-        let jobs = objects.flat_map(|object| object.jobs.iter().map(move |job| (object, job)));
-        jobs.filter(move |(_, job)| job.nodes().any(|its| its == node))
+        let records = from
+            .take_while(move |((participant, _), _)| *participant == node)
+            .map(|(_, record)| &**record);
+        let jobs = records.flat_map(|record| record.jobs.iter().map(move |job| (record, job)));
+        jobs.filter(move |(_, job)| job.nodes().any(|participant| participant == node))
     }
 
     /// Sets or removes a record and returns the previous value.
     pub(super) fn set_backup_record(
         &mut self,
         id: BackupRecordId,
-        object: Option<Arc<BackupRecord>>,
+        record: Option<Arc<BackupRecord>>,
     ) -> Option<Arc<BackupRecord>> {
         let BackupRecords {
             by_id,
@@ -74,12 +75,12 @@ impl Tables {
                 by_node.remove(&(node, id));
             }
         }
-        if let Some(object) = object {
-            by_slot.insert((fold_case(&object.service), object.slot), object.clone());
-            for node in object.jobs.iter().flat_map(DataJob::nodes) {
-                by_node.insert((node, id), object.clone());
+        if let Some(record) = record {
+            by_slot.insert((fold_case(&record.service), record.slot), record.clone());
+            for node in record.jobs.iter().flat_map(DataJob::nodes) {
+                by_node.insert((node, id), record.clone());
             }
-            by_id.insert(id, object);
+            by_id.insert(id, record);
         }
         before
     }

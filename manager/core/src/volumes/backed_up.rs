@@ -26,7 +26,7 @@ use crate::predicates::is_live;
 use crate::store::mounts::{local_mounts, volume_name};
 use crate::store::{Slot, Tables};
 
-/// The slot that a [`BackupRecord`] record is about, as the store has it now. For the backups of the swarm's own state,
+/// The slot that a [`BackupRecord`] is about, as the store has it now. For the backups of the swarm's own state,
 /// it has only labels and settings.
 pub(crate) struct BackedUpSlot<'a> {
     pub(crate) tables: &'a Tables,

@@ -15,11 +15,11 @@ pub(crate) fn chosen_setting(tables: &Tables, service_labels: &Labels) -> Option
 pub(crate) fn wait_policy(tables: &Tables, service: &Service, spec: &TaskSpec) -> WaitForVolumes {
     // A task that started empty would replace the copies of its data with its own.
     // Without the labels, it still waits while the copies may be all that is left.
-    let is_protected = is_requested(&service.spec.labels)
+    let has_copies = is_requested(&service.spec.labels)
         || tables
             .service_backup_records(&service.spec.name)
-            .any(|slot| slot.standby.is_some() || slot.lost_at.is_some());
-    if is_protected && setting(&service.spec.labels) != Some(WaitForVolumes::No) {
+            .any(|record| record.standby.is_some() || record.lost_at.is_some());
+    if has_copies && setting(&service.spec.labels) != Some(WaitForVolumes::No) {
         return WaitForVolumes::Always;
     }
     if let Some(own) = setting(&service.spec.labels) {

@@ -7,13 +7,13 @@ use shoal_manager_core::routes::certificates::{
 };
 use shoal_proto::model::{Certificate, CertificateSubject, ControlErrorKind, ControlRequest, Issued, SelfTest};
 
-use super::host::Host;
+use super::host::TestHost;
 use super::routes::{configure, create, swarm};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-fn with_acme(routes: &str) -> Host {
+fn with_acme(routes: &str) -> TestHost {
     let mut host = swarm();
     configure(&mut host, "shoal.acme.email=ops@a.com").unwrap();
     create(&mut host, "web", routes).unwrap();
@@ -21,7 +21,7 @@ fn with_acme(routes: &str) -> Host {
 }
 
 /// Does all that is due within `time` from the host's clock, which stays as it is. Returns when orders were placed.
-fn orders(host: &mut Host, time: Duration, failure: Option<Failure>) -> Vec<Duration> {
+fn orders(host: &mut TestHost, time: Duration, failure: Option<Failure>) -> Vec<Duration> {
     let mut now = host.now;
     let mut orders = Vec::new();
     while now < host.now + time {
@@ -137,7 +137,7 @@ fn a_former_leader_cannot_overwrite_a_certificate() {
     );
 }
 
-fn store(host: &mut Host, certificate: Certificate) {
+fn store(host: &mut TestHost, certificate: Certificate) {
     host.request(ControlRequest::PutCertificate {
         certificate: Box::new(certificate),
     })
@@ -145,7 +145,7 @@ fn store(host: &mut Host, certificate: Certificate) {
 }
 
 /// Returns a swarm with an account, in which the first attempt for a.com is due.
-fn with_account() -> Host {
+fn with_account() -> TestHost {
     let mut host = with_acme("a.com:80");
     let (_, mut account) = decide(host.plane.tables(), host.now).due.remove(0);
     record_success(
@@ -161,7 +161,7 @@ fn with_account() -> Host {
 }
 
 /// Makes the attempt that is due, which the CA ends with `failure`. Returns whether the CA was asked.
-fn attempt(host: &mut Host, test: SelfTest, failure: Failure) -> bool {
+fn attempt(host: &mut TestHost, test: SelfTest, failure: Failure) -> bool {
     let (_, mut certificate) = decide(host.plane.tables(), host.now).due.remove(0);
     record_order(&mut certificate, host.now);
     let is_put_off = record_test(host.plane.tables(), &mut certificate, test);

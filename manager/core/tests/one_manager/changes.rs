@@ -12,11 +12,11 @@ use shoal_proto::model::{
 };
 use shoal_syntax::label::{COMPLETED, STOPPED};
 
-use super::host::{Host, SESSION, description, get, node, web};
+use super::host::{SESSION, TestHost, description, get, node, web};
 use super::routes;
 
-fn host_with_running(spec: ServiceSpec) -> Host {
-    let mut host = Host::swarm();
+fn host_with_running(spec: ServiceSpec) -> TestHost {
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService { spec: Box::new(spec) })
         .unwrap();
     host.report(TaskState::Running);
@@ -24,7 +24,7 @@ fn host_with_running(spec: ServiceSpec) -> Host {
 }
 
 /// Runs one task of a service with a route to port 80, and a start-first update that rolls back.
-fn host_with_route() -> Host {
+fn host_with_route() -> TestHost {
     let mut host = routes::swarm();
     routes::create(&mut host, "web", "http://shop:80").unwrap();
     assert_eq!(
@@ -41,7 +41,7 @@ fn host_with_route() -> Host {
 }
 
 /// Reports the newest task's state and which ports are open.
-fn report_ports(host: &mut Host, state: TaskState, routed: &[(u16, bool)]) {
+fn report_ports(host: &mut TestHost, state: TaskState, routed: &[(u16, bool)]) {
     let task = host
         .plane
         .tables()
@@ -64,7 +64,7 @@ fn report_ports(host: &mut Host, state: TaskState, routed: &[(u16, bool)]) {
     host.advance(Duration::from_millis(200));
 }
 
-fn route_checks(host: &Host) -> Vec<(Vec<u16>, Option<u64>)> {
+fn route_checks(host: &TestHost) -> Vec<(Vec<u16>, Option<u64>)> {
     let checks = host
         .assignments
         .tasks
@@ -78,7 +78,7 @@ fn route_checks(host: &Host) -> Vec<(Vec<u16>, Option<u64>)> {
 }
 
 /// Returns the port on which the proxy reaches each task.
-fn proxied_ports(host: &Host) -> Vec<u16> {
+fn proxied_ports(host: &TestHost) -> Vec<u16> {
     let record = host.routes.services().next().unwrap();
     let port = record.spec.routes[0].port;
     record
@@ -92,7 +92,7 @@ fn set_route(spec: &mut ServiceSpec, port: u16) {
     spec.labels.insert(ROUTE.to_owned(), format!("http://shop:{port}"));
 }
 
-fn update_text(host: &mut Host) -> String {
+fn update_text(host: &mut TestHost) -> String {
     get(host).service.update_status.unwrap().text()
 }
 
@@ -182,7 +182,7 @@ fn task_is_not_drained_while_a_proxy_has_requests_open_to_it() {
     assert!(host.assignments.drained.contains_key(&task));
 }
 
-fn update(host: &mut Host, spec: ServiceSpec, version: shoal_proto::model::Version) -> ControlRequest {
+fn update(host: &mut TestHost, spec: ServiceSpec, version: shoal_proto::model::Version) -> ControlRequest {
     let service = get(host).service.id;
     ControlRequest::UpdateService {
         service,
@@ -192,7 +192,7 @@ fn update(host: &mut Host, spec: ServiceSpec, version: shoal_proto::model::Versi
     }
 }
 
-pub(super) fn change(host: &mut Host, edit: impl FnOnce(&mut ServiceSpec)) {
+pub(super) fn change(host: &mut TestHost, edit: impl FnOnce(&mut ServiceSpec)) {
     let mut service = get(host).service;
     edit(&mut service.spec);
     let request = update(host, service.spec, service.meta.version);
@@ -237,7 +237,7 @@ fn update_is_rejected_when_no_dynamic_port_is_free() {
 
 #[test]
 fn without_volume_records_a_slot_keeps_its_last_task_until_the_service_is_removed() {
-    let (mut host, mut spec) = (Host::swarm(), web(1));
+    let (mut host, mut spec) = (TestHost::swarm(), web(1));
     let volume = MountKind::Volume {
         source: "data{{.Task.Slot}}".to_owned(),
         options: VolumeOptions::default(),
@@ -261,7 +261,7 @@ fn without_volume_records_a_slot_keeps_its_last_task_until_the_service_is_remove
 
 #[test]
 fn at_most_one_task_waits_for_task_of_removed_service_with_same_name() {
-    let (mut host, mut spec) = (Host::swarm(), Box::new(web(1)));
+    let (mut host, mut spec) = (TestHost::swarm(), Box::new(web(1)));
     spec.labels.insert(AT_MOST_ONE.to_owned(), "true".to_owned());
     host.request(ControlRequest::CreateService { spec: spec.clone() })
         .unwrap();
@@ -271,7 +271,7 @@ fn at_most_one_task_waits_for_task_of_removed_service_with_same_name() {
     })
     .unwrap();
     host.request(ControlRequest::CreateService { spec }).unwrap();
-    let starts = |host: &mut Host| {
+    let starts = |host: &mut TestHost| {
         host.advance(Duration::from_secs(2));
         host.plane
             .tables()
@@ -321,7 +321,7 @@ fn unchanged_spec_only_raises_the_version_and_stale_update_lists_changed_fields(
 
 #[test]
 fn unchanged_node_spec_raises_the_version() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let mut label = || {
         host.label("a", "b");
         host.plane.tables().node(node()).unwrap().meta.version
@@ -337,7 +337,7 @@ fn adding_a_port_completes_an_update_without_replacing_tasks() {
         ..web(0).endpoint.ports.remove(0)
     };
     change(&mut host, |spec| spec.endpoint.ports.push(port));
-    let state = |host: &mut Host| get(host).service.update_status.map(|status| status.state);
+    let state = |host: &mut TestHost| get(host).service.update_status.map(|status| status.state);
     assert_eq!(state(&mut host), Some(UpdateState::Updating));
     host.advance(Duration::from_secs(6));
     assert_eq!(state(&mut host), Some(UpdateState::Completed));
@@ -346,7 +346,7 @@ fn adding_a_port_completes_an_update_without_replacing_tasks() {
 
 #[test]
 fn evicted_task_keeps_the_reason_after_it_stops() {
-    let (mut host, mut spec) = (Host::swarm(), web(1));
+    let (mut host, mut spec) = (TestHost::swarm(), web(1));
     host.label("room", "yes");
     spec.task.placement.constraints.push("node.labels.room==yes".to_owned());
     host.request(ControlRequest::CreateService { spec: Box::new(spec) })
@@ -378,7 +378,7 @@ fn evicted_task_keeps_the_reason_after_it_stops() {
 
 #[test]
 fn pending_task_of_an_older_leader_is_not_rewritten_for_its_reason() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let mut spec = web(1);
     spec.task.placement.constraints.push("node.labels.room==yes".to_owned());
     host.request(ControlRequest::CreateService { spec: Box::new(spec) })
@@ -421,7 +421,7 @@ fn global_task_of_a_down_node_is_not_shown_as_running() {
     });
     let mut host =
         host.restart_with(|pending_state| pending_state.change(node(), |node| node.status.state = NodeState::Down));
-    let shown = |host: &mut Host, desired: TaskState| {
+    let shown = |host: &mut TestHost, desired: TaskState| {
         let filter = TaskFilter {
             desired: vec![desired],
             ..TaskFilter::default()
@@ -439,7 +439,7 @@ fn global_task_of_a_down_node_is_not_shown_as_running() {
 
 #[test]
 fn service_name_and_mode_cannot_change() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService { spec: Box::new(web(1)) })
         .unwrap();
     let renamed = ServiceSpec {
@@ -463,7 +463,7 @@ fn service_name_and_mode_cannot_change() {
 }
 
 /// Applies an update and returns how long it takes until `replicas` tasks with the new spec are running.
-fn time_to_update(host: &mut Host, spec: ServiceSpec, replicas: usize) -> Duration {
+fn time_to_update(host: &mut TestHost, spec: ServiceSpec, replicas: usize) -> Duration {
     let seen = get(host).service.meta.version;
     let newer = update(host, spec, seen);
     host.request(newer).unwrap();
@@ -486,7 +486,7 @@ fn time_to_update(host: &mut Host, spec: ServiceSpec, replicas: usize) -> Durati
 
 #[test]
 fn publishing_the_first_port_skips_the_restart_delay() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let ports = web(1).endpoint.ports;
     let mut spec = web(1);
     spec.endpoint.ports.clear();
@@ -505,7 +505,7 @@ fn publishing_the_first_port_skips_the_restart_delay() {
 
 #[test]
 fn start_first_update_stops_old_task_promptly_on_a_full_node() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let mut spec = web(3);
     spec.task.placement.max_replicas = 3;
     spec.update.parallelism = 1;
@@ -527,7 +527,7 @@ fn start_first_update_stops_old_task_promptly_on_a_full_node() {
 
 #[test]
 fn job_rollback_reruns_it_without_an_update_status() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let mut spec = web(1);
     spec.endpoint.ports.clear();
     spec.mode = ServiceMode::ReplicatedJob {
@@ -558,13 +558,13 @@ fn job_rollback_reruns_it_without_an_update_status() {
 
 #[test]
 fn restart_backoff_grows_and_resets() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService { spec: Box::new(web(1)) })
         .unwrap();
     let mut fails = |expected_ms: RangeInclusive<u64>| {
         host.report(TaskState::Failed);
         let failed = host.now;
-        let tables = |host: &Host| host.plane.tables().clone();
+        let tables = |host: &TestHost| host.plane.tables().clone();
         let is_up = |task: &Task| task.desired == TaskState::Running && !task.status.state.is_terminal();
         while !tables(&host).tasks().any(|task| is_up(task)) {
             host.advance(Duration::from_millis(50));
@@ -614,7 +614,7 @@ fn restart_backoff_grows_and_resets() {
 
 #[test]
 fn update_completes_only_after_nodes_apply_the_removal() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let mut spec = web(1);
     spec.update.order = UpdateOrder::StartFirst;
     spec.update.monitor = Duration::from_millis(1);
@@ -633,7 +633,7 @@ fn update_completes_only_after_nodes_apply_the_removal() {
     host.report(TaskState::Running);
     host.advance(Duration::from_millis(500));
     host.resume_disk();
-    let state = |host: &mut Host| get(host).service.update_status.map(|status| status.state);
+    let state = |host: &mut TestHost| get(host).service.update_status.map(|status| status.state);
     assert_eq!(
         state(&mut host),
         Some(UpdateState::Updating),
@@ -747,7 +747,7 @@ fn a_label_change_during_an_update_stops_no_further_task_even_without_history() 
     }
 }
 
-fn deploy(host: &mut Host, spec: ServiceSpec) {
+fn deploy(host: &mut TestHost, spec: ServiceSpec) {
     let service = get(host).service;
     let spec = Box::new(spec);
     let version = service.meta.version;
@@ -776,7 +776,7 @@ fn a_migrated_job_runs_again_only_when_it_is_changed_or_started() {
     let mut started = migrated.clone();
     started.labels.remove(STOPPED);
     for change in [forced, started] {
-        let mut host = Host::swarm();
+        let mut host = TestHost::swarm();
         host.open_with(NodeDescription {
             format_version: FormatVersion::CURRENT,
             ..description()

@@ -9,11 +9,11 @@ use shoal_proto::model::{
     NetworkAttachmentSpec, PortProtocol, PublishMode, Rollback, TaskReport, TaskState, TaskStatus, Verification,
 };
 
-use super::host::{Host, SESSION, get, node, web};
+use super::host::{SESSION, TestHost, get, node, web};
 
 #[test]
 fn creates_scales_updates_and_removes() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService { spec: Box::new(web(3)) })
         .unwrap();
     assert_eq!(host.assignments.tasks.len(), 3, "{:?}", host.plane.tables());
@@ -76,12 +76,12 @@ fn creates_scales_updates_and_removes() {
 
 #[test]
 fn restarted_host_gets_no_connections_until_its_tasks_run_again() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService { spec: Box::new(web(2)) })
         .unwrap();
     host.report(TaskState::Running);
-    let served = |host: &Host| host.assignments.services.values().next().unwrap().backends.len();
-    let since = |host: &Host| host.plane.tables().tasks().map(|task| task.status.timestamp).max();
+    let served = |host: &TestHost| host.assignments.services.values().next().unwrap().backends.len();
+    let since = |host: &TestHost| host.plane.tables().tasks().map(|task| task.status.timestamp).max();
     let first = (served(&host), since(&host));
     host.advance(Duration::from_secs(1));
     for state in [TaskState::Accepted, TaskState::Preparing, TaskState::Starting] {
@@ -96,7 +96,7 @@ fn restarted_host_gets_no_connections_until_its_tasks_run_again() {
 
 #[test]
 fn task_is_drained_once_every_node_acknowledges_its_removal() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService { spec: Box::new(web(2)) })
         .unwrap();
     host.report(TaskState::Running);
@@ -164,11 +164,11 @@ fn removal_waits_for_acknowledgements_or_names_lagging_nodes() {
     let remove = || ControlRequest::RemoveService {
         reference: "web".to_owned(),
     };
-    let take_warnings = |host: &mut Host| match host.replies.pop().unwrap().1.unwrap() {
+    let take_warnings = |host: &mut TestHost| match host.replies.pop().unwrap().1.unwrap() {
         Answer::Control(ControlReply::ServiceRemoved { warnings }) => warnings,
         other => panic!("unexpected reply {other:?}"),
     };
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     for acknowledges in [true, false] {
         host.is_slow = false;
         host.request(ControlRequest::CreateService { spec: Box::new(web(1)) })
@@ -195,11 +195,11 @@ fn removal_waits_for_acknowledgements_or_names_lagging_nodes() {
 
 #[test]
 fn verification_reports_each_nodes_result_or_timeout() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService { spec: Box::new(web(1)) })
         .unwrap();
     host.report(TaskState::Running);
-    let request_verification = |host: &mut Host, number: u64| {
+    let request_verification = |host: &mut TestHost, number: u64| {
         host.input(Input::Request {
             id: RequestId(number),
             request: ControlRequest::VerifyNetworks,
@@ -209,7 +209,7 @@ fn verification_reports_each_nodes_result_or_timeout() {
             "no node has responded yet"
         );
     };
-    let respond = |host: &mut Host, digest: u64, outcome| {
+    let respond = |host: &mut TestHost, digest: u64, outcome| {
         let (number, revision) = (host.last_verification.unwrap(), host.last_revision);
         let verification = Verification {
             number,
@@ -224,7 +224,7 @@ fn verification_reports_each_nodes_result_or_timeout() {
             verification,
         });
     };
-    let state = |host: &mut Host, number: u64| {
+    let state = |host: &mut TestHost, number: u64| {
         let (_, outcome) = host.replies.iter().find(|(id, _)| *id == RequestId(number)).unwrap();
         match outcome.clone().unwrap() {
             Answer::Control(ControlReply::NetworksVerified(hosts)) => hosts[0].state.clone(),
@@ -278,7 +278,7 @@ fn verification_reports_each_nodes_result_or_timeout() {
 
 #[test]
 fn assignments_carry_the_tasks_local_network() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let tables = host.plane.tables();
     let id = |name| tables.network_named(name).unwrap().id.to_string();
     let (host_id, bridge_id) = (id("host"), id("bridge"));
@@ -314,7 +314,7 @@ fn assignments_carry_the_tasks_local_network() {
 
 #[test]
 fn invalid_requests_are_rejected_with_all_problems() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let mut spec = web(1);
     spec.task.resources.limits.nano_cpus = -1;
     spec.task.placement.constraints.push("node.role=manager".to_owned());
@@ -359,7 +359,7 @@ fn invalid_requests_are_rejected_with_all_problems() {
 
 #[test]
 fn services_cannot_publish_cluster_ports() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let mut publish = |published_port, protocol, mode| {
         let mut spec = web(1);
         let port = &mut spec.endpoint.ports[0];
@@ -386,12 +386,12 @@ fn services_cannot_publish_cluster_ports() {
 
 #[test]
 fn restarted_manager_restores_its_state() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService { spec: Box::new(web(3)) })
         .unwrap();
     host.report(TaskState::Running);
     let (digest, index) = (host.plane.tables().digest(), host.plane.tables().index());
-    let mut restarted = Host::start(host.disk.clone(), 2);
+    let mut restarted = TestHost::start(host.disk.clone(), 2);
     restarted.now = host.now;
     for _ in 0..40 {
         restarted.now = restarted.now + Duration::from_millis(50);
@@ -431,7 +431,7 @@ fn rejects_an_invalid_snapshot() {
 
 #[test]
 fn tasks_get_the_log_driver_of_the_swarm() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let mut cluster = (**host.plane.tables().cluster().unwrap()).clone();
     let driver = |name: &str| {
         Some(LogDriver {
@@ -457,7 +457,7 @@ fn tasks_get_the_log_driver_of_the_swarm() {
 
 #[test]
 fn health_checks_and_entrypoints_that_docker_accepts_reach_the_worker() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let mut spec = web(1);
     let test = ["CMD-SHELL", "pg_isready", "-d", "db"].map(str::to_owned).to_vec();
     spec.task.container.health_check = Some(HealthCheck {

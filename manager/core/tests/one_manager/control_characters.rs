@@ -6,7 +6,7 @@ use shoal_proto::model::{
     Rotation, ServiceMode, TaskSpec, TaskState,
 };
 
-use super::host::{Host, description, get, web};
+use super::host::{TestHost, description, get, web};
 
 fn syslog(tag: String) -> Option<LogDriver> {
     Some(LogDriver {
@@ -45,7 +45,7 @@ fn each_field_is_rejected_by_name() {
         ("LogDriver.Options.tag", |task, value| task.log_driver = syslog(value)),
         ("Networks.Aliases", |task, value| task.networks.push(alias(value))),
     ];
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let network = NetworkSpec {
         name: "net".to_owned(),
         ..NetworkSpec::default()
@@ -97,7 +97,7 @@ fn each_field_is_rejected_by_name() {
 
 #[test]
 fn a_hostname_template_is_checked_after_expansion() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let mut spec = Box::new(web(1));
     spec.task.container.hostname = Some("{{.Service.Labels.host}}".to_owned());
     spec.labels.insert("host".to_owned(), "a\nb".to_owned());
@@ -111,7 +111,7 @@ fn a_hostname_template_is_checked_after_expansion() {
 
 #[test]
 fn a_stored_service_with_a_control_character_runs_and_can_be_scaled() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService { spec: Box::new(web(0)) })
         .unwrap();
     let id = get(&mut host).service.id;
@@ -121,7 +121,7 @@ fn a_stored_service_with_a_control_character_runs_and_can_be_scaled() {
         });
     });
     host.open();
-    let update = |host: &mut Host, option: Option<&str>| {
+    let update = |host: &mut TestHost, option: Option<&str>| {
         let service = get(host).service;
         let mut spec = Box::new(service.spec);
         spec.mode = ServiceMode::Replicated { replicas: 2 };

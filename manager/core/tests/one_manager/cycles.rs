@@ -7,7 +7,7 @@ use shoal_proto::model::{
     ControlReply, ControlRequest, Labels, NetworkAttachmentSpec, NetworkId, NetworkSpec, TaskState,
 };
 
-use super::host::{Host, web};
+use super::host::{TestHost, web};
 
 /// Returns more cycles than there are dynamic ports or addresses in a subnet. With `SHOAL_WHOLE`, also more than there
 /// are subnets in the pool.
@@ -27,7 +27,7 @@ struct Allocations {
 }
 
 impl Allocations {
-    fn capture(host: &Host) -> Self {
+    fn capture(host: &TestHost) -> Self {
         let tables = host.plane.tables();
         let objects = [
             tables.services().count(),
@@ -47,7 +47,7 @@ impl Allocations {
 
 #[test]
 fn creating_and_removing_services_and_networks_leaks_nothing() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.advance(Duration::from_millis(100));
     let empty = Allocations::capture(&host);
     for cycle in 0..cycles() {

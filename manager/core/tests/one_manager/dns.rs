@@ -15,7 +15,7 @@ use shoal_proto::model::{
 use shoal_syntax::label::PUBLIC_ADDRESS;
 
 use super::floating::restore;
-use super::host::{Host, description, node};
+use super::host::{TestHost, description, node};
 use super::routes::{Outcome, assert_refused, configure, create, labels};
 
 const DAY: Duration = Duration::from_hours(24);
@@ -32,7 +32,7 @@ fn advertising(address: &str) -> NodeDescription {
 }
 
 /// Creates or updates a secret.
-fn put_secret(host: &mut Host, name: &str, data: &str, label: &str) -> Outcome {
+fn put_secret(host: &mut TestHost, name: &str, data: &str, label: &str) -> Outcome {
     let kind = SecretOrConfigKind::Secret;
     let data = data.as_bytes().to_vec().into();
     let spec = Box::new(SecretOrConfigSpec {
@@ -57,22 +57,22 @@ fn put_secret(host: &mut Host, name: &str, data: &str, label: &str) -> Outcome {
     })
 }
 
-fn swarm() -> Host {
-    let mut host = Host::swarm();
+fn swarm() -> TestHost {
+    let mut host = TestHost::swarm();
     host.open_with(advertising("10.0.0.1"));
     put_secret(&mut host, "dns", TOKEN, "").unwrap();
     configure(&mut host, SETTINGS).unwrap();
     host
 }
 
-fn store(host: &mut Host, certificate: Certificate) {
+fn store(host: &mut TestHost, certificate: Certificate) {
     host.request(ControlRequest::PutCertificate {
         certificate: Box::new(certificate),
     })
     .unwrap();
 }
 
-fn stored(host: &Host, name: &str) -> Certificate {
+fn stored(host: &TestHost, name: &str) -> Certificate {
     Certificate::clone(
         host.plane
             .tables()
@@ -82,7 +82,7 @@ fn stored(host: &Host, name: &str) -> Certificate {
 }
 
 /// Makes the attempts that are due after `time`, and returns their hosts. A certificate's content is its name.
-fn obtain(host: &mut Host, time: Duration, failure: Option<Failure>) -> Vec<String> {
+fn obtain(host: &mut TestHost, time: Duration, failure: Option<Failure>) -> Vec<String> {
     let now = host.now + time;
     let mut names = Vec::new();
     // The first round may only create the account.
@@ -114,7 +114,7 @@ fn obtain(host: &mut Host, time: Duration, failure: Option<Failure>) -> Vec<Stri
 }
 
 /// Returns the certificate that the proxy has for a host, and whether it answers HTTP-01 challenges.
-fn served(host: &Host, name: &str) -> (String, bool) {
+fn served(host: &TestHost, name: &str) -> (String, bool) {
     let RouteRecord::Host(record) = &host.routes.0[&RouteKey::Host(name.to_owned())] else {
         panic!("not a host")
     };
@@ -124,7 +124,7 @@ fn served(host: &Host, name: &str) -> (String, bool) {
     )
 }
 
-fn problem(host: &Host, name: &str) -> String {
+fn problem(host: &TestHost, name: &str) -> String {
     let mut parse = |_: &_| Leaf::parse(b"");
     certificate_status(host.plane.tables(), name, host.now, &mut parse)
         .unwrap()
@@ -312,7 +312,7 @@ fn a_new_leader_finishes_a_challenge_or_removes_its_record() {
     let mut host = host.restart_with(|_| {});
     host.open_with(advertising("10.0.0.1"));
     let due =
-        |host: &Host, time| Vec::from_iter(decide(host.plane.tables(), host.now + time).due.iter().map(|it| it.0));
+        |host: &TestHost, time| Vec::from_iter(decide(host.plane.tables(), host.now + time).due.iter().map(|it| it.0));
     assert_eq!(due(&host, Duration::ZERO), [Action::Obtain]);
     let (_, mut ended) = decide(host.plane.tables(), host.now).due.remove(0);
     ended.order = None;
@@ -338,7 +338,7 @@ fn a_new_leader_finishes_a_challenge_or_removes_its_record() {
 }
 
 /// Ends the update of DNS that starts within six seconds, and returns its addresses.
-fn published(host: &mut Host, result: Result<(), String>) -> Option<String> {
+fn published(host: &mut TestHost, result: Result<(), String>) -> Option<String> {
     host.advance(Duration::from_secs(6));
     let (started, records) = host.address_records.take()?;
     assert!(!format!("{records:?}").contains("hunter2"));
@@ -346,7 +346,7 @@ fn published(host: &mut Host, result: Result<(), String>) -> Option<String> {
     Some(format!("{:?}", records.addresses))
 }
 
-fn records_error(host: &mut Host) -> Option<String> {
+fn records_error(host: &mut TestHost) -> Option<String> {
     let Ok(ControlReply::Floating(status)) = host.request(ControlRequest::GetFloating) else {
         panic!("no status")
     };

@@ -6,7 +6,7 @@ use shoal_proto::model::{
     TaskChange, TaskState, WhatIf,
 };
 
-use super::host::{Host, node, web};
+use super::host::{TestHost, node, web};
 
 fn hungry(replicas: u64) -> ServiceSpec {
     let mut spec = ServiceSpec {
@@ -19,7 +19,7 @@ fn hungry(replicas: u64) -> ServiceSpec {
     spec
 }
 
-fn plan(host: &mut Host, what_if: WhatIf) -> Forecast {
+fn plan(host: &mut TestHost, what_if: WhatIf) -> Forecast {
     match host
         .request(ControlRequest::Plan {
             what_if: Box::new(what_if),
@@ -40,7 +40,7 @@ fn with_spec(spec: ServiceSpec) -> WhatIf {
 
 #[test]
 fn plan_changes_nothing_and_matches_the_real_result() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let before = host.plane.tables().digest();
     let forecast = plan(&mut host, with_spec(hungry(3)));
     assert_eq!(
@@ -93,7 +93,7 @@ fn plan_changes_nothing_and_matches_the_real_result() {
 
 #[test]
 fn plan_simulates_an_update_to_completion() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService {
         spec: Box::new(hungry(2)),
     })
@@ -137,7 +137,7 @@ fn plan_simulates_an_update_to_completion() {
 
 #[test]
 fn plan_starts_pending_tasks_on_an_activated_node() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let mut known = (**host.plane.tables().node(node()).unwrap()).clone();
     known.spec.availability = Availability::Drain;
     host.request(ControlRequest::UpdateNode {
@@ -171,8 +171,8 @@ fn plan_starts_pending_tasks_on_an_activated_node() {
 
 #[test]
 fn plan_rejects_invalid_changes() {
-    let mut host = Host::swarm();
-    let rejected = |host: &mut Host, what_if| {
+    let mut host = TestHost::swarm();
+    let rejected = |host: &mut TestHost, what_if| {
         host.request(ControlRequest::Plan {
             what_if: Box::new(what_if),
         })
@@ -200,7 +200,7 @@ fn plan_rejects_invalid_changes() {
 
 #[test]
 fn the_loss_of_the_only_manager_is_not_survived() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService {
         spec: Box::new(hungry(1)),
     })
@@ -220,7 +220,7 @@ fn the_loss_of_the_only_manager_is_not_survived() {
 
 #[test]
 fn reverting_pending_state_restores_the_store() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService {
         spec: Box::new(hungry(2)),
     })

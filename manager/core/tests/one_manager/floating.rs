@@ -9,7 +9,7 @@ use shoal_proto::model::{
 };
 use shoal_syntax::label::{FLOATING_ADDRESSES, FLOATING_COMMAND, FLOATING_PAUSED};
 
-use super::host::{Host, description, node};
+use super::host::{TestHost, description, node};
 
 fn current() -> NodeDescription {
     let routes = vec![HostRoute {
@@ -25,13 +25,13 @@ fn current() -> NodeDescription {
     }
 }
 
-fn swarm() -> Host {
-    let mut host = Host::swarm();
+fn swarm() -> TestHost {
+    let mut host = TestHost::swarm();
     host.open_with(current());
     host
 }
 
-fn try_label(host: &mut Host, key: &str, value: &str) -> Result<ControlReply, ControlError> {
+fn try_label(host: &mut TestHost, key: &str, value: &str) -> Result<ControlReply, ControlError> {
     let cluster = host.plane.tables().cluster().unwrap();
     let mut spec = Box::new(cluster.spec.clone());
     spec.labels.insert(key.to_owned(), value.to_owned());
@@ -93,7 +93,7 @@ fn unusable_addresses_and_commands_are_refused() {
 #[test]
 fn networks_avoid_floating_addresses() {
     let mut host = swarm();
-    let create = |host: &mut Host, name: &str, ipam| {
+    let create = |host: &mut TestHost, name: &str, ipam| {
         let spec = Box::new(NetworkSpec {
             name: name.to_owned(),
             ipam,
@@ -161,7 +161,7 @@ fn a_viewer_can_neither_read_nor_set_the_command() {
 }
 
 /// Replaces the swarm with one that is restored from its backup.
-pub(crate) fn restore(host: &mut Host) {
+pub(crate) fn restore(host: &mut TestHost) {
     let backup = StoreSnapshot::new(host.plane.tables(), Vec::new(), Vec::new())
         .encode()
         .unwrap();

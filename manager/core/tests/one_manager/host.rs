@@ -18,7 +18,7 @@ use shoal_proto::model::{
 };
 
 /// A control plane, an in-memory disk, and one worker that follows its assignments.
-pub(crate) struct Host {
+pub(crate) struct TestHost {
     pub(crate) plane: ControlPlane,
     pub(crate) now: Timestamp,
     pub(crate) disk: Restored,
@@ -62,7 +62,7 @@ pub(crate) fn description() -> NodeDescription {
     }
 }
 
-impl Host {
+impl TestHost {
     pub(crate) fn start(disk: Restored, seed: u64) -> Self {
         let config = PlaneConfig::new(9, node(), [seed, 2, 3, 4]);
         let plane = ControlPlane::new(config, disk.clone()).unwrap();
@@ -336,7 +336,7 @@ pub(crate) fn web(replicas: u64) -> ServiceSpec {
     spec
 }
 
-pub(crate) fn get(host: &mut Host) -> shoal_proto::model::ServiceView {
+pub(crate) fn get(host: &mut TestHost) -> shoal_proto::model::ServiceView {
     match host
         .request(ControlRequest::GetService {
             reference: "web".to_owned(),

@@ -3,10 +3,10 @@
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlRequest, GenericAmount, NodeDescription, ServiceSpec};
 
-use super::host::{Host, description, web};
+use super::host::{TestHost, description, web};
 
-fn host_with_gpus(names: &[&str]) -> Host {
-    let mut host = Host::swarm();
+fn host_with_gpus(names: &[&str]) -> TestHost {
+    let mut host = TestHost::swarm();
     let gpus = GenericAmount::Names(names.iter().map(|name| (*name).to_owned()).collect());
     let generic = [("gpu".to_owned(), gpus)].into();
     host.open_with(NodeDescription {

@@ -12,7 +12,7 @@ use shoal_proto::model::{
     ServiceMode, ServiceSpec, VolumeOptions,
 };
 
-use super::host::{Host, SESSION, description, get, node};
+use super::host::{SESSION, TestHost, description, get, node};
 
 const IMAGE: ImageDigest = ImageDigest([1; 32]);
 
@@ -27,11 +27,11 @@ fn linux(architecture: &str) -> Platform {
     }
 }
 
-fn connect(host: &mut Host, number: u64, architecture: &str) {
+fn connect(host: &mut TestHost, number: u64, architecture: &str) {
     connect_at(host, number, architecture, Some(format!("w{number}:2377")));
 }
 
-fn connect_at(host: &mut Host, number: u64, architecture: &str, peer_address: Option<String>) {
+fn connect_at(host: &mut TestHost, number: u64, architecture: &str, peer_address: Option<String>) {
     let description = Box::new(NodeDescription {
         hostname: format!("w{number}"),
         platform: linux(architecture),
@@ -60,8 +60,8 @@ fn spec(digest: ImageDigest, mode: ServiceMode) -> Box<ServiceSpec> {
 }
 
 /// Returns a swarm with these workers and one service. The manager's own node is too old to take part.
-fn swarm(workers: u64, mode: ServiceMode) -> Host {
-    let mut host = Host::swarm();
+fn swarm(workers: u64, mode: ServiceMode) -> TestHost {
+    let mut host = TestHost::swarm();
     for number in 0..workers {
         let (id, node) = (RequestId(1000 + number), worker(number));
         host.input(Input::AdmitNode {
@@ -80,7 +80,7 @@ fn swarm(workers: u64, mode: ServiceMode) -> Host {
     host
 }
 
-fn report(host: &mut Host, number: u64, held: &[(ImageDigest, HeldImage)], request: Option<ImageRequest>) {
+fn report(host: &mut TestHost, number: u64, held: &[(ImageDigest, HeldImage)], request: Option<ImageRequest>) {
     let requests = request.map(|request| (IMAGE, request)).into_iter().collect();
     let report = ImageReport {
         held: Some(held.iter().cloned().collect()),
@@ -93,11 +93,11 @@ fn report(host: &mut Host, number: u64, held: &[(ImageDigest, HeldImage)], reque
     });
 }
 
-fn ask(host: &mut Host, number: u64) {
+fn ask(host: &mut TestHost, number: u64) {
     report(host, number, &[], Some(ImageRequest::default()));
 }
 
-fn hold(host: &mut Host, number: u64, in_registry: bool) {
+fn hold(host: &mut TestHost, number: u64, in_registry: bool) {
     report(
         host,
         number,
@@ -112,12 +112,12 @@ fn hold(host: &mut Host, number: u64, in_registry: bool) {
     );
 }
 
-fn plan(host: &Host, number: u64) -> ImagePlan {
+fn plan(host: &TestHost, number: u64) -> ImagePlan {
     host.image_plans.get(&worker(number)).cloned().unwrap_or_default()
 }
 
 /// Returns a worker's answer: a peer's name, `registry`, `nowhere`, or `wait` if it has none.
-fn answer(host: &Host, number: u64) -> String {
+fn answer(host: &TestHost, number: u64) -> String {
     match plan(host, number).answers.remove(&IMAGE).map(|answer| answer.source) {
         Some(ImageSource::Peer(peer)) => peer.name,
         Some(ImageSource::Registry) => "registry".to_owned(),
@@ -305,7 +305,7 @@ fn two_nodes_keep_the_image_and_the_rollback_image_until_they_are_pushed() {
         &[(IMAGE, HeldImage::default()), (newer, HeldImage::default())],
         None,
     );
-    let keepers = |host: &Host, digest: ImageDigest| {
+    let keepers = |host: &TestHost, digest: ImageDigest| {
         let keeps = |number: &u64| plan(host, *number).keep.unwrap().contains(&format!("app@{digest}"));
         (0..4).filter(keeps).collect::<Vec<_>>()
     };
@@ -392,7 +392,7 @@ fn the_images_of_mounts_are_granted_and_kept_like_the_task_s_own() {
         filled,
     ] {
         let mut host = swarm(3, ServiceMode::Global);
-        let update = |host: &mut Host, mounts: Vec<Mount>| {
+        let update = |host: &mut TestHost, mounts: Vec<Mount>| {
             let Service { id: service, meta, .. } = get(host).service.clone();
             let mut spec = spec(ImageDigest([2; 32]), ServiceMode::Global);
             spec.task.container.mounts = mounts;
@@ -404,7 +404,7 @@ fn the_images_of_mounts_are_granted_and_kept_like_the_task_s_own() {
                 rollback: Rollback::No,
             })
         };
-        let is_kept = |host: &mut Host| {
+        let is_kept = |host: &mut TestHost| {
             host.request(ControlRequest::FindKeptImage {
                 stack: "shop".to_owned(),
                 digest: IMAGE,
@@ -473,7 +473,7 @@ fn a_mount_whose_content_cannot_be_provided_is_refused() {
             ..VolumeOptions::default()
         },
     };
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     for (kind, reason) in [
         (image("", "a"), "not a valid repository"),
         (image("files", "../a"), "invalid image subpath"),

@@ -12,10 +12,10 @@ use shoal_proto::model::{
     TaskReport, TaskState, TaskStatus,
 };
 
-use super::host::{Host, SESSION, get, node, web};
+use super::host::{SESSION, TestHost, get, node, web};
 
 /// Handles the inputs in one call and returns the size of the largest log entry written.
-fn longest_entry(host: &mut Host, inputs: Vec<Input>) -> usize {
+fn longest_entry(host: &mut TestHost, inputs: Vec<Input>) -> usize {
     let outputs = host.plane.handle_all(host.now, inputs);
     let entries = outputs.iter().filter_map(|output| match output {
         Output::Persist(persist) => Some(&persist.entries),
@@ -26,7 +26,7 @@ fn longest_entry(host: &mut Host, inputs: Vec<Input>) -> usize {
 
 #[test]
 fn names_of_64_kib_are_rejected_with_short_messages() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let name = "n".repeat(64 << 10);
     let mut service = web(1);
     service.name.clone_from(&name);
@@ -81,7 +81,7 @@ fn names_of_64_kib_are_rejected_with_short_messages() {
 
 #[test]
 fn specs_too_large_for_a_log_entry_are_rejected() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let labels = Labels::from([("a".to_owned(), "x".repeat(1 << 20))]);
     let network = NetworkSpec {
         name: "net".to_owned(),
@@ -151,7 +151,7 @@ fn specs_too_large_for_a_log_entry_are_rejected() {
 
 #[test]
 fn large_batch_is_split_into_several_entries() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let create = |number: u64| {
         let data = SensitiveBytes::from(vec![b'x'; 1_000_000]);
         let spec = SecretOrConfigSpec {
@@ -177,7 +177,7 @@ fn large_batch_is_split_into_several_entries() {
 
 #[test]
 fn large_service_is_removed_in_bounded_steps() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService {
         spec: Box::new(unpublished(40_000)),
     })
@@ -195,7 +195,7 @@ fn large_service_is_removed_in_bounded_steps() {
         spec,
         rollback: Rollback::No,
     };
-    let wanted = |host: &Host| {
+    let wanted = |host: &TestHost| {
         host.plane
             .tables()
             .tasks()
@@ -229,7 +229,7 @@ fn large_service_is_removed_in_bounded_steps() {
 
 #[test]
 fn large_service_is_throttled_but_not_starved() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let request = ControlRequest::CreateService {
         spec: Box::new(unpublished(100_000)),
     };
@@ -260,7 +260,7 @@ fn large_service_is_throttled_but_not_starved() {
 
 #[test]
 fn unschedulable_tasks_are_created_only_up_to_a_limit() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let mut spec = unpublished(5_000);
     spec.task.placement.constraints.push("node.labels.room==yes".to_owned());
     host.request(ControlRequest::CreateService { spec: Box::new(spec) })
@@ -284,7 +284,7 @@ fn unpublished(replicas: u64) -> ServiceSpec {
 }
 
 /// Makes one call, a tick later, and returns the resulting disk completions.
-fn step(host: &mut Host, mut inputs: Vec<Input>) -> Vec<Input> {
+fn step(host: &mut TestHost, mut inputs: Vec<Input>) -> Vec<Input> {
     host.now = host.now + Duration::from_millis(50);
     inputs.extend([
         Input::Heartbeat {
@@ -306,7 +306,7 @@ fn step(host: &mut Host, mut inputs: Vec<Input>) -> Vec<Input> {
 
 #[test]
 fn worker_reports_are_truncated_and_limited_to_its_own_tasks() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService { spec: Box::new(web(3)) })
         .unwrap();
     host.report(TaskState::Running);
@@ -341,7 +341,7 @@ fn worker_reports_are_truncated_and_limited_to_its_own_tasks() {
 }
 
 /// Admits a worker that reports impossible resources, and checks that they are clamped.
-fn admit(host: &mut Host, node: NodeId, session: SessionId) {
+fn admit(host: &mut TestHost, node: NodeId, session: SessionId) {
     let (role, availability) = (Role::Worker, Availability::Drain);
     host.input(Input::AdmitNode {
         id: RequestId(5000),

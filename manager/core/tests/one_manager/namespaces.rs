@@ -9,10 +9,10 @@ use shoal_proto::model::{
 };
 use shoal_syntax::label::{HOME, NAMESPACES, VIRTUAL_IPS};
 
-use super::host::{Host, description, web};
+use super::host::{TestHost, description, web};
 
-fn host() -> Host {
-    let mut host = Host::swarm();
+fn host() -> TestHost {
+    let mut host = TestHost::swarm();
     host.open_with(NodeDescription {
         format_version: FormatVersion::CURRENT,
         ..description()
@@ -35,7 +35,7 @@ fn at_home(name: &str, namespaces: Option<&str>) -> ServiceSpec {
 }
 
 /// Creates or updates a service, and returns the error's text, which is empty on success.
-fn put(host: &mut Host, spec: ServiceSpec) -> String {
+fn put(host: &mut TestHost, spec: ServiceSpec) -> String {
     let spec = Box::new(spec);
     let request = match host.plane.tables().service_named(&spec.name) {
         Some(it) => ControlRequest::UpdateService {
@@ -106,7 +106,7 @@ fn a_task_that_stops_with_its_owner_is_replaced_at_once_and_uses_no_restart() {
         app.task.restart.condition = condition;
         app.task.restart.max_attempts = 1;
         assert_eq!(put(&mut host, app), "");
-        let live = |host: &Host| {
+        let live = |host: &TestHost| {
             host.plane
                 .tables()
                 .tasks()

@@ -14,7 +14,7 @@ use shoal_proto::model::{
 use shoal_syntax::label::{ENCRYPT_NETWORKS, SCHEDULE};
 
 use super::changes::change;
-use super::host::{Host, SESSION, description, get, node, web};
+use super::host::{SESSION, TestHost, description, get, node, web};
 
 fn network(name: &str, subnet: Option<&str>) -> NetworkSpec {
     let config = |text: &str| IpamConfig {
@@ -29,7 +29,7 @@ fn network(name: &str, subnet: Option<&str>) -> NetworkSpec {
     }
 }
 
-fn create_network(host: &mut Host, spec: NetworkSpec) -> Result<NetworkId, ControlError> {
+fn create_network(host: &mut TestHost, spec: NetworkSpec) -> Result<NetworkId, ControlError> {
     match host.request(ControlRequest::CreateNetwork { spec: Box::new(spec) })? {
         ControlReply::NetworkCreated { network } => Ok(network),
         other => panic!("unexpected reply {other:?}"),
@@ -38,7 +38,7 @@ fn create_network(host: &mut Host, spec: NetworkSpec) -> Result<NetworkId, Contr
 
 #[test]
 fn network_is_sent_to_nodes_that_run_its_tasks() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let front = create_network(&mut host, network("front", None)).unwrap();
     assert!(
         !host.assignments.networks.contains_key(&front),
@@ -101,7 +101,7 @@ fn network_is_sent_to_nodes_that_run_its_tasks() {
 
 #[test]
 fn network_cannot_be_removed_while_a_job_run_still_uses_it() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     create_network(&mut host, network("front", None)).unwrap();
     let mode = ServiceMode::ReplicatedJob {
         max_concurrent: 1,
@@ -145,7 +145,7 @@ fn dual_stack(name: &str, subnets: &[&str]) -> NetworkSpec {
 
 #[test]
 fn network_gets_its_specified_subnets_and_one_per_missing_family() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let mut subnets = |spec: NetworkSpec| -> Vec<String> {
         let id = create_network(&mut host, spec).unwrap();
         host.plane
@@ -181,7 +181,7 @@ fn network_gets_its_specified_subnets_and_one_per_missing_family() {
 
 #[test]
 fn standalone_containers_attach_only_to_attachable_networks() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let open = create_network(
         &mut host,
         NetworkSpec {
@@ -199,7 +199,7 @@ fn standalone_containers_attach_only_to_attachable_networks() {
         address: address.map(|text| text.parse().unwrap()),
     };
     let [one, two] = [1, 2].map(AttachmentId::from_random);
-    let report = |host: &mut Host, requests: &[(AttachmentId, AttachmentSpec)]| {
+    let report = |host: &mut TestHost, requests: &[(AttachmentId, AttachmentSpec)]| {
         host.input(Input::Attachments {
             node: node(),
             session: SESSION,
@@ -242,7 +242,7 @@ fn standalone_containers_attach_only_to_attachable_networks() {
 
 #[test]
 fn node_local_networks_use_per_host_configuration() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.open_with(NodeDescription {
         format_version: FormatVersion::CURRENT,
         ..description()
@@ -334,7 +334,7 @@ fn node_local_networks_use_per_host_configuration() {
 
 #[test]
 fn ingress_network_can_be_replaced() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let first = *host.assignments.networks.keys().next().unwrap();
     let remove = |reference: &str| ControlRequest::RemoveNetwork {
         reference: reference.to_owned(),
@@ -404,8 +404,8 @@ fn ingress_network_can_be_replaced() {
 
 #[test]
 fn recreated_ingress_network_gets_the_same_subnets() {
-    let mut host = Host::swarm();
-    let subnets = |host: &Host| {
+    let mut host = TestHost::swarm();
+    let subnets = |host: &TestHost| {
         let ingress = host.plane.tables().ingress().unwrap();
         ingress.subnets().map(|subnet| subnet.to_string()).collect::<Vec<_>>()
     };
@@ -449,7 +449,7 @@ fn recreated_ingress_network_gets_the_same_subnets() {
 
 #[test]
 fn invalid_networks_are_rejected_with_a_reason() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     create_network(&mut host, dual_stack("one", &["10.9.0.0/24", "fd00:9::/48"])).unwrap();
     let [subnet, gateway] = ["fd00:1::/64", "fd00:2::1/128"].map(|text| text.parse::<Cidr>().unwrap());
     let beyond = IpamConfig {
@@ -544,7 +544,7 @@ fn invalid_networks_are_rejected_with_a_reason() {
 
 #[test]
 fn errors_name_a_network_that_was_given_by_id() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let front = create_network(&mut host, network("front", None)).unwrap();
     let mut spec = service_on(&front.to_string());
     spec.task.networks.push(spec.task.networks[0].clone());
@@ -560,7 +560,7 @@ fn errors_name_a_network_that_was_given_by_id() {
 
 #[test]
 fn tunnel_keys_are_sent_only_for_encrypted_networks() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let encrypted = |value: &str| Labels::from([("encrypted".to_owned(), value.to_owned())]);
     create_network(
         &mut host,
@@ -586,7 +586,7 @@ fn tunnel_keys_are_sent_only_for_encrypted_networks() {
         role,
         availability,
     });
-    let connect = |host: &mut Host, session: u64, keys: &[u8]| {
+    let connect = |host: &mut TestHost, session: u64, keys: &[u8]| {
         let tunnel_keys = keys.iter().map(|byte| TunnelKey([*byte; 32])).collect();
         host.input(Input::SessionOpened {
             node: other,
@@ -608,7 +608,7 @@ fn tunnel_keys_are_sent_only_for_encrypted_networks() {
         host.request(ControlRequest::CreateService { spec: Box::new(spec) })
             .unwrap();
     }
-    let sent = |host: &Host, name: &str| {
+    let sent = |host: &TestHost, name: &str| {
         let (id, network) = host
             .assignments
             .networks
@@ -648,7 +648,7 @@ fn the_swarms_label_encrypts_new_networks_that_do_not_say_otherwise() {
         format_version: FormatVersion::CURRENT,
         ..description()
     };
-    let mut host = Host::swarm_with(labelled("true"), current);
+    let mut host = TestHost::swarm_with(labelled("true"), current);
     assert_eq!(
         host.plane.tables().cluster().unwrap().format_version,
         FormatVersion::V15
@@ -690,14 +690,14 @@ fn the_swarms_label_encrypts_new_networks_that_do_not_say_otherwise() {
 
 #[test]
 fn starting_task_has_a_name_but_is_not_a_backend() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     create_network(&mut host, network("app", None)).unwrap();
     let mut spec = service_on("app");
     spec.task.container.hostname = Some("db-{{.Task.Slot}}".to_owned());
     host.request(ControlRequest::CreateService { spec: Box::new(spec) })
         .unwrap();
     host.advance(Duration::from_secs(1));
-    let hostnames = |host: &Host| {
+    let hostnames = |host: &TestHost| {
         let record = host.assignments.discovery.values().next().unwrap();
         [&record.starting, &record.tasks].map(|tasks| {
             tasks
@@ -714,7 +714,7 @@ fn starting_task_has_a_name_but_is_not_a_backend() {
 
 #[test]
 fn scheduler_respects_the_capacity_of_a_bridge() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.open_with(NodeDescription {
         bridge_capacity: Some(2),
         ..description()

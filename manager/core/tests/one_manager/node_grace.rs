@@ -13,7 +13,7 @@ use shoal_proto::model::{
 };
 
 use super::changes::change;
-use super::host::{Host, SESSION, description, node, web};
+use super::host::{SESSION, TestHost, description, node, web};
 
 const WORKER_SESSION: SessionId = SessionId(2);
 
@@ -24,11 +24,11 @@ fn worker() -> NodeId {
     NodeId::from_random(2)
 }
 
-fn connect_worker(host: &mut Host) {
+fn connect_worker(host: &mut TestHost) {
     connect_worker_of(host, FormatVersion::default());
 }
 
-fn connect_worker_of(host: &mut Host, format_version: FormatVersion) {
+fn connect_worker_of(host: &mut TestHost, format_version: FormatVersion) {
     host.input(Input::SessionOpened {
         node: worker(),
         session: WORKER_SESSION,
@@ -43,8 +43,8 @@ fn connect_worker_of(host: &mut Host, format_version: FormatVersion) {
 }
 
 /// Creates a swarm of a manager and a worker.
-fn swarm() -> Host {
-    let mut host = Host::swarm();
+fn swarm() -> TestHost {
+    let mut host = TestHost::swarm();
     host.open_with(NodeDescription {
         format_version: FormatVersion::CURRENT,
         ..description()
@@ -61,7 +61,7 @@ fn swarm() -> Host {
 }
 
 /// Creates a service and reports its tasks as running. Returns the worker's task.
-fn deploy(host: &mut Host, spec: ServiceSpec) -> Arc<Task> {
+fn deploy(host: &mut TestHost, spec: ServiceSpec) -> Arc<Task> {
     host.request(ControlRequest::CreateService { spec: Box::new(spec) })
         .unwrap();
     host.advance(Duration::from_secs(1));
@@ -71,7 +71,7 @@ fn deploy(host: &mut Host, spec: ServiceSpec) -> Arc<Task> {
     task
 }
 
-fn report(host: &mut Host, task: &Task, state: TaskState) {
+fn report(host: &mut TestHost, task: &Task, state: TaskState) {
     let reports = vec![TaskReport {
         task: task.id,
         status: TaskStatus::new(state, "", host.now),
@@ -83,7 +83,7 @@ fn report(host: &mut Host, task: &Task, state: TaskState) {
     });
 }
 
-fn announce(host: &mut Host, departure: Departure) {
+fn announce(host: &mut TestHost, departure: Departure) {
     host.input(Input::Departure {
         node: worker(),
         session: WORKER_SESSION,
@@ -91,7 +91,7 @@ fn announce(host: &mut Host, departure: Departure) {
     });
 }
 
-fn probes_find(host: &mut Host, faults: PathFaults) {
+fn probes_find(host: &mut TestHost, faults: PathFaults) {
     host.input(Input::PathFaults {
         node: node(),
         session: SESSION,
@@ -113,7 +113,7 @@ fn unreachable() -> PathFaults {
     }
 }
 
-fn set_grace_period(host: &mut Host, value: &str) -> Result<ControlReply, ControlError> {
+fn set_grace_period(host: &mut TestHost, value: &str) -> Result<ControlReply, ControlError> {
     let cluster = host.plane.tables().cluster().unwrap().clone();
     let mut spec = cluster.spec.clone();
     spec.labels.insert(NODE_GRACE_PERIOD.to_owned(), value.to_owned());
@@ -125,7 +125,7 @@ fn set_grace_period(host: &mut Host, value: &str) -> Result<ControlReply, Contro
 }
 
 /// Returns the worker's state, the number of tasks, and the number of backends that the manager's node has.
-fn outcome(host: &Host) -> (NodeState, usize, usize) {
+fn outcome(host: &TestHost) -> (NodeState, usize, usize) {
     let tables = host.plane.tables();
     let backends = host
         .assignments
@@ -285,7 +285,7 @@ fn disconnected_node_gets_no_tasks_and_delays_no_update() {
 }
 
 /// Creates a swarm with a task on an encrypted network on each node.
-fn encrypted_swarm() -> Host {
+fn encrypted_swarm() -> TestHost {
     let mut host = swarm();
     let driver_options = Labels::from([("encrypted".to_owned(), String::new())]);
     let network = NetworkSpec {
@@ -311,7 +311,7 @@ fn encrypted_swarm() -> Host {
 #[test]
 fn task_on_an_encrypted_network_gets_the_grace_period_once_its_node_is_upgraded() {
     let mut host = encrypted_swarm();
-    let keeps_tunnel = |host: &Host| {
+    let keeps_tunnel = |host: &TestHost| {
         let network = host.plane.tables().resolve_network("private").unwrap().id;
         host.assignments.peers.get((network, worker())).unwrap().keeps_tunnel
     };
@@ -338,7 +338,7 @@ fn encrypted_task_of_an_older_node_leaves_load_balancing_but_outlasts_a_slow_res
 }
 
 /// Runs an at-most-one task on the worker, and then makes the manager's node eligible too.
-fn deploy_at_most_one(host: &mut Host) -> Arc<Task> {
+fn deploy_at_most_one(host: &mut TestHost) -> Arc<Task> {
     let mut spec = web(1);
     spec.labels.insert(AT_MOST_ONE.to_owned(), "true".to_owned());
     spec.task
@@ -351,7 +351,7 @@ fn deploy_at_most_one(host: &mut Host) -> Arc<Task> {
     task
 }
 
-fn starts_on_manager(host: &Host) -> bool {
+fn starts_on_manager(host: &TestHost) -> bool {
     host.plane
         .tables()
         .node_tasks(node())
@@ -383,7 +383,7 @@ fn shutdown_replaces_tasks_at_once() {
     announce(&mut host, Departure::Restart);
     host.advance(Duration::from_secs(1));
     assert_eq!(outcome(&host), (NodeState::Down, 3, 1));
-    let message = |host: &Host| host.plane.tables().node(worker()).unwrap().status.message.clone();
+    let message = |host: &TestHost| host.plane.tables().node(worker()).unwrap().status.message.clone();
     assert_eq!(message(&host), "host is shutting down");
     host.advance(TIMEOUT);
     assert_eq!(message(&host), "host was shut down");

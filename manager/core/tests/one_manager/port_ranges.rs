@@ -10,7 +10,7 @@ use shoal_proto::model::{
     ControlRequest, NodeDescription, PortConfig, PortProtocol, ServiceSpec, TaskReport, TaskState, TaskStatus,
 };
 
-use super::host::{Host, SESSION, description, node, web};
+use super::host::{SESSION, TestHost, description, node, web};
 
 fn range(name: &str, first: u16, count: usize) -> ControlRequest {
     let template = PortConfig {
@@ -32,7 +32,7 @@ fn range(name: &str, first: u16, count: usize) -> ControlRequest {
 
 #[test]
 fn range_is_admitted_up_to_the_limit_and_checked_for_conflicts() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(range("rtp", 10_000, 10_001)).unwrap();
     host.advance(Duration::from_secs(1));
     assert_eq!(
@@ -60,7 +60,7 @@ fn range_is_admitted_up_to_the_limit_and_checked_for_conflicts() {
 
 /// Returns the size of the assignments that a worker of this version receives when a task becomes a backend.
 fn bytes_for_a_new_backend(format_version: FormatVersion) -> usize {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.open_with(NodeDescription {
         format_version,
         ..description()

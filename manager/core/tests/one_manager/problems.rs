@@ -18,7 +18,7 @@ use shoal_proto::model::{
 use shoal_syntax::access::{Rights, UserRole};
 
 use super::changes::change;
-use super::host::{Host, SESSION, description, node, web};
+use super::host::{SESSION, TestHost, description, node, web};
 
 const WORKER_SESSION: SessionId = SessionId(2);
 const HEALTH_OUTPUT: &str = "password=hunter2";
@@ -29,13 +29,13 @@ fn worker() -> NodeId {
 
 /// A manager and a worker. A task exits if its image's name says so, and runs otherwise.
 struct Swarm {
-    host: Host,
+    host: TestHost,
     is_worker_up: bool,
 }
 
 impl Swarm {
     fn new() -> Self {
-        let mut host = Host::swarm();
+        let mut host = TestHost::swarm();
         let (role, availability) = (Role::Worker, Availability::Active);
         host.input(Input::AdmitNode {
             id: RequestId(900),

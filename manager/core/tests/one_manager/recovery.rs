@@ -10,7 +10,7 @@ use shoal_manager_core::{Recovery, RecoveryError};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Availability, ControlRequest, Id, NodeDescription, NodeId, NodeState, Role, TaskState};
 
-use super::host::{Host, description, node, web};
+use super::host::{TestHost, description, node, web};
 
 const OTHER: u128 = 8;
 
@@ -23,8 +23,8 @@ fn recovery_node() -> RecoveryNode {
 }
 
 /// Creates a swarm with a running service and a second manager that never responds.
-fn swarm_with_second_manager() -> Host {
-    let mut host = Host::swarm();
+fn swarm_with_second_manager() -> TestHost {
+    let mut host = TestHost::swarm();
     let spec = Box::new(web(2));
     host.request(ControlRequest::CreateService { spec }).unwrap();
     host.report(TaskState::Running);
@@ -84,7 +84,7 @@ fn recovered_manager_leads_alone_and_tasks_keep_running() {
     let host = swarm_with_second_manager();
     let tasks: Vec<_> = host.plane.tables().tasks().map(|task| task.id).collect();
     let recovery = recover(&host.disk, &recovery_node(), host.now).unwrap();
-    let mut after = Host::start(Restored::default(), 1);
+    let mut after = TestHost::start(Restored::default(), 1);
     (after.plane, after.disk, after.now) = (plane(&recovery), recovery.restored(), host.now);
     after.advance(Duration::from_secs(2));
     assert!(after.plane.is_leader());

@@ -9,15 +9,15 @@ use shoal_proto::model::{
     ReleaseTarget, RevisionId, Rollback, SecretOrConfigId, SecretOrConfigKind, ServiceSpec, StackSpecs, TaskState,
 };
 
-use super::host::{Host, description, get, web};
+use super::host::{TestHost, description, get, web};
 use super::routes::{Outcome, assert_refused, labels};
 use super::secrets::{reference, spec};
 
 const KIND: SecretOrConfigKind = SecretOrConfigKind::Secret;
 
 /// The service runs the code `v1` with the secret `old`.
-fn deployed(extra_labels: &str) -> Host {
-    let mut host = Host::swarm();
+fn deployed(extra_labels: &str) -> TestHost {
+    let mut host = TestHost::swarm();
     host.open_with(NodeDescription {
         format_version: FormatVersion::CURRENT,
         ..description()
@@ -46,7 +46,7 @@ fn files(code: &str, secret: &str, extra_labels: &str) -> ReleaseTarget {
 }
 
 /// Returns the warnings.
-fn send(host: &mut Host, target: ReleaseTarget, keeps_secrets: bool) -> Result<String, ControlError> {
+fn send(host: &mut TestHost, target: ReleaseTarget, keeps_secrets: bool) -> Result<String, ControlError> {
     let release = Box::new(Release {
         id: RevisionId::from_random(host.plane.tables().index().into()),
         stack: "s".to_owned(),
@@ -64,7 +64,7 @@ fn send(host: &mut Host, target: ReleaseTarget, keeps_secrets: bool) -> Result<S
 }
 
 /// Reports the state once, and then lets every task run.
-fn settle(host: &mut Host, mut state: TaskState) {
+fn settle(host: &mut TestHost, mut state: TaskState) {
     for _ in 0..12 {
         host.advance(Duration::from_secs(2));
         host.report(std::mem::replace(&mut state, TaskState::Running));
@@ -72,7 +72,7 @@ fn settle(host: &mut Host, mut state: TaskState) {
 }
 
 /// Returns the code and the secret of the running tasks.
-fn running(host: &Host) -> String {
+fn running(host: &TestHost) -> String {
     let tables = host.plane.tables();
     let mut all = Vec::new();
     for task in tables.tasks().filter(|task| task.desired == TaskState::Running) {
@@ -92,14 +92,14 @@ fn running(host: &Host) -> String {
     all.join(", ")
 }
 
-fn rotated() -> Host {
+fn rotated() -> TestHost {
     let mut host = deployed("");
     send(&mut host, files("v2", "new", ""), false).unwrap();
     settle(&mut host, TaskState::Running);
     host
 }
 
-fn roll_back(host: &mut Host, rollback: Rollback) -> Outcome {
+fn roll_back(host: &mut TestHost, rollback: Rollback) -> Outcome {
     let stored = get(host).service;
     let spec = Box::new(stored.spec);
     host.request(ControlRequest::UpdateService {

@@ -9,14 +9,14 @@ use shoal_proto::model::{
     SecretOrConfigSpec, ServiceRecord, ServiceSpec,
 };
 
-use super::host::{Host, description, get, web};
+use super::host::{TestHost, description, get, web};
 use super::routes::{Outcome, assert_refused, configure, create, labels};
 
 const CONFIG: SecretOrConfigKind = SecretOrConfigKind::Config;
 const IN_SHOP: &str = "com.docker.stack.namespace=shop";
 
-fn swarm() -> Host {
-    Host::swarm_with(Default::default(), current())
+fn swarm() -> TestHost {
+    TestHost::swarm_with(Default::default(), current())
 }
 
 fn current() -> NodeDescription {
@@ -26,7 +26,7 @@ fn current() -> NodeDescription {
     }
 }
 
-fn record(host: &Host, name: &str) -> Arc<ServiceRecord> {
+fn record(host: &TestHost, name: &str) -> Arc<ServiceRecord> {
     Arc::clone(host.routes.services().find(|record| record.name == name).unwrap())
 }
 
@@ -40,7 +40,7 @@ fn config(name: &str, data: &str, text: &str) -> Box<SecretOrConfigSpec> {
     })
 }
 
-fn put_config(host: &mut Host, name: &str, data: &str, text: &str) -> Outcome {
+fn put_config(host: &mut TestHost, name: &str, data: &str, text: &str) -> Outcome {
     let spec = config(name, data, text);
     let request = match host.plane.tables().secret_or_config_named(CONFIG, name) {
         Some(stored) => {
@@ -57,21 +57,21 @@ fn put_config(host: &mut Host, name: &str, data: &str, text: &str) -> Outcome {
     host.request(request)
 }
 
-fn remove_config(host: &mut Host, name: &str) -> Outcome {
+fn remove_config(host: &mut TestHost, name: &str) -> Outcome {
     host.request(ControlRequest::RemoveSecretOrConfig {
         kind: CONFIG,
         reference: name.to_owned(),
     })
 }
 
-fn remove(host: &mut Host, name: &str) {
+fn remove(host: &mut TestHost, name: &str) {
     host.request(ControlRequest::RemoveService {
         reference: name.to_owned(),
     })
     .unwrap();
 }
 
-fn relabel(host: &mut Host, text: &str, image: &str) -> Outcome {
+fn relabel(host: &mut TestHost, text: &str, image: &str) -> Outcome {
     let mut service = get(host).service;
     service.spec.labels = labels(text);
     service.spec.task.container.image.push_str(image);
@@ -85,7 +85,7 @@ fn relabel(host: &mut Host, text: &str, image: &str) -> Outcome {
     })
 }
 
-fn pause(host: &mut Host, name: &str, seconds: u64, message: &str) -> Outcome {
+fn pause(host: &mut TestHost, name: &str, seconds: u64, message: &str) -> Outcome {
     let pause = Some(HostPause {
         hold: Duration::from_secs(seconds),
         message: message.to_owned(),
@@ -96,7 +96,7 @@ fn pause(host: &mut Host, name: &str, seconds: u64, message: &str) -> Outcome {
     })
 }
 
-fn is_paused(host: &Host, name: &str) -> bool {
+fn is_paused(host: &TestHost, name: &str) -> bool {
     matches!(host.routes.0.get(&RouteKey::Host(name.to_owned())), Some(RouteRecord::Host(it)) if it.pause.is_some())
 }
 
@@ -127,7 +127,7 @@ fn the_config_of_a_route_is_treated_like_its_secrets() {
 #[test]
 fn a_route_follows_its_sign_in_service_and_never_gets_another_stacks_instead() {
     let mut host = swarm();
-    let found = |host: &Host| {
+    let found = |host: &TestHost| {
         let id = *record(host, "web").auth_services.get("sso_gate")?;
         Some(host.plane.tables().service(id).unwrap().spec.name.clone())
     };
@@ -237,7 +237,7 @@ fn a_default_that_an_earlier_release_stored_does_not_block_updates_during_an_upg
         format_version: FormatVersion::V11,
         ..description()
     };
-    let host = Host::swarm_with(Default::default(), older.clone());
+    let host = TestHost::swarm_with(Default::default(), older.clone());
     let mut host = host.restart_with(|state| state.change_cluster(|cluster| cluster.spec.labels = labels(stored)));
     host.open_with(older);
     configure(&mut host, &format!("{stored} team=web")).unwrap();
@@ -278,7 +278,7 @@ fn a_pause_outlasts_a_deploy_but_not_a_change_of_the_hosts_stack() {
 #[test]
 fn the_port_of_a_route_that_only_redirects_is_not_checked() {
     let mut host = swarm();
-    let checked = |host: &Host| {
+    let checked = |host: &TestHost| {
         let task = host.assignments.tasks.values().next().unwrap();
         Vec::from_iter(task.route_check.as_ref().unwrap().ports.iter().copied())
     };
@@ -299,7 +299,7 @@ fn new_forms_need_new_managers() {
         format_version: FormatVersion::V15,
         ..description()
     };
-    let mut host = Host::swarm_with(Default::default(), older);
+    let mut host = TestHost::swarm_with(Default::default(), older);
     for route in [
         "http://*:80",
         "a.com:80 shoal.route.sticky@/=true",

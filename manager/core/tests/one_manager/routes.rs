@@ -8,7 +8,7 @@ use shoal_proto::model::{
     SecretOrConfigSpec, ServiceSpec, TaskState,
 };
 
-use super::host::{Host, description, get, web};
+use super::host::{TestHost, description, get, web};
 
 pub(crate) type Outcome = Result<ControlReply, ControlError>;
 
@@ -19,8 +19,8 @@ pub(crate) fn with_proxy() -> NodeDescription {
     }
 }
 
-pub(crate) fn swarm() -> Host {
-    let mut host = Host::swarm();
+pub(crate) fn swarm() -> TestHost {
+    let mut host = TestHost::swarm();
     host.open_with(with_proxy());
     host
 }
@@ -32,7 +32,7 @@ pub(crate) fn labels(text: &str) -> Labels {
         .collect()
 }
 
-pub(crate) fn create(host: &mut Host, name: &str, route_and_labels: &str) -> Outcome {
+pub(crate) fn create(host: &mut TestHost, name: &str, route_and_labels: &str) -> Outcome {
     let spec = ServiceSpec {
         name: name.to_owned(),
         labels: labels(&format!("shoal.route={route_and_labels}")),
@@ -42,7 +42,7 @@ pub(crate) fn create(host: &mut Host, name: &str, route_and_labels: &str) -> Out
     host.request(ControlRequest::CreateService { spec: Box::new(spec) })
 }
 
-pub(crate) fn configure(host: &mut Host, text: &str) -> Outcome {
+pub(crate) fn configure(host: &mut TestHost, text: &str) -> Outcome {
     let mut cluster = (**host.plane.tables().cluster().unwrap()).clone();
     cluster.spec.labels = labels(text);
     host.request(ControlRequest::UpdateCluster {
@@ -52,7 +52,7 @@ pub(crate) fn configure(host: &mut Host, text: &str) -> Outcome {
     })
 }
 
-fn publish(host: &mut Host, port: u16) -> Outcome {
+fn publish(host: &mut TestHost, port: u16) -> Outcome {
     let mut spec = ServiceSpec {
         name: format!("on{port}"),
         ..web(0)
@@ -67,7 +67,7 @@ pub(crate) fn assert_refused(outcome: Outcome, reason: &str) {
     assert!(message.contains(reason), "{message}");
 }
 
-fn backends(host: &Host) -> usize {
+fn backends(host: &TestHost) -> usize {
     host.routes
         .0
         .values()

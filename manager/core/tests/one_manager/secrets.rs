@@ -10,7 +10,7 @@ use shoal_proto::model::{
     Version,
 };
 
-use super::host::{Host, description, get, web};
+use super::host::{TestHost, description, get, web};
 use shoal_manager_core::Input;
 
 pub(crate) fn spec(name: &str, data: &[u8]) -> SecretOrConfigSpec {
@@ -22,7 +22,7 @@ pub(crate) fn spec(name: &str, data: &[u8]) -> SecretOrConfigSpec {
 }
 
 fn create(
-    host: &mut Host,
+    host: &mut TestHost,
     kind: SecretOrConfigKind,
     spec: SecretOrConfigSpec,
 ) -> Result<SecretOrConfigId, ControlError> {
@@ -35,7 +35,7 @@ fn create(
     }
 }
 
-fn read(host: &mut Host, kind: SecretOrConfigKind, reference: &str) -> SecretOrConfig {
+fn read(host: &mut TestHost, kind: SecretOrConfigKind, reference: &str) -> SecretOrConfig {
     match host
         .request(ControlRequest::GetSecretOrConfig {
             kind,
@@ -48,7 +48,7 @@ fn read(host: &mut Host, kind: SecretOrConfigKind, reference: &str) -> SecretOrC
     }
 }
 
-fn remove(host: &mut Host, kind: SecretOrConfigKind, reference: &str) -> Result<ControlReply, ControlError> {
+fn remove(host: &mut TestHost, kind: SecretOrConfigKind, reference: &str) -> Result<ControlReply, ControlError> {
     host.request(ControlRequest::RemoveSecretOrConfig {
         kind,
         reference: reference.to_owned(),
@@ -78,7 +78,7 @@ fn service_with(references: &[SecretOrConfigRef]) -> ServiceSpec {
 
 #[test]
 fn worker_receives_only_what_its_tasks_refer_to() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let key = create(&mut host, SecretOrConfigKind::Secret, spec("key", b"one")).unwrap();
     let conf = create(&mut host, SecretOrConfigKind::Config, spec("conf", b"two")).unwrap();
     create(&mut host, SecretOrConfigKind::Secret, spec("other", b"three")).unwrap();
@@ -151,8 +151,8 @@ fn worker_receives_only_what_its_tasks_refer_to() {
 }
 
 /// Creates a swarm with a service whose tasks use a secret from the driver named "vault".
-fn with_vault(replicas: u64) -> Host {
-    let mut host = Host::swarm();
+fn with_vault(replicas: u64) -> TestHost {
+    let mut host = TestHost::swarm();
     let driver = Some(SecretDriver {
         name: "vault".to_owned(),
         ..SecretDriver::default()
@@ -175,7 +175,7 @@ fn with_vault(replicas: u64) -> Host {
     host
 }
 
-impl Host {
+impl TestHost {
     /// Responds to the driver request with this index.
     fn respond(&mut self, number: usize, answer: Result<&[u8], &str>) {
         let answer = answer
@@ -290,7 +290,7 @@ fn failed_driver_calls_are_reported_and_retried_with_backoff() {
 
 #[test]
 fn large_configs_are_split_across_diffs() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let mut requested = Vec::new();
     for number in 0..9 {
         let name = format!("c{number}");
@@ -315,7 +315,7 @@ fn large_configs_are_split_across_diffs() {
 
 #[test]
 fn secret_data_is_redacted_and_names_are_immutable() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     create(&mut host, SecretOrConfigKind::Secret, spec("key", b"one")).unwrap();
     create(&mut host, SecretOrConfigKind::Config, spec("key", b"two")).unwrap();
     let secret = read(&mut host, SecretOrConfigKind::Secret, "KEY");
@@ -378,7 +378,7 @@ fn secret_data_is_redacted_and_names_are_immutable() {
 
 #[test]
 fn content_update_creates_a_new_version_with_the_same_name() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let kind = SecretOrConfigKind::Config;
     let first = create(&mut host, kind, spec("conf", b"one")).unwrap();
     let using = |id| service_with(&[reference(kind, id, "conf", "c")]);
@@ -386,7 +386,7 @@ fn content_update_creates_a_new_version_with_the_same_name() {
         spec: Box::new(using(first)),
     })
     .unwrap();
-    let change = |host: &mut Host, data: &[u8]| {
+    let change = |host: &mut TestHost, data: &[u8]| {
         let version = read(host, kind, "conf").meta.version;
         let spec = Box::new(spec("conf", data));
         host.request(ControlRequest::UpdateSecretOrConfig {
@@ -412,7 +412,7 @@ fn content_update_creates_a_new_version_with_the_same_name() {
     );
 
     // A service keeps its version, under the old name, until it is updated. After that it can roll back.
-    let update = |host: &mut Host, spec| {
+    let update = |host: &mut TestHost, spec| {
         let stored = get(host).service;
         let (service, version) = (stored.id, stored.meta.version);
         host.request(ControlRequest::UpdateService {
@@ -450,7 +450,7 @@ fn content_update_creates_a_new_version_with_the_same_name() {
 
 #[test]
 fn invalid_references_are_all_reported_together() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.open_with(NodeDescription {
         format_version: FormatVersion::CURRENT,
         ..description()

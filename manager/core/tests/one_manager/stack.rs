@@ -11,10 +11,10 @@ use shoal_proto::model::{
     TaskState, TaskStatus, Timestamp, VolumeReport,
 };
 
-use super::host::{Host, SESSION, description, node};
+use super::host::{SESSION, TestHost, description, node};
 
 pub(crate) struct Swarm {
-    pub(crate) host: Host,
+    pub(crate) host: TestHost,
     /// While set, the tasks that are told to stop keep running.
     pub(crate) stops_slowly: bool,
     /// While set, every task behaves as one with the argument `run`.
@@ -27,7 +27,7 @@ impl Swarm {
     }
 
     pub(crate) fn with_version(format_version: FormatVersion) -> Self {
-        let mut host = Host::swarm_with(
+        let mut host = TestHost::swarm_with(
             ClusterSpec::default(),
             NodeDescription {
                 format_version,

@@ -8,11 +8,11 @@ use shoal_proto::model::{
     Rollback, STACK_LABEL, ServiceMode, ServiceSpec, StackSpecs,
 };
 
-use super::host::{Host, description, get, web};
+use super::host::{TestHost, description, get, web};
 
 type Outcome = Result<ControlReply, ControlError>;
 
-fn open(mut host: Host) -> Host {
+fn open(mut host: TestHost) -> TestHost {
     host.open_with(NodeDescription {
         format_version: FormatVersion::CURRENT,
         ..description()
@@ -30,8 +30,8 @@ fn spec(label: Option<(&str, &str)>, image: &str) -> ServiceSpec {
 }
 
 /// Returns a swarm whose service has the label, after checking that no request can add it.
-fn with_stored(label: (&str, &str)) -> Host {
-    let mut host = open(Host::swarm());
+fn with_stored(label: (&str, &str)) -> TestHost {
+    let mut host = open(TestHost::swarm());
     host.request(ControlRequest::CreateService {
         spec: Box::new(spec(None, "web:0")),
     })
@@ -42,7 +42,7 @@ fn with_stored(label: (&str, &str)) -> Host {
     open(host.restart_with(|pending| pending.put(service)))
 }
 
-fn update(host: &mut Host, spec: ServiceSpec, rollback: Rollback) -> Outcome {
+fn update(host: &mut TestHost, spec: ServiceSpec, rollback: Rollback) -> Outcome {
     let current = get(host).service;
     let spec = Box::new(spec);
     host.request(ControlRequest::UpdateService {
@@ -53,7 +53,7 @@ fn update(host: &mut Host, spec: ServiceSpec, rollback: Rollback) -> Outcome {
     })
 }
 
-fn release(host: &mut Host, number: u8, target: ReleaseTarget) {
+fn release(host: &mut TestHost, number: u8, target: ReleaseTarget) {
     let id = RevisionId::from_random(number.into());
     let release = Box::new(Release {
         id,
@@ -65,7 +65,7 @@ fn release(host: &mut Host, number: u8, target: ReleaseTarget) {
     host.advance(Duration::from_secs(1));
 }
 
-fn deploy(host: &mut Host, number: u8, spec: ServiceSpec) {
+fn deploy(host: &mut TestHost, number: u8, spec: ServiceSpec) {
     release(
         host,
         number,
@@ -134,7 +134,7 @@ fn a_swarm_with_such_a_label_is_updated() {
         "standby",
     ] {
         let key = format!("shoal.{key}");
-        let mut host = open(Host::swarm().restart_with(|pending| {
+        let mut host = open(TestHost::swarm().restart_with(|pending| {
             let mut cluster = (**pending.tables().cluster().unwrap()).clone();
             cluster.spec.labels.insert(key.clone(), "old".to_owned());
             pending.put(cluster);

@@ -9,7 +9,7 @@ use shoal_proto::model::{
     RouteRecord, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec, StackSpecs,
 };
 
-use super::host::{Host, web};
+use super::host::{TestHost, web};
 use super::routes::{Outcome, assert_refused, create, labels, swarm};
 
 const KIND: SecretOrConfigKind = SecretOrConfigKind::Secret;
@@ -34,7 +34,7 @@ fn secret(name: &str, pem: &str) -> SecretOrConfigSpec {
     }
 }
 
-fn put(host: &mut Host, name: &str, pem: &str) -> Outcome {
+fn put(host: &mut TestHost, name: &str, pem: &str) -> Outcome {
     let spec = Box::new(secret(name, pem));
     host.request(
         match host
@@ -54,7 +54,7 @@ fn put(host: &mut Host, name: &str, pem: &str) -> Outcome {
     )
 }
 
-fn served(host: &Host, name: &str) -> String {
+fn served(host: &TestHost, name: &str) -> String {
     let RouteRecord::Host(record) = &host.routes.0[&RouteKey::Host(name.to_owned())] else {
         panic!("not a host")
     };
@@ -93,7 +93,7 @@ fn a_certificate_that_does_not_fit_is_refused_however_it_arrives() {
 #[test]
 fn a_release_can_change_a_host_with_its_certificate_and_go_back() {
     let mut host = swarm();
-    let release = |host: &mut Host, name: &str, pem: &str, timeout| {
+    let release = |host: &mut TestHost, name: &str, pem: &str, timeout| {
         let labels = labels(&format!("shoal.route={name}:80 shoal.route.certificate=tls"));
         let spec = ServiceSpec {
             labels,

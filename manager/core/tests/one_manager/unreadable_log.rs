@@ -6,7 +6,7 @@ use shoal_manager_core::store::{PendingState, StoreSnapshot};
 use shoal_manager_core::{RecoveryError, RecoveryNode, RestoreError, Restored, recover};
 use shoal_proto::model::{ControlErrorKind, ControlRequest, NetworkSpec};
 
-use super::host::{Host, node, web};
+use super::host::{TestHost, node, web};
 
 /// Renames an enum variant in the log, and returns the index of the first entry that has it.
 fn rename_variant(disk: &mut Restored, from: &[u8], to: &[u8]) -> u64 {
@@ -24,7 +24,7 @@ fn rename_variant(disk: &mut Restored, from: &[u8], to: &[u8]) -> u64 {
 
 /// A log with a service, followed by a network. Its snapshot interval makes a snapshot due after every entry.
 fn log() -> Restored {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(ControlRequest::CreateService { spec: Box::new(web(1)) })
         .unwrap();
     let spec = Box::new(NetworkSpec {
@@ -53,7 +53,7 @@ fn the_manager_halts_at_the_entry_and_continues_once_it_can_read_it() {
             disk.hard_state = Some(vec![8, 9].into());
         }
         let index = rename_variant(&mut disk, b"Replicated", b"FromFuture");
-        let mut host = Host::start(disk.clone(), 3);
+        let mut host = TestHost::start(disk.clone(), 3);
         host.advance(Duration::from_secs(10));
         assert_eq!(host.plane.tables().index(), index - 1);
         assert!(!host.plane.is_leader() && !host.plane.has_more());
@@ -66,7 +66,7 @@ fn the_manager_halts_at_the_entry_and_continues_once_it_can_read_it() {
         }
 
         rename_variant(&mut host.disk, b"FromFuture", b"Replicated");
-        let mut upgraded = Host::start(host.disk, 4);
+        let mut upgraded = TestHost::start(host.disk, 4);
         upgraded.advance(Duration::from_secs(1));
         assert!(upgraded.plane.is_leader());
         let tables = upgraded.plane.tables();

@@ -16,7 +16,7 @@ use shoal_proto::model::{
     ServiceSpec, TaskExplanation, TmpfsOptions,
 };
 
-use super::host::{Host, description, node, web};
+use super::host::{TestHost, description, node, web};
 
 const OLD: FormatVersion = FormatVersion(0);
 const NEW: FormatVersion = FormatVersion::V1;
@@ -30,7 +30,7 @@ fn described(hostname: &str, format_version: FormatVersion) -> NodeDescription {
 }
 
 /// Admits the node "two" if it is new, and opens its session.
-fn connect_second(host: &mut Host, role: Role, version: FormatVersion) -> NodeId {
+fn connect_second(host: &mut TestHost, role: Role, version: FormatVersion) -> NodeId {
     let node = NodeId::from_random(2);
     host.input(Input::AdmitNode {
         id: RequestId(900),
@@ -49,7 +49,7 @@ fn connect_second(host: &mut Host, role: Role, version: FormatVersion) -> NodeId
 }
 
 /// Requests to join the managers, and returns the error message if that is rejected.
-fn join(host: &mut Host, node: NodeId, format_version: FormatVersion) -> Option<String> {
+fn join(host: &mut TestHost, node: NodeId, format_version: FormatVersion) -> Option<String> {
     host.input(Input::JoinMember {
         id: RequestId(901),
         node,
@@ -63,7 +63,7 @@ fn create_web() -> ControlRequest {
     ControlRequest::CreateService { spec: Box::new(web(1)) }
 }
 
-fn explain_task(host: &mut Host) -> TaskExplanation {
+fn explain_task(host: &mut TestHost) -> TaskExplanation {
     let reference = host.plane.tables().tasks().next().unwrap().id.to_string();
     match host.request(ControlRequest::ExplainTask { reference }).unwrap() {
         ControlReply::TaskExplained(explanation) => *explanation,
@@ -71,13 +71,13 @@ fn explain_task(host: &mut Host) -> TaskExplanation {
     }
 }
 
-fn version_in_use(host: &Host) -> FormatVersion {
+fn version_in_use(host: &TestHost) -> FormatVersion {
     host.plane.tables().cluster().unwrap().format_version
 }
 
 #[test]
 fn nothing_newer_is_written_until_every_manager_is_upgraded() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let second = connect_second(&mut host, Role::Manager, NEW);
     assert_eq!(join(&mut host, second, NEW), None);
     let mut host = host.restart_with(|pending_state| {
@@ -137,7 +137,7 @@ fn fields_of_version_3_are_refused_until_the_managers_support_them() {
         },
     ];
     for request in requests {
-        let mut host = Host::swarm();
+        let mut host = TestHost::swarm();
         host.open_with(described("one", FormatVersion(2)));
         let error = host.request(request.clone()).unwrap_err();
         assert_eq!(
@@ -191,7 +191,7 @@ fn features_of_version_4_are_refused_until_the_managers_support_them() {
         .map(|spec| ControlRequest::CreateService { spec: Box::new(spec) })
         .chain([create_bridge()])
     {
-        let mut host = Host::swarm();
+        let mut host = TestHost::swarm();
         host.open_with(described("one", FormatVersion::V3));
         let error = host.request(request.clone()).unwrap_err();
         assert_eq!(
@@ -224,14 +224,14 @@ fn tasks_of_version_4_are_not_placed_on_older_workers() {
         driver_options,
     });
     for mut spec in [with_container_label("shoal.privileged", "true"), on_bridge] {
-        let mut host = Host::swarm();
+        let mut host = TestHost::swarm();
         host.open_with(described("one", FormatVersion::V4));
         let worker = connect_second(&mut host, Role::Worker, FormatVersion::V3);
         host.request(create_bridge()).unwrap();
         spec.task.placement.constraints.push("node.role==worker".to_owned());
         host.request(ControlRequest::CreateService { spec: Box::new(spec) })
             .unwrap();
-        let task = |host: &Host| host.plane.tables().tasks().next().unwrap().clone();
+        let task = |host: &TestHost| host.plane.tables().tasks().next().unwrap().clone();
         assert!(
             task(&host).status.error.contains("format version 4 is not supported"),
             "{:?}",
@@ -245,7 +245,7 @@ fn tasks_of_version_4_are_not_placed_on_older_workers() {
 
 #[test]
 fn labels_that_an_older_release_stored_do_not_block_the_leader() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.request(create_web()).unwrap();
     let service = host.plane.tables().services().next().unwrap().id;
     let mut pending_state = PendingState::new(host.plane.tables().clone(), 100, host.now);
@@ -261,7 +261,7 @@ fn labels_that_an_older_release_stored_do_not_block_the_leader() {
 
 #[test]
 fn the_first_newer_write_raises_the_version_that_managers_need() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     let worker = connect_second(&mut host, Role::Worker, OLD);
     let mut host =
         host.restart_with(|pending_state| pending_state.change_cluster(|cluster| cluster.format_version = OLD));
@@ -271,11 +271,11 @@ fn the_first_newer_write_raises_the_version_that_managers_need() {
         NEW,
         "an old worker does not hold the managers back"
     );
-    let mut replayed = Host::start(host.disk.clone(), 3);
+    let mut replayed = TestHost::start(host.disk.clone(), 3);
     replayed.input(Input::Tick);
     assert_eq!(replayed.plane.tables().digest(), host.plane.tables().digest());
 
-    let promote = |host: &mut Host| {
+    let promote = |host: &mut TestHost| {
         let version = host.plane.tables().node(worker).unwrap().meta.version;
         let spec = NodeSpec {
             role: Role::Manager,
@@ -298,7 +298,7 @@ fn the_first_newer_write_raises_the_version_that_managers_need() {
 
 #[test]
 fn a_task_waits_for_a_node_that_can_read_it() {
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     host.open_with(described("one", OLD));
     connect_second(&mut host, Role::Worker, OLD);
     host.request(create_web()).unwrap();
@@ -325,11 +325,11 @@ fn a_task_waits_for_a_node_that_can_read_it() {
 
 #[test]
 fn skew_is_reported_until_every_node_has_registered_its_new_version() {
-    let skew = |host: &mut Host| match host.request(ControlRequest::ListNodes).unwrap() {
+    let skew = |host: &mut TestHost| match host.request(ControlRequest::ListNodes).unwrap() {
         ControlReply::Nodes(nodes) => version_skew(&nodes),
         other => panic!("unexpected reply {other:?}"),
     };
-    let mut host = Host::swarm();
+    let mut host = TestHost::swarm();
     connect_second(&mut host, Role::Worker, FormatVersion::V1);
     assert!(
         skew(&mut host)
@@ -360,7 +360,7 @@ fn a_missing_version_means_version_1() {
 
 #[test]
 fn state_of_a_newer_version_is_rejected_even_if_it_would_decode() {
-    let host = Host::swarm();
+    let host = TestHost::swarm();
     let mut pending_state = PendingState::new(host.plane.tables().clone(), 100, host.now);
     pending_state.change_cluster(|cluster| cluster.format_version = FormatVersion(FORMAT_VERSION + 1));
     let entry = codec::encode(&pending_state.prepare().unwrap().command).unwrap();
