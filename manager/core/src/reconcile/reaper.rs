@@ -1,7 +1,9 @@
 //! Deletes tasks from the store: removed tasks once they have stopped, and a slot's oldest tasks beyond the history
 //! limit.
 
-use shoal_proto::model::{ServiceId, Task, TaskState, WaitForVolumes};
+use std::sync::Arc;
+
+use shoal_proto::model::{Service, ServiceId, StackRevision, Task, TaskId, TaskState, WaitForVolumes};
 
 use super::compose::holder_of_files;
 use super::update;
@@ -16,115 +18,158 @@ use crate::volumes::waiting::wait_policy;
 /// Plans the cleanup of one slot.
 #[must_use]
 pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
-    let mut plan = Plan::default();
+    let (service_id, _) = slot;
     let tasks = tables.slot_tasks(slot);
-    let service = tables.service(slot.0);
-    // Until the swarm has volume records, they are built from this task, even while the slot is scaled away.
-    let data_holder = if tables.has_volume_records() {
-        None
-    } else {
-        tasks
-            .iter()
-            .rfind(|task| task.status.state >= TaskState::Starting && may_have_written(task))
-            .map(|task| task.id)
-    };
-    let waits = |task: &Task| service.is_some_and(|it| wait_policy(tables, it, &task.spec) != WaitForVolumes::No);
-    let file_holder = service
-        .and_then(|service| holder_of_files(service, &tasks))
-        .map(|task| task.id);
-    let pins_slot = |task: &Task| (Some(task.id) == data_holder && waits(task)) || Some(task.id) == file_holder;
-    for task in &tasks {
-        let state = task.status.state;
-        // A task that never reached a node has no worker to report its shutdown.
-        if task.desired >= TaskState::Shutdown && state < TaskState::Assigned {
-            plan.push(Step::SetObserved {
-                task: task.id,
-                state: TaskState::Shutdown,
-                message: "shutdown before placement",
-            });
-        }
-        let node_is_gone = task.node.is_some_and(|node| tables.node(node).is_none());
-        if node_is_gone && state >= TaskState::Assigned && !state.is_terminal() {
-            plan.push(Step::SetObserved {
-                task: task.id,
-                state: TaskState::Orphaned,
-                message: "its node was removed",
-            });
-        }
-        let is_over = state.is_terminal() && !pins_slot(task);
-        if task.desired == TaskState::Remove && (is_over || state < TaskState::Assigned || node_is_gone) {
-            plan.push(Step::DeleteTask { task: task.id });
-        }
-    }
-    let Some(service) = service else { return plan };
-    let retention = tables
-        .cluster()
-        .map_or(-1, |cluster| cluster.spec.task_history_retention_limit);
-    let attempts = service.slot_spec(slot.1.number()).0.task.restart.max_attempts;
-    let limit = if attempts > 0 {
-        usize::try_from(attempts.saturating_add(1)).unwrap_or(usize::MAX)
-    } else if let Ok(limit) = usize::try_from(retention) {
-        limit
-    } else {
-        return plan;
-    };
-    // A release must see a task that failed.
-    let release = tables.watching_release(&service.spec);
-    let limit = if release.is_some() {
-        limit.max(WATCHED_HISTORY)
-    } else {
-        limit
-    };
-    // For a job, only the attempts of the latest run count. Earlier runs are removed as a whole.
-    let run = tasks.last().and_then(|task| task.job_iteration);
-    let kept: Vec<_> = tasks
-        .iter()
-        .filter(|task| task.desired != TaskState::Remove && task.job_iteration == run)
-        .collect();
-    let excess = kept.len().saturating_sub(limit);
-    // Always keep the newest task, because it shows that the slot was filled.
-    let older = &kept[..kept.len().saturating_sub(1)];
-    let mut counted = update::tasks_to_retain(service, &tasks);
-    counted.extend(file_holder);
-    if let Some(release) = release {
-        // It shows whether the release has broken the slot.
-        counted.extend(
-            tasks
-                .iter()
-                .rfind(|task| task.meta.created_at < release.meta.created_at)
-                .map(|task| task.id),
-        );
-        // It shows a revert that the new image has written data.
-        counted.extend(tasks.iter().rfind(|task| backoff::was_stable(task)).map(|task| task.id));
-    }
-    if release.is_some() || service.skips_tasks() {
-        // It shows a revert that the command must not run again.
-        counted.extend(
-            tasks
-                .iter()
-                .rfind(|task| task.status.state == TaskState::Complete)
-                .map(|task| task.id),
-        );
-    }
-    // It ties the slot to its host paths on a node in maintenance.
-    let has_awaited_node = |task: &Task| {
-        task.node
-            .and_then(|id| tables.node(id))
-            .is_some_and(|node| is_awaited(node))
-    };
-    counted.extend(
-        last_started(tables, slot)
-            .filter(|task| has_awaited_node(task))
+    let service = tables.service(service_id).map(AsRef::as_ref);
+    let cleanup = SlotCleanup {
+        tables,
+        slot,
+        service,
+        data_holder: data_holder(tables, &tasks),
+        file_holder: service
+            .and_then(|service| holder_of_files(service, &tasks))
             .map(|task| task.id),
-    );
-    let oldest = older
-        .iter()
-        .filter(|task| is_history(task) && Some(task.id) != data_holder)
-        .take(excess);
-    for task in oldest.filter(|task| !counted.contains(&task.id)) {
-        plan.push(Step::DeleteTask { task: task.id });
-    }
+        tasks,
+    };
+    let mut plan = Plan::default();
+    cleanup.finish_tasks(&mut plan);
+    cleanup.trim_history(&mut plan);
     plan
+}
+
+/// Until the swarm has volume records, they are built from this task, even while the slot is scaled away.
+fn data_holder(tables: &Tables, tasks: &[&Arc<Task>]) -> Option<TaskId> {
+    if tables.has_volume_records() {
+        return None;
+    }
+    let last_writer = tasks
+        .iter()
+        .rfind(|task| task.status.state >= TaskState::Starting && may_have_written(task))?;
+    Some(last_writer.id)
+}
+
+/// The facts about one slot that decide which of its tasks can be deleted.
+struct SlotCleanup<'a> {
+    tables: &'a Tables,
+    slot: SlotKey,
+    /// `None` if the service has been removed.
+    service: Option<&'a Service>,
+    /// The slot's tasks, oldest first.
+    tasks: Vec<&'a Arc<Task>>,
+    /// The task that shows where the slot's data is, if no volume record does.
+    data_holder: Option<TaskId>,
+    /// The task for which a node keeps the files of a Compose container.
+    file_holder: Option<TaskId>,
+}
+
+impl SlotCleanup<'_> {
+    /// Ends the tasks on which no worker will report, and deletes the removed tasks that have stopped.
+    fn finish_tasks(&self, plan: &mut Plan) {
+        for task in &self.tasks {
+            let state = task.status.state;
+            let is_unassigned = state < TaskState::Assigned;
+            // A task that never reached a node has no worker to report its shutdown.
+            if task.desired >= TaskState::Shutdown && is_unassigned {
+                plan.push(Step::SetObserved {
+                    task: task.id,
+                    state: TaskState::Shutdown,
+                    message: "shutdown before placement",
+                });
+            }
+            let node_is_gone = task.node.is_some_and(|node| self.tables.node(node).is_none());
+            if node_is_gone && !is_unassigned && !state.is_terminal() {
+                plan.push(Step::SetObserved {
+                    task: task.id,
+                    state: TaskState::Orphaned,
+                    message: "its node was removed",
+                });
+            }
+            let is_over = state.is_terminal() && !self.pins_slot(task);
+            let can_delete = is_over || is_unassigned || node_is_gone;
+            if task.desired == TaskState::Remove && can_delete {
+                plan.push(Step::DeleteTask { task: task.id });
+            }
+        }
+    }
+
+    /// Returns whether the slot needs the task to find its data or its container's files again.
+    fn pins_slot(&self, task: &Task) -> bool {
+        let waits_for_data = |service| wait_policy(self.tables, service, &task.spec) != WaitForVolumes::No;
+        let holds_data = Some(task.id) == self.data_holder && self.service.is_some_and(waits_for_data);
+        holds_data || Some(task.id) == self.file_holder
+    }
+
+    /// Deletes the oldest tasks beyond the history limit.
+    fn trim_history(&self, plan: &mut Plan) {
+        let Some(service) = self.service else { return };
+        let Some(mut limit) = self.history_limit(service) else {
+            return;
+        };
+        // A release must see a task that failed.
+        let release = self.tables.watching_release(&service.spec).map(AsRef::as_ref);
+        if release.is_some() {
+            limit = limit.max(WATCHED_HISTORY);
+        }
+        // For a job, only the attempts of the latest run count. Earlier runs are removed as a whole.
+        let run = self.tasks.last().and_then(|task| task.job_iteration);
+        let history: Vec<_> = self
+            .tasks
+            .iter()
+            .filter(|task| task.desired != TaskState::Remove && task.job_iteration == run)
+            .collect();
+        let excess = history.len().saturating_sub(limit);
+        // Always keep the newest task, because it shows that the slot was filled.
+        let older = &history[..history.len().saturating_sub(1)];
+        let needed = self.needed_tasks(service, release);
+        let deletable = older
+            .iter()
+            .filter(|task| is_history(task) && Some(task.id) != self.data_holder);
+        for task in deletable.take(excess) {
+            if !needed.contains(&task.id) {
+                plan.push(Step::DeleteTask { task: task.id });
+            }
+        }
+    }
+
+    /// Returns how many tasks the slot keeps, or `None` if it keeps all.
+    fn history_limit(&self, service: &Service) -> Option<usize> {
+        let (_, slot) = self.slot;
+        let (spec, _) = service.slot_spec(slot.number());
+        let attempts = spec.task.restart.max_attempts;
+        if attempts > 0 {
+            return Some(usize::try_from(attempts.saturating_add(1)).unwrap_or(usize::MAX));
+        }
+        // A negative limit means none.
+        usize::try_from(self.tables.cluster()?.spec.task_history_retention_limit).ok()
+    }
+
+    /// Returns the tasks that stay beyond the history limit, because other decisions read them.
+    fn needed_tasks(&self, service: &Service, release: Option<&StackRevision>) -> Vec<TaskId> {
+        let mut needed = update::tasks_to_retain(service, &self.tasks);
+        needed.extend(self.file_holder);
+        if let Some(release) = release {
+            // The last task from before the release shows whether the release has broken the slot.
+            needed.extend(self.newest(|task| task.meta.created_at < release.meta.created_at));
+            // The last stable task tells a revert that the new image has written data.
+            needed.extend(self.newest(backoff::was_stable));
+        }
+        if release.is_some() || service.skips_tasks() {
+            // The last completed task tells a revert that the command must not run again.
+            needed.extend(self.newest(|task| task.status.state == TaskState::Complete));
+        }
+        // The last started task ties the slot to its host paths on a node in maintenance.
+        if let Some(task) = last_started(self.tables, self.slot)
+            && let Some(node) = task.node.and_then(|id| self.tables.node(id))
+            && is_awaited(node)
+        {
+            needed.push(task.id);
+        }
+        needed
+    }
+
+    fn newest(&self, is_match: impl Fn(&Task) -> bool) -> Option<TaskId> {
+        self.tasks.iter().rfind(|task| is_match(task)).map(|task| task.id)
+    }
 }
 
 /// Plans the removal of all tasks of a removed service.
@@ -151,5 +196,6 @@ pub fn decide_removed(tables: &Tables, service: ServiceId, steps_max: usize) -> 
 /// Returns whether the task is only history. Completed job tasks are not, because they count toward the job's total.
 fn is_history(task: &Task) -> bool {
     let is_completion = task.job_iteration.is_some() && task.status.state == TaskState::Complete;
-    !is_live(task) && !is_completion && (task.status.state.is_terminal() || task.status.state < TaskState::Assigned)
+    let cannot_run = task.status.state.is_terminal() || task.status.state < TaskState::Assigned;
+    !is_live(task) && !is_completion && cannot_run
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use shoal_proto::model::{
-    EndpointMode, FailureAction, GenericAmount, GenericResources, Labels, Mount, MountKind, NetworkAttachmentSpec,
-    Platform, PortConfig, PortProtocol, Preference, PublishMode, RestartCondition, ServiceMode, ServiceSpec,
-    UpdateConfig, UpdateOrder, VolumeOptions,
+    ContainerSpec, EndpointMode, FailureAction, GenericAmount, GenericResources, Labels, Mount, MountKind,
+    NetworkAttachmentSpec, Placement, Platform, PortConfig, PortProtocol, Preference, PublishMode, Resources,
+    RestartCondition, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder, VolumeOptions,
 };
 
 use super::words::Words;
@@ -13,104 +13,127 @@ use super::words::Words;
 pub(crate) fn service_spec(words: &Words<'_>) -> Result<ServiceSpec, String> {
     let mut spec = ServiceSpec {
         name: words.name.to_owned(),
+        mode: mode(words)?,
         ..ServiceSpec::default()
     };
-    spec.mode = match (words.has("global"), words.number("completions")?) {
-        (true, _) => ServiceMode::Global,
-        (false, Some(total_completions)) => ServiceMode::ReplicatedJob {
-            max_concurrent: words.number("concurrent")?.unwrap_or(1),
-            total_completions,
-        },
-        (false, None) => ServiceMode::Replicated {
-            replicas: words.number("replicas")?.unwrap_or(1),
-        },
-    };
-    if words.has("global-job") {
-        spec.mode = ServiceMode::GlobalJob;
-    }
-    spec.task.container.image = words.get("image").unwrap_or("web:1").to_owned();
-    spec.task.container.stop_grace_period = words.seconds("grace")?;
-    if let Some(value) = words.get("compose") {
-        spec.task
-            .container
-            .labels
-            .insert(shoal_syntax::label::COMPOSE_CONTAINER.to_owned(), value.to_owned());
-    }
+    set_container(words, &mut spec.task.container)?;
     spec.task.force_update = words.number("force")?.unwrap_or(0);
-    let with_driver = words.all("volume-driver");
-    let named = words.all("volume");
-    let with_driver = with_driver.iter().map(|driver| volume("data", driver));
-    spec.task.container.mounts = with_driver.chain(named.iter().map(|name| volume(name, ""))).collect();
-    spec.task.restart.condition = match words.get("restart") {
-        Some("none") => RestartCondition::None,
-        Some("on-failure") => RestartCondition::OnFailure,
-        _ => RestartCondition::Any,
-    };
-    spec.task.restart.max_attempts = words.number("attempts")?.unwrap_or(0);
-    spec.task.restart.delay = words.seconds("restart-delay")?;
-    spec.task.restart.window = words.seconds("window")?.unwrap_or_default();
-    let placement = &mut spec.task.placement;
-    placement.constraints = words
-        .all("where")
-        .iter()
-        .map(|text| (*text).replace("!:", "!=").replace(':', "=="))
-        .collect();
-    placement.preferences = words
-        .all("spread")
-        .iter()
-        .map(|text| Preference {
-            spread: (*text).to_owned(),
-        })
-        .collect();
-    placement.max_replicas = words.number("max-per-node")?.unwrap_or(0);
-    let platform = |text: &&str| Platform {
-        architecture: (*text).to_owned(),
-        os: "linux".to_owned(),
-    };
-    placement.platforms = words.all("platform").iter().map(platform).collect();
-    let reservations = &mut spec.task.resources.reservations;
-    reservations.memory_bytes = i64::try_from(words.number("reserve-mib")?.unwrap_or(0)).unwrap_or(0) << 20;
-    reservations.nano_cpus = i64::try_from(words.number("reserve-cpus")?.unwrap_or(0)).unwrap_or(0) * 1_000_000_000;
-    let wanted = words.all("needs").iter().filter_map(|text| text.split_once(':'));
-    let number = |(kind, count): (&str, &str)| Some((kind.to_owned(), count.parse().ok()?));
-    spec.task.resources.generic = wanted.filter_map(number).collect();
-    for (key, mode) in [("publish", PublishMode::Ingress), ("host-port", PublishMode::Host)] {
-        for text in words.all(key) {
-            let (published, target) = text.split_once(':').ok_or("a port is written PUBLISHED:TARGET")?;
-            let number = |text: &str| text.parse::<u16>().map_err(|_| format!("{text} is not a port"));
-            let (published_port, target_port) = (number(published)?, number(target)?);
-            let port = PortConfig {
-                name: String::new(),
-                protocol: PortProtocol::Tcp,
-                target_port,
-                published_port,
-                mode,
-                host_address: None,
-            };
-            spec.endpoint.ports.push(port);
-        }
+    set_restart_policy(words, &mut spec.task)?;
+    set_placement(words, &mut spec.task.placement)?;
+    set_resources(words, &mut spec.task.resources)?;
+    spec.endpoint.ports = ports(words)?;
+    for name in words.all("on-network") {
+        spec.task.networks.push(NetworkAttachmentSpec {
+            target: (*name).to_owned(),
+            aliases: Vec::new(),
+            driver_options: Labels::new(),
+        });
     }
-    let attachment = |name: &&str| NetworkAttachmentSpec {
-        target: (*name).to_owned(),
-        aliases: Vec::new(),
-        driver_options: Labels::new(),
-    };
-    spec.task.networks = words.all("on-network").iter().map(attachment).collect();
     if words.has("dnsrr") {
         spec.endpoint.mode = EndpointMode::DnsRoundRobin;
     }
-    spec.labels = words
-        .all("label")
-        .iter()
-        .filter_map(|text| text.split_once(':'))
-        .map(owned)
-        .collect();
+    for (key, value) in words.all("label").iter().filter_map(|text| text.split_once(':')) {
+        spec.labels.insert(key.to_owned(), value.replace('_', " "));
+    }
     spec.update = update_config(words)?;
     Ok(spec)
 }
 
-fn owned((key, value): (&str, &str)) -> (String, String) {
-    (key.to_owned(), value.replace('_', " "))
+fn mode(words: &Words<'_>) -> Result<ServiceMode, String> {
+    let completions = words.number("completions")?;
+    Ok(if words.has("global-job") {
+        ServiceMode::GlobalJob
+    } else if words.has("global") {
+        ServiceMode::Global
+    } else if let Some(total_completions) = completions {
+        ServiceMode::ReplicatedJob {
+            max_concurrent: words.number("concurrent")?.unwrap_or(1),
+            total_completions,
+        }
+    } else {
+        ServiceMode::Replicated {
+            replicas: words.number("replicas")?.unwrap_or(1),
+        }
+    })
+}
+
+fn set_container(words: &Words<'_>, container: &mut ContainerSpec) -> Result<(), String> {
+    container.image = words.get("image").unwrap_or("web:1").to_owned();
+    container.stop_grace_period = words.seconds("grace")?;
+    if let Some(value) = words.get("compose") {
+        container
+            .labels
+            .insert(shoal_syntax::label::COMPOSE_CONTAINER.to_owned(), value.to_owned());
+    }
+    for driver in words.all("volume-driver") {
+        container.mounts.push(volume("data", driver));
+    }
+    for name in words.all("volume") {
+        container.mounts.push(volume(name, ""));
+    }
+    Ok(())
+}
+
+fn set_restart_policy(words: &Words<'_>, task: &mut TaskSpec) -> Result<(), String> {
+    let restart = &mut task.restart;
+    restart.condition = match words.get("restart") {
+        Some("none") => RestartCondition::None,
+        Some("on-failure") => RestartCondition::OnFailure,
+        _ => RestartCondition::Any,
+    };
+    restart.max_attempts = words.number("attempts")?.unwrap_or(0);
+    restart.delay = words.seconds("restart-delay")?;
+    restart.window = words.seconds("window")?.unwrap_or_default();
+    Ok(())
+}
+
+fn set_placement(words: &Words<'_>, placement: &mut Placement) -> Result<(), String> {
+    for text in words.all("where") {
+        placement.constraints.push(text.replace("!:", "!=").replace(':', "=="));
+    }
+    for label in words.all("spread") {
+        placement.preferences.push(Preference {
+            spread: (*label).to_owned(),
+        });
+    }
+    placement.max_replicas = words.number("max-per-node")?.unwrap_or(0);
+    for architecture in words.all("platform") {
+        placement.platforms.push(Platform {
+            architecture: (*architecture).to_owned(),
+            os: "linux".to_owned(),
+        });
+    }
+    Ok(())
+}
+
+fn set_resources(words: &Words<'_>, resources: &mut Resources) -> Result<(), String> {
+    let reservations = &mut resources.reservations;
+    reservations.memory_bytes = i64::try_from(words.number("reserve-mib")?.unwrap_or(0)).unwrap_or(0) << 20;
+    reservations.nano_cpus = i64::try_from(words.number("reserve-cpus")?.unwrap_or(0)).unwrap_or(0) * 1_000_000_000;
+    let wanted = words.all("needs").iter().filter_map(|text| text.split_once(':'));
+    resources.generic = wanted
+        .filter_map(|(kind, count)| Some((kind.to_owned(), count.parse().ok()?)))
+        .collect();
+    Ok(())
+}
+
+fn ports(words: &Words<'_>) -> Result<Vec<PortConfig>, String> {
+    let number = |text: &str| text.parse::<u16>().map_err(|_| format!("{text} is not a port"));
+    let mut ports = Vec::new();
+    for (key, mode) in [("publish", PublishMode::Ingress), ("host-port", PublishMode::Host)] {
+        for text in words.all(key) {
+            let (published, target) = text.split_once(':').ok_or("a port is written PUBLISHED:TARGET")?;
+            ports.push(PortConfig {
+                name: String::new(),
+                protocol: PortProtocol::Tcp,
+                published_port: number(published)?,
+                target_port: number(target)?,
+                mode,
+                host_address: None,
+            });
+        }
+    }
+    Ok(ports)
 }
 
 fn volume(name: &str, driver: &str) -> Mount {
