@@ -41,10 +41,11 @@ impl LeaderState {
         self.perform(raft, Plan { steps, wake: None })
     }
 
+    /// Continues the simulation of each node's loss, or starts one if it is due.
     fn analyze_survival(&mut self, members: &MembersView) {
         if let Some((mut analysis, deadline)) = self.survival.take() {
-            if analysis.advance(&self.cache, members, &mut Budget(PROBLEM_WORK_PER_TICK as u64)) || self.now >= deadline
-            {
+            let is_complete = analysis.advance(&self.cache, members, &mut Budget(PROBLEM_WORK_PER_TICK as u64));
+            if is_complete || self.now >= deadline {
                 self.problems.on_survival(Some(analysis.finish(members)));
             } else {
                 self.survival = Some((analysis, deadline));
@@ -52,12 +53,16 @@ impl LeaderState {
             return;
         }
         let tables = self.pending_state.tables();
-        let is_due = self.problems.survival_at.take_if(|at| self.now >= *at).is_some();
-        // A lost node has its own problem, and its return or removal asks for another analysis.
-        if !is_due || tables.nodes().any(|node| is_missed(node)) {
+        if self.problems.survival_at.is_none_or(|at| self.now < at) {
             return;
         }
-        if tables.nodes().nth(1).is_none() || tables.task_count() > SURVIVAL_TASKS_MAX {
+        self.problems.survival_at = None;
+        // A lost node has its own problem, and its return or removal asks for another analysis.
+        if tables.nodes().any(|node| is_missed(node)) {
+            return;
+        }
+        let has_one_node = tables.nodes().nth(1).is_none();
+        if has_one_node || tables.task_count() > SURVIVAL_TASKS_MAX {
             return self.problems.on_survival(None);
         }
         let analysis = FailureAnalysis::new(self.sandbox(), "").ok();
@@ -65,7 +70,7 @@ impl LeaderState {
     }
 }
 
-/// A drained node may stay turned off.
+/// Returns whether the node should be ready and is not. A drained node may stay turned off.
 fn is_missed(node: &Node) -> bool {
     node.status.state != NodeState::Ready && node.spec.availability != Availability::Drain
 }

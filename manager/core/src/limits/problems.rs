@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// The pause between evaluations of the subjects that have changed. It is multiplied for each `PROBLEM_WORK` in them.
+/// The pause between evaluations of the subjects that have changed. One more period is added for each `PROBLEM_WORK`
+/// objects that the last evaluation examined.
 pub(crate) const PROBLEM_PERIOD: Duration = Duration::from_secs(1);
 pub(crate) const PROBLEM_WORK: usize = 50_000;
 

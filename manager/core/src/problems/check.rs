@@ -47,13 +47,27 @@ impl Subject {
     }
 }
 
-/// A subject and a [`family`] of rules. It has at most one open record.
-pub(super) type Key = (Subject, Rule);
+/// Identifies a problem: a subject and a [`family`] of rules. Each key has at most one open record.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    pub(super) subject: Subject,
+    pub(super) family: Rule,
+}
+
+impl Key {
+    pub(super) fn new(subject: Subject, rule: Rule) -> Self {
+        Self {
+            subject,
+            family: family(rule),
+        }
+    }
+}
 
 /// The family of the rules about a service's tasks and releases.
 pub(super) const AVAILABILITY: Rule = Rule::OutOfMemory;
 
-/// Returns the most telling of the rules that describe symptoms of the same trouble.
+/// Returns the family of a rule. Rules that describe symptoms of the same trouble form one family, which is named by
+/// the most telling of them.
 pub(super) fn family(rule: Rule) -> Rule {
     if (Rule::OutOfMemory..=Rule::JobFailed).contains(&rule) {
         AVAILABILITY
@@ -66,10 +80,16 @@ pub(super) fn family(rule: Rule) -> Rule {
     }
 }
 
-/// Returns a rule's usual severity, and the minutes for which its condition must last.
-fn defaults(rule: Rule) -> (Severity, u64) {
+/// What a rule's findings have, unless the rule adjusts it.
+struct RuleDefaults {
+    severity: Severity,
+    /// How long the condition must last before it is recorded.
+    delay: Duration,
+}
+
+fn defaults(rule: Rule) -> RuleDefaults {
     use Severity::{Critical, Info, Warning};
-    match rule {
+    let (severity, minutes) = match rule {
         Rule::VolumeLeftBehind => (Critical, 0),
         Rule::NoLeader | Rule::NodeDown | Rule::ManagerUnreachable | Rule::DiskFull | Rule::NoRunningTask => {
             (Critical, 1)
@@ -91,6 +111,10 @@ fn defaults(rule: Rule) -> (Severity, u64) {
         Rule::CpuThrottled => (Info, 15),
         Rule::WouldNotSurviveNodeLoss => (Info, 30),
         Rule::MixedVersions => (Info, 60),
+    };
+    RuleDefaults {
+        severity,
+        delay: Duration::from_mins(minutes),
     }
 }
 
@@ -114,6 +138,7 @@ pub(super) struct Observations {
 pub(super) struct Finding {
     /// `since` is the present, unless the store tells when the condition began.
     pub(super) problem: Problem,
+    /// How long the condition must last before it is recorded.
     pub(super) delay: Duration,
     /// Until then the condition is expected, whatever the swarm's alert delay.
     pub(super) expected_until: Timestamp,
@@ -122,6 +147,7 @@ pub(super) struct Finding {
 }
 
 impl Finding {
+    /// Appends a sentence each to the cause and the fix.
     pub(super) fn add_texts(&mut self, cause: &str, fix: &str) {
         self.problem.cause = one_line(&format!("{} {cause}", self.problem.cause), PROBLEM_TEXT_BYTES);
         self.problem.fix = one_line(&format!("{} {fix}", self.problem.fix), PROBLEM_TEXT_BYTES);
@@ -135,25 +161,28 @@ pub(super) struct Check<'a> {
     pub(super) now: Timestamp,
     /// The subject of the next findings. It stays `None` if the object has been removed.
     pub(super) subject: Option<ProblemSubject>,
-    /// Of several in one family, the first counts.
+    /// If several findings belong to one family, only the first counts.
     pub(super) findings: Vec<Finding>,
     /// The rules for which evidence is missing.
     pub(super) unknown: Vec<Rule>,
-    /// Time alone can bring a finding.
+    /// Whether time alone can bring a finding, so that the slow pass must evaluate the subject again.
     pub(super) depends_on_time: bool,
-    /// The objects that were examined.
+    /// The cost of the evaluation, roughly in objects examined.
     pub(super) work: usize,
 }
 
 impl<'a> Check<'a> {
+    /// Adds a finding about the current subject. The caller may adjust its severity, times and cause.
     pub(super) fn add(&mut self, rule: Rule, title: &str, cause: &str, fix: &str) -> &mut Finding {
         let problem = problem(
             rule,
             self.subject.clone().unwrap_or_default(),
             self.now,
-            [title, cause, fix],
+            title,
+            cause,
+            fix,
         );
-        let delay = Duration::from_mins(defaults(rule).1);
+        let delay = defaults(rule).delay;
         let index = self.findings.len();
         self.findings.push(Finding {
             problem,
@@ -170,7 +199,7 @@ impl<'a> Check<'a> {
         let can_report = self
             .tables
             .node(node)
-            .is_some_and(|it| it.description.format_version >= FormatVersion::V14);
+            .is_some_and(|node| node.description.format_version >= FormatVersion::V14);
         if report.is_none() && can_report {
             self.unknown.extend(rules);
         }
@@ -179,12 +208,18 @@ impl<'a> Check<'a> {
 }
 
 /// Creates a problem from its title, cause and fix. A long text loses its end, so advice that gives up data goes last.
-pub(super) fn problem(rule: Rule, subject: ProblemSubject, since: Timestamp, texts: [&str; 3]) -> Problem {
-    let [title, cause, fix] = texts;
+pub(super) fn problem(
+    rule: Rule,
+    subject: ProblemSubject,
+    since: Timestamp,
+    title: &str,
+    cause: &str,
+    fix: &str,
+) -> Problem {
     Problem {
         rule,
         subject,
-        severity: defaults(rule).0,
+        severity: defaults(rule).severity,
         since,
         title: one_line(title, PROBLEM_TITLE_BYTES),
         cause: one_line(cause, PROBLEM_TEXT_BYTES),

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Actor, Announced, ControlError, ControlReply, ControlRequest, FloatingStatus, HealthReport, Node, NodeId,
-    ProblemEnd, ServiceId, Survival, Timestamp, Workload,
+    ProblemEnd, Service, ServiceId, StackRevision, Survival, Timestamp, VolumeRecord, Workload,
 };
 
 use super::check::{Check, Observations, Subject};
@@ -20,17 +20,22 @@ use crate::reconcile::membership::MembersView;
 use crate::store::{Change, Difference, Tables};
 use crate::versions::can_store;
 
+/// What the evaluation of a subject costs before it examines anything.
+const WORK_PER_SUBJECT: usize = 5;
+
 /// The leader's memory about problems.
 #[derive(Debug)]
 pub(crate) struct Controller {
     observed: Observations,
     tracker: Tracker,
+    /// The subjects of the next batch.
     dirty: BTreeSet<Subject>,
     /// The subjects of the next slow pass, besides those that have a problem.
     timed: BTreeSet<Subject>,
     /// The rest of the batch in progress, and the work that it has taken.
     batch: BTreeSet<Subject>,
     work: usize,
+    /// When the next batch and the next slow pass begin.
     batch_at: Timestamp,
     slow_pass_at: Timestamp,
     events: Vec<events::Event>,
@@ -52,8 +57,7 @@ impl Controller {
         dirty.extend(tables.backup_records().map(|record| data_of(&record.service)));
         let failed = tables.revisions().filter(|revision| revision.failure.is_some());
         dirty.extend(failed.map(|revision| Subject::Stack(revision.stack.clone())));
-        let left = tables.volume_records().filter(|record| record.is_left_behind());
-        dirty.extend(left.filter_map(|record| Some(data_of(&record.user.as_ref()?.service_name))));
+        dirty.extend(tables.volume_records().filter_map(|record| data_left_behind(record)));
         Self {
             observed: Observations {
                 recording_since,
@@ -75,51 +79,53 @@ impl Controller {
     pub(crate) fn on_change(&mut self, change: &Change, tables: &Tables, now: Timestamp) {
         self.events.extend(events::of_change(tables, change, now));
         match change {
-            Change::Task(it) => self.dirty.extend(it.id(|task| Subject::Service(task.service))),
-            Change::Node(it) => self.on_node_change(it, tables, now),
-            Change::Service(it) => {
-                self.dirty.extend(it.id(|service| Subject::Service(service.id)));
-                if it.before.as_ref().map(|it| it.spec_version) == it.after.as_ref().map(|it| it.spec_version) {
-                    return;
-                }
-                self.survival_at.get_or_insert(now + SURVIVAL_DELAY);
-                let routes = it.id(|service| service.id).and_then(|id| tables.route_spec(id));
-                self.dirty.extend(
-                    routes
-                        .iter()
-                        .flat_map(|it| &it.routes)
-                        .map(|route| Subject::Route(route.host.clone())),
-                );
-            }
-            Change::StackRevision(it) => {
-                let Some(stack) = it.id(|revision| revision.stack.clone()) else {
-                    return;
-                };
-                let revisions = tables.stack_revisions(&stack);
-                let failures = revisions.iter().filter_map(|revision| revision.failure.as_ref());
-                let failed = failures.filter_map(|failure| tables.service_named(&failure.service));
-                self.dirty.extend(
-                    failed
-                        .map(|service| Subject::Service(service.id))
-                        .chain([Subject::Stack(stack)]),
-                );
-            }
-            Change::BackupRecord(it) => self.dirty.extend(it.id(|record| data_of(&record.service))),
-            Change::VolumeRecord(it) => {
-                let left = it
-                    .before
-                    .iter()
-                    .chain(&it.after)
-                    .filter(|record| record.is_left_behind());
+            Change::Task(task) => self.dirty.extend(task.id(|task| Subject::Service(task.service))),
+            Change::Node(node) => self.on_node_change(node, tables, now),
+            Change::Service(service) => self.on_service_change(service, tables, now),
+            Change::StackRevision(revision) => self.on_revision_change(revision, tables),
+            Change::BackupRecord(record) => self.dirty.extend(record.id(|record| data_of(&record.service))),
+            Change::VolumeRecord(record) => {
+                let versions = record.before.iter().chain(&record.after);
                 self.dirty
-                    .extend(left.filter_map(|record| Some(data_of(&record.user.as_ref()?.service_name))));
+                    .extend(versions.filter_map(|record| data_left_behind(record)));
             }
-            Change::AlertChannel(it) => self.dirty.extend(it.id(|channel| Subject::Channel(channel.id))),
+            Change::AlertChannel(channel) => self.dirty.extend(channel.id(|channel| Subject::Channel(channel.id))),
             Change::Cluster(_) | Change::Certificate(_) => {
                 self.slow_pass_at = self.slow_pass_at.min(now + PROBLEM_PERIOD)
             }
             _ => {}
         }
+    }
+
+    fn on_service_change(&mut self, change: &Difference<Service>, tables: &Tables, now: Timestamp) {
+        let Some(id) = change.id(|service| service.id) else {
+            return;
+        };
+        self.dirty.insert(Subject::Service(id));
+        let version = |service: &Service| service.spec_version;
+        if change.before.as_deref().map(version) == change.after.as_deref().map(version) {
+            return;
+        }
+        self.survival_at.get_or_insert(now + SURVIVAL_DELAY);
+        if let Some(spec) = tables.route_spec(id) {
+            self.dirty
+                .extend(spec.routes.iter().map(|route| Subject::Route(route.host.clone())));
+        }
+    }
+
+    /// Marks the stack, and the services that have failed one of its releases.
+    fn on_revision_change(&mut self, change: &Difference<StackRevision>, tables: &Tables) {
+        let Some(stack) = change.id(|revision| revision.stack.clone()) else {
+            return;
+        };
+        for revision in tables.stack_revisions(&stack) {
+            if let Some(failure) = &revision.failure
+                && let Some(service) = tables.service_named(&failure.service)
+            {
+                self.dirty.insert(Subject::Service(service.id));
+            }
+        }
+        self.dirty.insert(Subject::Stack(stack));
     }
 
     fn on_node_change(&mut self, change: &Difference<Node>, tables: &Tables, now: Timestamp) {
@@ -128,8 +134,8 @@ impl Controller {
         if change.after.is_none() {
             self.on_report(id, None);
         }
-        let role = |node: &Node| (node.status.state, node.spec.clone());
-        if change.before.as_deref().map(role) != change.after.as_deref().map(role) {
+        let state_and_spec = |node: &Node| (node.status.state, node.spec.clone());
+        if change.before.as_deref().map(state_and_spec) != change.after.as_deref().map(state_and_spec) {
             self.dirty
                 .extend(tables.node_tasks(id).map(|task| Subject::Service(task.service)));
             self.slow_pass_at = now;
@@ -146,24 +152,26 @@ impl Controller {
         }
         self.dirty.insert(Subject::Node(node));
         for report in before.iter().chain(&report) {
-            let limited = report
-                .near_memory_limit
-                .iter()
-                .chain(&report.throttled)
-                .map(|(workload, _)| workload);
-            let workloads = report.out_of_memory.iter().map(|kills| &kills.workload).chain(limited);
-            self.dirty.extend(workloads.map(|workload| match workload {
+            self.mark_reported(node, report);
+        }
+        if let Some(report) = report {
+            self.observed.reports.insert(node, report);
+        }
+    }
+
+    /// Marks the workloads and routes that a node's report names.
+    fn mark_reported(&mut self, node: NodeId, report: &HealthReport) {
+        let killed = report.out_of_memory.iter().map(|kills| &kills.workload);
+        let limited = report.near_memory_limit.iter().chain(&report.throttled);
+        for workload in killed.chain(limited.map(|(workload, _)| workload)) {
+            self.dirty.insert(match workload {
                 Workload::Service(id) => Subject::Service(*id),
                 Workload::Container(name) => Subject::Container(node, name.clone()),
-            }));
-            self.dirty.extend(
-                report
-                    .failing_routes
-                    .iter()
-                    .map(|route| Subject::Route(route.url.clone())),
-            );
+            });
         }
-        self.observed.reports.extend(report.map(|report| (node, report)));
+        for route in &report.failing_routes {
+            self.dirty.insert(Subject::Route(route.url.clone()));
+        }
     }
 
     pub(crate) fn on_floating(&mut self, status: FloatingStatus) {
@@ -238,6 +246,7 @@ impl Controller {
                 return steps;
             }
         }
+        // A larger batch is followed by a longer pause.
         let periods = 1 + std::mem::take(&mut self.work) / PROBLEM_WORK;
         self.batch_at = now + PROBLEM_PERIOD * u32::try_from(periods).unwrap_or(1);
         steps.extend(self.tracker.settle(tables, random, now));
@@ -260,12 +269,8 @@ impl Controller {
             .collect();
         if before != self.observed.unreachable || self.observed.voters != members.voters.len() {
             self.observed.voters = members.voters.len();
-            self.dirty.extend(
-                before
-                    .keys()
-                    .chain(self.observed.unreachable.keys())
-                    .map(|id| Subject::Node(*id)),
-            );
+            let managers = before.keys().chain(self.observed.unreachable.keys());
+            self.dirty.extend(managers.map(|id| Subject::Node(*id)));
             self.dirty.insert(Subject::Swarm);
         }
     }
@@ -279,7 +284,7 @@ impl Controller {
             findings: Vec::new(),
             unknown: Vec::new(),
             depends_on_time: false,
-            work: 5,
+            work: WORK_PER_SUBJECT,
         };
         match &subject {
             Subject::Node(id) => nodes::check(&mut check, *id),
@@ -316,7 +321,15 @@ impl Controller {
     }
 }
 
-/// The backups of the swarm's own state have no service.
+/// Returns the subject of the service that has left this volume behind, if one has.
+fn data_left_behind(record: &VolumeRecord) -> Option<Subject> {
+    if !record.is_left_behind() {
+        return None;
+    }
+    Some(data_of(&record.user.as_ref()?.service_name))
+}
+
+/// Returns the subject for a service's data. The backups of the swarm's own state have no service.
 fn data_of(service: &str) -> Subject {
     if service.is_empty() {
         Subject::Swarm

@@ -1,10 +1,13 @@
 //! The rules for a service's volumes, backups and standby copies. Advice that keeps data precedes any that gives it up.
+//!
+//! A volume is *left behind* if its task was started on another node without it. A *copy* is a backup or a standby
+//! copy.
 
 use std::sync::Arc;
 
-use shoal_proto::model::{Activity, BackupRecord, ProblemSubject, Rule, SubjectKind};
+use shoal_proto::model::{Activity, BackupRecord, ProblemSubject, Rule, SubjectKind, VolumeRecord};
 
-use super::check::{Check, subject};
+use super::check::{Check, Key, subject};
 use super::nodes::loss;
 use crate::allowances::ownership::stack_of_user;
 use crate::backups;
@@ -14,23 +17,30 @@ use crate::volumes::backed_up::{BackedUpSlot, backup_records_of};
 use crate::volumes::groups::Group;
 use crate::volumes::{advice, records};
 
-/// `shoal backup status` lists the other slots.
+/// How many slots the advice for a recovery names. `shoal backup status` lists the others.
 const SLOTS_NAMED: usize = 3;
 
-/// Describes the data of a service, which may have been removed.
+/// What checking the copies of one slot adds to [`Check::work`].
+const WORK_PER_BACKUP_RECORD: usize = 100;
+
+/// Describes the data of a service as a subject that is shown as `name`. The service may have been removed.
 pub(super) fn data_subject(tables: &Tables, service: &str, name: &str) -> ProblemSubject {
+    ProblemSubject {
+        stack: owning_stack(tables, service).map(str::to_owned),
+        service: service.to_owned(),
+        ..subject(SubjectKind::Volume, &service, name)
+    }
+}
+
+/// Returns the stack of a service. For a removed service, its volume records tell.
+fn owning_stack<'a>(tables: &'a Tables, service: &str) -> Option<&'a str> {
     let stack = match tables.service_named(service) {
         Some(service) => service.spec.stack(),
         None => tables
             .service_volume_records(service)
             .find_map(|record| stack_of_user(tables, record.user.as_ref()?)),
     };
-    let stack = stack.filter(|stack| !stack.is_empty()).map(str::to_owned);
-    ProblemSubject {
-        stack,
-        service: service.to_owned(),
-        ..subject(SubjectKind::Volume, &service, name)
-    }
+    stack.filter(|stack| !stack.is_empty())
 }
 
 /// Returns whether the explanations of the service's placement and copies may name services of another stack.
@@ -42,129 +52,171 @@ pub(super) fn shares_with_other_stack(tables: &Tables, service: &str) -> bool {
 }
 
 /// Names the copy from which each slot can get its data back, in sentences that each begin with a space.
-pub(super) fn recovery_advice(tables: &Tables, slots: Vec<&Arc<BackupRecord>>) -> String {
-    let describe = |record: &BackupRecord| {
-        let (copy, point, command) = match &record.standby {
-            Some(it) => (
-                format!("standby copy on {}", node_name(tables, it.copy.node)),
-                &it.point,
-                "service failover",
-            ),
-            None => ("backup".to_owned(), record.backup.as_ref()?, "backup restore"),
-        };
-        let slot = record.subject();
-        Some(format!(
-            " To recover {slot} from its {copy}, made at {}, run `shoal {command} {slot}`.",
-            utc(point.at)
-        ))
-    };
-    let mut lines = slots
-        .into_iter()
-        .filter(|record| !record.service.is_empty())
-        .filter_map(|record| describe(record));
-    let named: String = lines.by_ref().take(SLOTS_NAMED).collect();
-    if lines.next().is_some() {
-        named + " `shoal backup status` lists the other copies."
-    } else {
-        named
+pub(super) fn recovery_advice(tables: &Tables, records: &[&Arc<BackupRecord>]) -> String {
+    let of_services = records.iter().filter(|record| !record.service.is_empty());
+    let mut sentences = of_services.filter_map(|record| how_to_recover(tables, record));
+    let mut advice: String = sentences.by_ref().take(SLOTS_NAMED).collect();
+    if sentences.next().is_some() {
+        advice += " `shoal backup status` lists the other copies.";
     }
+    advice
 }
 
+/// Says how to recover one slot: from its standby copy if it has one, and otherwise from its last backup.
+fn how_to_recover(tables: &Tables, record: &BackupRecord) -> Option<String> {
+    let slot = record.subject();
+    if let Some(standby) = &record.standby {
+        let node = node_name(tables, standby.copy.node);
+        let time = utc(standby.point.at);
+        return Some(format!(
+            " To recover {slot} from its standby copy on {node}, made at {time}, run `shoal service failover {slot}`."
+        ));
+    }
+    let time = utc(record.backup.as_ref()?.at);
+    Some(format!(
+        " To recover {slot} from its backup, made at {time}, run `shoal backup restore {slot}`."
+    ))
+}
+
+/// Checks the copies of the service with this name, and whether it has left a volume behind.
 pub(super) fn check(check: &mut Check<'_>, service: &str) {
     let tables = check.tables;
     check.work += tables.service_volume_records(service).count();
-    if tables.service_named(service).is_some() || tables.service_backup_records(service).next().is_some() {
+    let exists = tables.service_named(service).is_some();
+    let has_copies = tables.service_backup_records(service).next().is_some();
+    if exists || has_copies {
         check.subject = Some(data_subject(tables, service, service));
     }
     check_copies(check, service);
-    let Some(record) = tables
-        .service_volume_records(service)
-        .find(|record| record.is_left_behind())
-    else {
-        return;
-    };
-    check.subject = Some(data_subject(tables, service, &record.name));
-    let user = records::user_name(tables, record);
-    let title = format!(
-        "{user} left its volume {} behind on {}",
-        record.name,
-        advice::location(tables, record)
-    );
-    let slot = record.user.as_ref().map_or(0, |user| user.slot);
-    let mut copies = backup_records_of(tables, service, slot);
-    copies.retain(|copy| copy.service == service || !shares_with_other_stack(tables, service));
-    let fix = format!(
-        "Run `shoal explain {service}` to see how to return to the data.{} To give the old data up, run `{}`.",
-        recovery_advice(tables, copies),
-        advice::forget_command(tables, record)
-    );
-    let cause = "Its task was started on another node, without the data that it had written.";
-    check.add(Rule::VolumeLeftBehind, &title, cause, &fix).cause = loss(tables, record.node);
+    let mut volumes = tables.service_volume_records(service);
+    if let Some(volume) = volumes.find(|volume| volume.is_left_behind()) {
+        add_left_behind(check, service, volume);
+    }
 }
 
-/// Checks the backups and standby copies of a service, or with an empty name those of the swarm's own state.
+fn add_left_behind(check: &mut Check<'_>, service: &str, volume: &VolumeRecord) {
+    let tables = check.tables;
+    let user = records::user_name(tables, volume);
+    let location = advice::location(tables, volume);
+    let title = format!("{user} left its volume {} behind on {location}", volume.name);
+    let cause = "Its task was started on another node, without the data that it had written.";
+
+    let slot = volume.user.as_ref().map_or(0, |user| user.slot);
+    let mut copies = backup_records_of(tables, service, slot);
+    // The advice must not name the services of another stack.
+    if shares_with_other_stack(tables, service) {
+        copies.retain(|copy| copy.service == service);
+    }
+    let recovery = recovery_advice(tables, &copies);
+    let forget = advice::forget_command(tables, volume);
+    let fix = format!(
+        "Run `shoal explain {service}` to see how to return to the data.{recovery} To give the old data up, run `{forget}`."
+    );
+
+    check.subject = Some(data_subject(tables, service, &volume.name));
+    let finding = check.add(Rule::VolumeLeftBehind, &title, cause, &fix);
+    finding.cause = loss(tables, volume.node);
+}
+
+/// A backup or a standby copy that is late or has failed.
+struct CopyProblem<'a> {
+    record: &'a Arc<BackupRecord>,
+    /// `Backup` or `Standby`.
+    activity: Activity,
+    /// What is wrong, as `shoal backup status` says it.
+    description: String,
+    /// The loss of a node that explains the problem.
+    lost_node: Option<Key>,
+}
+
+/// Checks the backups and standby copies of a service, or with an empty name those of the swarm's own state. Only one
+/// problem is reported, preferably one that no lost node explains.
 pub(super) fn check_copies(check: &mut Check<'_>, service: &str) {
     let tables = check.tables;
-    let mut found = Vec::new();
+    let mut problems = Vec::new();
     for record in tables.service_backup_records(service) {
         check.depends_on_time = true;
-        check.work += 100;
-        for (activity, text) in backups::problems(tables, record, check.now) {
-            let mut lost = record.home.and_then(|home| loss(tables, home));
-            if activity == Activity::Standby && lost.is_none() {
-                lost = match &record.standby {
-                    Some(standby) => loss(tables, standby.copy.node),
-                    None => tables.nodes().find_map(|node| loss(tables, node.id)),
-                };
-            }
-            found.push((record, activity, text, lost));
+        check.work += WORK_PER_BACKUP_RECORD;
+        for (activity, description) in backups::problems(tables, record, check.now) {
+            let lost_node = explaining_loss(tables, record, activity);
+            problems.push(CopyProblem {
+                record,
+                activity,
+                description,
+                lost_node,
+            });
         }
     }
-    // What no lost node explains comes first.
-    let Some((record, activity, text, lost)) = found.iter().min_by_key(|(.., lost)| lost.is_some()) else {
-        return;
-    };
+    if let Some(problem) = problems.into_iter().min_by_key(|problem| problem.lost_node.is_some()) {
+        add_copy_problem(check, service, problem);
+    }
+}
+
+/// Returns the loss of a node that keeps a copy from being made: that of the home, or of the standby copy's node.
+fn explaining_loss(tables: &Tables, record: &BackupRecord, activity: Activity) -> Option<Key> {
+    let lost_home = record.home.and_then(|home| loss(tables, home));
+    if lost_home.is_some() || activity != Activity::Standby {
+        return lost_home;
+    }
+    match &record.standby {
+        Some(standby) => loss(tables, standby.copy.node),
+        // Any lost node may be the one that could have taken the first copy.
+        None => tables.nodes().find_map(|node| loss(tables, node.id)),
+    }
+}
+
+fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'_>) {
+    let tables = check.tables;
+    let CopyProblem {
+        record,
+        activity,
+        description,
+        lost_node,
+    } = problem;
     let slot = BackedUpSlot::new(tables, record);
-    let name = record.subject();
-    let copy = if *activity == Activity::Backup {
+
+    // The backups of the swarm's own state keep the swarm as their subject.
+    let mut owner = "the swarm's state".to_owned();
+    if !service.is_empty() {
+        owner = record.subject();
+        check.subject = Some(data_subject(tables, service, &owner));
+    }
+    let copy = if activity == Activity::Backup {
         "backup"
     } else {
         "standby copy"
     };
-    let is_shared = shares_with_other_stack(tables, service) || !slot.foreign.is_empty();
-    let cause = if is_shared {
+    let title = format!("The {copy} of {owner} is late or has failed");
+
+    // Everyone who may view the stack reads the cause, so it must not reveal more than that.
+    let may_name_other_services = shares_with_other_stack(tables, service) || !slot.foreign.is_empty();
+    let cause = if may_name_other_services {
         "It is late or has failed."
-    } else if may_quote_command(&slot, record, *activity) {
+    } else if may_quote_command(&slot, record, activity) {
         "The last attempt failed. Its error is left out here, because it may quote the output of the service's command."
     } else {
-        text
+        &description
     };
+
     let mut fix = "Shoal keeps trying. Run `shoal backup status` to see the cause and the age of each copy.".to_owned();
-    if slot.check_intact(record).is_err() {
-        fix += &recovery_advice(tables, vec![record]);
+    let is_data_missing = slot.check_intact(record).is_err();
+    if is_data_missing {
+        fix += &recovery_advice(tables, &[record]);
     }
-    if !service.is_empty() {
-        check.subject = Some(data_subject(tables, service, &name));
-    }
-    let owner = if service.is_empty() { "the swarm's state" } else { &name };
-    let title = format!("The {copy} of {owner} is late or has failed");
-    check
-        .add(Rule::DataCopyProblem, &title, cause, &fix)
-        .cause
-        .clone_from(lost);
+    let finding = check.add(Rule::DataCopyProblem, &title, cause, &fix);
+    finding.cause = lost_node;
 }
 
-/// The command before a snapshot runs in the task, so its output can contain log lines and environment values.
+/// Returns whether the activity's last error may quote the command that runs before a snapshot. That command runs in the
+/// task, so its output can contain log lines and environment values.
 fn may_quote_command(slot: &BackedUpSlot<'_>, record: &BackupRecord, activity: Activity) -> bool {
-    let has_backup_command = slot
-        .settings
-        .backup
-        .as_ref()
-        .is_some_and(|backup| backup.command.is_some());
-    let has_command = slot.settings.command.is_some() || activity == Activity::Backup && has_backup_command;
-    has_command
-        && record
-            .outcomes
-            .get(&activity)
-            .is_some_and(|outcome| outcome.failures > 0)
+    let settings = &slot.settings;
+    let has_backup_command = settings.backup.as_ref().is_some_and(|backup| backup.command.is_some());
+    let runs_backup_command = activity == Activity::Backup && has_backup_command;
+    let runs_command = settings.command.is_some() || runs_backup_command;
+    let has_failed = record
+        .outcomes
+        .get(&activity)
+        .is_some_and(|outcome| outcome.failures > 0);
+    runs_command && has_failed
 }

@@ -13,19 +13,21 @@ use super::data::data_subject;
 use crate::predicates::update_state;
 use crate::store::{Change, Difference, Tables};
 
+/// Something that has happened once. It is stored as a problem that has already ended.
 #[derive(Debug)]
 pub(super) struct Event {
     pub(super) problem: Problem,
-    /// A release that has failed only marks the history. It is announced as a problem.
+    /// The event of a failed release only marks the history. Channels hear of the failure as a problem instead.
     pub(super) has_failed: bool,
 }
 
+/// Returns the event that a change completes, if any.
 pub(super) fn of_change(tables: &Tables, change: &Change, now: Timestamp) -> Option<Event> {
     match change {
         Change::StackRevision(Difference {
             before,
             after: Some(after),
-        }) if before.as_ref().is_none_or(|it| it.state.is_active()) => of_revision(tables, after),
+        }) if before.as_ref().is_none_or(|before| before.state.is_active()) => of_revision(tables, after),
         Change::Service(Difference {
             before: Some(old),
             after: Some(new),
@@ -43,7 +45,11 @@ fn of_revision(tables: &Tables, revision: &StackRevision) -> Option<Event> {
         RevisionState::Succeeded => "",
         RevisionState::Failed => ", and failed",
         RevisionState::Reverted => ", and reverted",
-        _ => return None,
+        RevisionState::Recorded
+        | RevisionState::Applying
+        | RevisionState::Monitoring
+        | RevisionState::Reverting
+        | RevisionState::Superseded => return None,
     };
     let describe = |entry: &RevisionEntry| match (&entry.before, &entry.after) {
         (Some(before), Some(after)) => format!("{}: {}.", entry.name, changes(before, after)),
@@ -55,6 +61,9 @@ fn of_revision(tables: &Tables, revision: &StackRevision) -> Option<Event> {
         .iter()
         .map(|entry| describe(entry))
         .collect();
+    if lines.is_empty() {
+        return None;
+    }
     let StackRevision {
         stack, number, author, ..
     } = revision;
@@ -68,35 +77,57 @@ fn of_revision(tables: &Tables, revision: &StackRevision) -> Option<Event> {
         Rule::Release,
         stack_subject(stack),
         revision.meta.created_at,
-        [&title, &lines.join(" "), ""],
+        &title,
+        &lines.join(" "),
+        "",
     );
-    (!lines.is_empty()).then_some(Event {
+    Some(Event {
         problem,
-        has_failed: !outcome.is_empty(),
+        has_failed: revision.state != RevisionState::Succeeded,
     })
 }
 
+/// How the update of a service has ended.
+#[derive(Clone, Copy, PartialEq)]
+enum UpdateEnd {
+    Completed,
+    Paused,
+    /// The update has failed, and its automatic rollback has begun.
+    Reverted,
+    /// A rollback that the user asked for has completed.
+    RolledBack,
+}
+
+fn update_end(before: &Service, after: &Service) -> Option<UpdateEnd> {
+    // A job has no update status.
+    if after.spec.mode.is_job() && before.spec.task.container != after.spec.task.container {
+        return Some(UpdateEnd::Completed);
+    }
+    let cause = after.update_status.as_ref().and_then(|status| status.cause());
+    let is_automatic_rollback = cause.is_some_and(|cause| cause.reason.is_rollback());
+    match (update_state(before)?, update_state(after)?) {
+        (UpdateState::Updating, UpdateState::Completed) => Some(UpdateEnd::Completed),
+        (UpdateState::Updating, UpdateState::Paused) => Some(UpdateEnd::Paused),
+        (UpdateState::Updating, UpdateState::RollbackStarted) if is_automatic_rollback => Some(UpdateEnd::Reverted),
+        (UpdateState::RollbackStarted, UpdateState::RollbackCompleted) if !is_automatic_rollback => {
+            Some(UpdateEnd::RolledBack)
+        }
+        _ => None,
+    }
+}
+
+/// Describes the end of an update, unless it is part of a stack's release, which has its own event.
 fn of_update(tables: &Tables, before: &Service, after: &Service, now: Timestamp) -> Option<Event> {
-    let status = after.update_status.as_ref();
-    let is_reverted = status
-        .and_then(|status| status.cause())
-        .is_some_and(|cause| cause.reason.is_rollback());
-    // The service with the spec that was released, and with the one before it.
-    let (released, verb, has_failed) = match (update_state(before), update_state(after)) {
-        // A job has no update status.
-        _ if after.spec.mode.is_job() && before.spec.task.container != after.spec.task.container => {
-            (after, "updated", false)
-        }
-        (Some(UpdateState::Updating), Some(UpdateState::Completed)) => (after, "updated", false),
-        (Some(UpdateState::Updating), Some(UpdateState::Paused)) => (after, "updated, and the update paused", true),
-        (Some(UpdateState::Updating), Some(UpdateState::RollbackStarted)) if is_reverted => {
-            (before, "updated, and rolled back", true)
-        }
-        (Some(UpdateState::RollbackStarted), Some(UpdateState::RollbackCompleted)) if !is_reverted => {
-            (after, "rolled back", false)
-        }
-        _ => return None,
+    let end = update_end(before, after)?;
+    let verb = match end {
+        UpdateEnd::Completed => "updated",
+        UpdateEnd::Paused => "updated, and the update paused",
+        UpdateEnd::Reverted => "updated, and rolled back",
+        UpdateEnd::RolledBack => "rolled back",
     };
+    let has_failed = matches!(end, UpdateEnd::Paused | UpdateEnd::Reverted);
+    // The automatic rollback has already replaced the spec that was released.
+    let released = if end == UpdateEnd::Reverted { before } else { after };
     let spec = &released.spec;
     let release = spec.stack().and_then(|stack| tables.active_revision(stack));
     if release.is_some_and(|release| tables.entry_named(release.id, &spec.name).is_some()) {
@@ -106,7 +137,7 @@ fn of_update(tables: &Tables, before: &Service, after: &Service, now: Timestamp)
     let cause = format!("{}: {}.", spec.name, changes(released.previous_spec.as_ref()?, spec));
     let since = released.update_status.as_ref().map_or(now, |status| status.started_at);
     Some(Event {
-        problem: problem(Rule::Release, service_subject(after), since, [&title, &cause, ""]),
+        problem: problem(Rule::Release, service_subject(after), since, &title, &cause, ""),
         has_failed,
     })
 }
@@ -125,7 +156,9 @@ fn of_failover(tables: &Tables, before: &BackupRecord, after: &BackupRecord) -> 
         Rule::Failover,
         data_subject(tables, &after.service, &name),
         outcome.at,
-        [&title, &cause, fix],
+        &title,
+        &cause,
+        fix,
     );
     if switch.cause != SwitchCause::AutomaticFailover {
         event.severity = Severity::Info;
@@ -176,12 +209,11 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
         ("placement", before.task.placement != after.task.placement),
         ("ports", before.endpoint != after.endpoint),
     ];
-    list.extend(
-        named
-            .into_iter()
-            .filter(|(_, differs)| *differs)
-            .map(|(name, _)| name.to_owned()),
-    );
+    for (name, differs) in named {
+        if differs {
+            list.push(name.to_owned());
+        }
+    }
     if !list.is_empty() {
         format!("changed {}", list.join(", "))
     } else if before.task.force_update == after.task.force_update {

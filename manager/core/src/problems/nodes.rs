@@ -11,6 +11,7 @@ use crate::reconcile::liveness::heartbeat_timeout;
 use crate::store::Tables;
 use crate::volumes::{advice, records};
 
+/// The rules that need the node's health report.
 const REPORTED: [Rule; 3] = [Rule::DiskFillingUp, Rule::NodeCertificateExpiring, Rule::ProxyDown];
 
 const FREE_SPACE: &str = "Run `shoal system df -v` on that host to see what uses the space. Limit large logs, remove \
@@ -19,19 +20,21 @@ const FREE_SPACE: &str = "Run `shoal system df -v` on that host to see what uses
 /// Returns the problem that explains what this node fails to do, if it is lost.
 pub(super) fn loss(tables: &Tables, id: NodeId) -> Option<Key> {
     let node = tables.node(id)?;
-    (is_away(node) && !is_retired(node)).then_some((Subject::Node(id), Rule::NodeDown))
+    let is_lost = is_away(node) && !is_retired(node);
+    is_lost.then_some(Key::new(Subject::Node(id), Rule::NodeDown))
 }
 
 fn is_away(node: &Node) -> bool {
     matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
 }
 
-/// A drained worker may be turned off. Many swarms keep their managers drained.
+/// Returns whether the node is a drained worker, which may be turned off. A drained manager is still needed, and many
+/// swarms keep their managers drained.
 fn is_retired(node: &Node) -> bool {
     node.spec.availability == Availability::Drain && node.manager.is_none()
 }
 
-fn check_daemon(name: &str) -> String {
+fn daemon_advice(name: &str) -> String {
     format!(
         "Run `systemctl status shoald` on {name}, and check that TCP port 2377 is open between it and the managers."
     )
@@ -56,7 +59,7 @@ pub(super) fn check(check: &mut Check<'_>, id: NodeId) {
         let timeout = heartbeat_timeout(check.tables.cluster().map(AsRef::as_ref));
         let title = format!("Manager {name} is unreachable");
         let cause = "A manager that the leader cannot reach does not count towards the quorum.";
-        let finding = check.add(Rule::ManagerUnreachable, &title, cause, &check_daemon(&name));
+        let finding = check.add(Rule::ManagerUnreachable, &title, cause, &daemon_advice(&name));
         finding.expected_until = node.status.since.max(*since) + timeout * 3;
     }
     check_status(check, node, &name);
@@ -74,15 +77,13 @@ fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
         "not connected"
     };
     let cause = format!("The leader receives no heartbeats from it ({}).", status.message);
-    let recovery = recovery_advice(
-        tables,
-        tables
-            .backup_records()
-            .filter(|record| record.home == Some(node.id))
-            .collect(),
-    );
+    let homed_here: Vec<_> = tables
+        .backup_records()
+        .filter(|record| record.home == Some(node.id))
+        .collect();
+    let recovery = recovery_advice(tables, &homed_here);
     let demote = if node.manager.is_some() { "demote it and " } else { "" };
-    let mut fix = check_daemon(name);
+    let mut fix = daemon_advice(name);
     if is_in_maintenance(node) {
         fix += &format!(
             " It is in maintenance, so its tasks with local data wait for it; {}.",

@@ -1,10 +1,11 @@
 //! The rule for failed releases, and the search for the release that has made a service fail later.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    EntryStage, ReleaseFailure, RevisionOrigin, RevisionState, Rule, Service, StackRevision, Timestamp, UpdateReason,
-    UpdateState,
+    EntryStage, ReleaseFailure, RevisionOrigin, RevisionState, Rule, Service, ServiceSpec, StackRevision, Timestamp,
+    UpdateReason, UpdateState,
 };
 
 use super::check::{Check, stack_subject};
@@ -16,44 +17,53 @@ use crate::predicates::{has_failed, update_state};
 use crate::reconcile::readiness::last_failed_task;
 use crate::store::Tables;
 
+/// Reports the service's last release if it has failed: as part of a stack, or else as an update that was rolled back.
 pub(super) fn check(check: &mut Check<'_>, service: &Service) {
-    let name = service.spec.name.as_str();
-    if let Some(revision) = service
-        .spec
-        .stack()
-        .and_then(|stack| check.tables.stack_revisions(stack).pop())
-        && let Some(failure) = revision.failure.as_ref().filter(|failure| failure.service == name)
+    if let Some(revision) = last_revision(check.tables, service)
+        && let Some(failure) = &revision.failure
+        && failure.service == service.spec.name
     {
         add_failed_revision(check, &revision, failure);
-    } else if let Some(status) = &service.update_status
-        && let Some(reason) = status
-            .cause()
-            .map(|cause| cause.reason)
-            .filter(|reason| reason.is_rollback())
-        && is_new_failure(check, status.started_at)
-        && !service
-            .spec
-            .stack()
-            .is_some_and(|stack| has_reverted(check, stack, name))
-    {
-        let kind = if reason == UpdateReason::CanaryFailed {
-            "canary"
-        } else {
-            "update"
-        };
-        let failed = last_failed_task(check.tables, service, Timestamp::default());
-        let failed = failed
-            .filter(|task| task.spec_version != service.spec_version)
-            .map(describe_failure);
-        let cause = format!(
-            "It had the image {}. {}",
-            status.abandoned_image,
-            failed.unwrap_or_default()
-        );
-        let fix = format!("Run `shoal explain {name}` to see why, and `shoal service logs {name}`.");
-        let title = format!("The {kind} of service {name} failed and was rolled back");
-        check.add(Rule::ReleaseFailed, &title, &cause, &fix).problem.since = status.started_at;
+    } else {
+        check_rollback(check, service);
     }
+}
+
+/// Returns the last revision of the service's stack.
+fn last_revision(tables: &Tables, service: &Service) -> Option<Arc<StackRevision>> {
+    tables.stack_revisions(service.spec.stack()?).pop()
+}
+
+fn check_rollback(check: &mut Check<'_>, service: &Service) {
+    let name = service.spec.name.as_str();
+    let Some(status) = &service.update_status else { return };
+    let Some(reason) = status.cause().map(|cause| cause.reason) else {
+        return;
+    };
+    if !reason.is_rollback() || !is_new_failure(check, status.started_at) {
+        return;
+    }
+    if service
+        .spec
+        .stack()
+        .is_some_and(|stack| has_reverted(check, stack, name))
+    {
+        return;
+    }
+    let kind = if reason == UpdateReason::CanaryFailed {
+        "canary"
+    } else {
+        "update"
+    };
+    let title = format!("The {kind} of service {name} failed and was rolled back");
+    let failure = match last_failed_task(check.tables, service, Timestamp::default()) {
+        Some(task) if task.spec_version != service.spec_version => describe_failure(task),
+        Some(_) | None => String::new(),
+    };
+    let cause = format!("It had the image {}. {failure}", status.abandoned_image);
+    let fix = format!("Run `shoal explain {name}` to see why, and `shoal service logs {name}`.");
+    let finding = check.add(Rule::ReleaseFailed, &title, &cause, &fix);
+    finding.problem.since = status.started_at;
 }
 
 fn is_new_failure(check: &Check<'_>, at: Timestamp) -> bool {
@@ -62,17 +72,12 @@ fn is_new_failure(check: &Check<'_>, at: Timestamp) -> bool {
 
 /// Returns whether the service went back only because another one failed the stack's release.
 fn has_reverted(check: &Check<'_>, stack: &str, service: &str) -> bool {
-    let failed = check
-        .tables
-        .stack_revisions(stack)
-        .into_iter()
-        .rfind(|it| check.tables.entry_named(it.id, service).is_some());
-    failed.is_some_and(|revision| {
-        revision
-            .failure
-            .as_ref()
-            .is_some_and(|failure| failure.service != service)
-    })
+    let revisions = check.tables.stack_revisions(stack);
+    let last = revisions
+        .iter()
+        .rfind(|revision| check.tables.entry_named(revision.id, service).is_some());
+    let failure = last.and_then(|revision| revision.failure.as_ref());
+    failure.is_some_and(|failure| failure.service != service)
 }
 
 /// The failure's own reason is left out, because it may quote a health check.
@@ -122,7 +127,7 @@ pub(super) fn check_stack(check: &mut Check<'_>, stack: &str) {
         check
             .tables
             .service_named(name)
-            .is_some_and(|it| it.spec.stack() == Some(stack))
+            .is_some_and(|service| service.spec.stack() == Some(stack))
     };
     if let Some(failure) = revision.failure.as_ref().filter(|failure| !is_own(&failure.service)) {
         add_failed_revision(check, &revision, failure);
@@ -131,57 +136,74 @@ pub(super) fn check_stack(check: &mut Check<'_>, stack: &str) {
 
 /// Returns whether an atomic release has found the service stable since this time.
 pub(super) fn has_proven(tables: &Tables, service: &Service, since: Timestamp) -> bool {
-    let last = service
-        .spec
-        .stack()
-        .and_then(|stack| tables.stack_revisions(stack).pop());
-    last.is_some_and(|last| {
+    last_revision(tables, service).is_some_and(|last| {
         let has_succeeded = last.policy.is_atomic && last.state == RevisionState::Succeeded && last.since > since;
         has_succeeded && tables.entry_named(last.id, &service.spec.name).is_some()
     })
 }
 
-/// Returns a cause and a fix that name the release that gave the service its spec, unless its failures are older.
-pub(super) fn suspected_release(tables: &Tables, service: &Service, now: Timestamp) -> Option<[String; 2]> {
-    let spec = &service.spec;
-    let revision = spec.stack().and_then(|stack| tables.stack_revisions(stack).pop());
-    let (name, command, earlier, at) = if let Some(revision) = &revision
-        && revision.origin == RevisionOrigin::Deploy
-        && let Some(entry) = tables.entry_named(revision.id, &spec.name)
-        && let EntryStage::Applied(at) = entry.stage
-    {
-        let StackRevision { stack, number, .. } = &**revision;
-        (
-            format!("revision {number} of stack {stack}"),
-            format!("stack rollback {stack}"),
-            entry.before.as_deref()?,
-            at,
-        )
-    } else if matches!(
-        update_state(service)?,
-        UpdateState::Updating | UpdateState::Paused | UpdateState::Completed
-    ) {
-        let at = service.update_status.as_ref()?.started_at;
-        (
-            "the update".to_owned(),
-            format!("service rollback {}", spec.name),
-            service.previous_spec.as_deref()?,
-            at,
-        )
-    } else {
-        return None;
-    };
-    let mut failures = tables
-        .service_tasks(service.id)
-        .filter(|task| has_failed(task))
-        .map(|task| task.status.timestamp);
-    let was_failing = failures.any(|failed_at| failed_at < at && at.since(failed_at) < EXIT_RECENT);
-    if earlier.task == spec.task || was_failing || now.since(at) >= RELEASE_SUSPECTED {
+/// The sentences that a finding gains if a release may have caused it.
+pub(super) struct Suspicion {
+    pub(super) cause: String,
+    pub(super) fix: String,
+}
+
+/// Names the release that gave the service its spec, if it is recent and the service was not failing before it.
+pub(super) fn suspected_release(tables: &Tables, service: &Service, now: Timestamp) -> Option<Suspicion> {
+    let LastRelease {
+        name,
+        undo_command,
+        earlier,
+        at,
+    } = last_release(tables, service)?;
+    let failed = tables.service_tasks(service.id).filter(|task| has_failed(task));
+    let was_failing = failed
+        .map(|task| task.status.timestamp)
+        .any(|failed_at| failed_at < at && at.since(failed_at) < EXIT_RECENT);
+    if earlier.task == service.spec.task || was_failing || now.since(at) >= RELEASE_SUSPECTED {
         return None;
     }
-    let changes = changes(earlier, spec);
-    Some([
-        format!("This began after {name} at {} ({changes}).", utc(at)),
-        format!("To undo that release, run `shoal {command}`."),
-    ])
+    let changes = changes(earlier, &service.spec);
+    Some(Suspicion {
+        cause: format!("This began after {name} at {} ({changes}).", utc(at)),
+        fix: format!("To undo that release, run `shoal {undo_command}`."),
+    })
+}
+
+/// The deploy or the update that gave a service its spec.
+struct LastRelease<'a> {
+    name: String,
+    undo_command: String,
+    /// The spec before it.
+    earlier: &'a ServiceSpec,
+    at: Timestamp,
+}
+
+fn last_release<'a>(tables: &'a Tables, service: &'a Service) -> Option<LastRelease<'a>> {
+    if let Some(revision) = last_revision(tables, service)
+        && revision.origin == RevisionOrigin::Deploy
+        && let Some(entry) = tables.entry_named(revision.id, &service.spec.name)
+        && let EntryStage::Applied(at) = entry.stage
+    {
+        let StackRevision { stack, number, .. } = &*revision;
+        return Some(LastRelease {
+            name: format!("revision {number} of stack {stack}"),
+            undo_command: format!("stack rollback {stack}"),
+            earlier: entry.before.as_deref()?,
+            at,
+        });
+    }
+    let is_update = matches!(
+        update_state(service)?,
+        UpdateState::Updating | UpdateState::Paused | UpdateState::Completed
+    );
+    if !is_update {
+        return None;
+    }
+    Some(LastRelease {
+        name: "the update".to_owned(),
+        undo_command: format!("service rollback {}", service.spec.name),
+        earlier: service.previous_spec.as_deref()?,
+        at: service.update_status.as_ref()?.started_at,
+    })
 }

@@ -2,12 +2,15 @@
 
 use shoal_proto::model::{NodeState, ProblemSubject, Route, Rule, SubjectKind};
 
-use super::check::{AVAILABILITY, Check, Subject, subject};
+use super::check::{AVAILABILITY, Check, Key, Subject, subject};
 use crate::limits::ROUTE_EXPIRY_CRITICAL;
 use crate::names::{node_name, utc};
 use crate::routes::{Leaf, certificate_status};
 
-/// `name` is a route's URL or a host.
+/// What parsing a certificate adds to [`Check::work`].
+const WORK_PER_CERTIFICATE: usize = 20;
+
+/// Checks a route's errors if `name` is its URL, or a host's certificate if `name` is that host.
 pub(super) fn check(check: &mut Check<'_>, name: &str) {
     match name.split_once("://") {
         Some((_, rest)) => check_errors(check, rest.split('/').next().unwrap_or(rest), name),
@@ -31,16 +34,12 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     let mut worst = None;
     for node in tables.nodes().filter(|node| node.status.state == NodeState::Ready) {
         check.work += 1;
-        let failing = check
-            .report(node.id, &[Rule::RouteErrors])
-            .into_iter()
-            .flat_map(|report| &report.failing_routes);
-        worst = worst.max(
-            failing
-                .filter(|route| route.url == url)
-                .map(|route| (route.error_percent, node.id))
-                .max(),
-        );
+        let Some(report) = check.report(node.id, &[Rule::RouteErrors]) else {
+            continue;
+        };
+        for route in report.failing_routes.iter().filter(|route| route.url == url) {
+            worst = worst.max(Some((route.error_percent, node.id)));
+        }
     }
     let Some((percent, node)) = worst else { return };
     let cause = format!(
@@ -49,7 +48,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     );
     let fix = format!("Run `shoal explain {url}` and `shoal route logs`.");
     let finding = check.add(Rule::RouteErrors, &format!("Requests to {url} fail"), &cause, &fix);
-    finding.cause = Some((Subject::Service(service.id), AVAILABILITY));
+    finding.cause = Some(Key::new(Subject::Service(service.id), AVAILABILITY));
 }
 
 fn check_certificate(check: &mut Check<'_>, host: &str) {
@@ -67,7 +66,7 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
         described.service.clone_from(&service.spec.name);
     }
     check.subject = Some(described);
-    check.work += 20;
+    check.work += WORK_PER_CERTIFICATE;
     let status = certificate_status(tables, host, check.now, &mut |secret| {
         Leaf::without_key(secret.spec.data.reveal())
     });

@@ -9,11 +9,11 @@ use shoal_proto::model::{
 };
 use shoal_syntax::human::counted;
 
-use super::check::{AVAILABILITY, Check, Subject, service_subject};
+use super::check::{AVAILABILITY, Check, Key, Subject, service_subject};
 use super::data::shares_with_other_stack;
 use super::releases;
-use super::slots::{Slots, describe_failure, may_quote_environment};
-use super::workloads::{REPORTED, Target, is_recent};
+use super::slots::{Blocked, Slots, describe_failure, may_quote_environment};
+use super::workloads::{OomKill, REPORTED, Target, is_recent};
 use crate::explain;
 use crate::limits::{CRASH_LOOP_EXITS, SLOW_START, STUCK_START, STUCK_UPDATE};
 use crate::predicates::{is_live, is_lost, update_state};
@@ -44,6 +44,7 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     let nodes: BTreeSet<NodeId> = tables.service_tasks(id).filter_map(|task| task.node).collect();
     let mut reports = Vec::new();
     for node in nodes {
+        // A missing report matters only if the node runs a task of the service now.
         let rules: &[Rule] = if tables.active_on(id, node) > 0 { &REPORTED } else { &[] };
         reports.extend(check.report(node, rules));
     }
@@ -60,41 +61,40 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     let rules = Availability { service, name, slots };
     let has_kills = rules.check_memory(check, &target, &reports);
     rules.check(check);
-    if let Some(finding) = check.findings.first_mut().filter(|finding| finding.cause.is_none()) {
-        if (has_kills || rules.slots.exits > 0)
-            && let Some([cause, fix]) = releases::suspected_release(tables, service, check.now)
-        {
-            finding.add_texts(&cause, &fix);
+    if let Some(finding) = check.findings.first_mut()
+        && finding.cause.is_none()
+    {
+        let has_failures = has_kills || rules.slots.exits > 0;
+        if has_failures && let Some(suspicion) = releases::suspected_release(tables, service, check.now) {
+            finding.add_texts(&suspicion.cause, &suspicion.fix);
         }
         // An atomic release accepts early exits, and fails if they go on.
-        if let Some(release) = tables
-            .watching_release(&service.spec)
-            .filter(|it| it.state != RevisionState::Reverting)
+        if let Some(release) = tables.watching_release(&service.spec)
+            && release.state != RevisionState::Reverting
         {
             finding.expected_until = finding.expected_until.max(release.meta.created_at + STUCK_START);
         }
     }
-    target.check_limits(
-        check,
-        &reports,
-        has_kills.then_some((Subject::Service(id), AVAILABILITY)),
-    );
-    match check.observed.fragile.as_ref().map(|fragile| fragile.get(&id)) {
-        None => check.unknown.push(Rule::WouldNotSurviveNodeLoss),
-        Some(None) => {}
-        Some(Some(node)) => {
-            let title = format!("Service {name} would not survive the loss of a node");
-            let cause = format!("If {node} fails, some of its tasks have nowhere to run.");
-            check.add(
-                Rule::WouldNotSurviveNodeLoss,
-                &title,
-                &cause,
-                "Run `shoal survive` to see why.",
-            );
-        }
+    let kills = has_kills.then_some(Key::new(Subject::Service(id), AVAILABILITY));
+    target.check_limits(check, &reports, kills);
+    check_survival(check, service);
+}
+
+/// Reports a service that would lack tasks after the loss of one node.
+fn check_survival(check: &mut Check<'_>, service: &Service) {
+    let Some(fragile) = &check.observed.fragile else {
+        check.unknown.push(Rule::WouldNotSurviveNodeLoss);
+        return;
+    };
+    if let Some(node) = fragile.get(&service.id) {
+        let title = format!("Service {} would not survive the loss of a node", service.spec.name);
+        let cause = format!("If {node} fails, some of its tasks have nowhere to run.");
+        let fix = "Run `shoal survive` to see why.";
+        check.add(Rule::WouldNotSurviveNodeLoss, &title, &cause, fix);
     }
 }
 
+/// The rules about whether a service's tasks run and its releases succeed.
 struct Availability<'a> {
     service: &'a Service,
     name: &'a str,
@@ -116,16 +116,20 @@ impl Availability<'_> {
             finding.problem.since = self.slots.last_exit;
             finding.problem.severity = self.loop_severity();
         }
-        let is_down = self.slots.running == 0 && !self.service.spec.mode.is_job();
-        if is_down && !self.slots.blocked.is_empty() {
-            self.check_tasks(check, is_down);
+        // A service that is down says so before anything about its releases. Other missing tasks come after those.
+        if self.is_down() && !self.slots.blocked.is_empty() {
+            self.check_tasks(check);
         }
         self.check_pause(check);
         releases::check(check, self.service);
         if check.findings.is_empty() {
-            self.check_tasks(check, is_down);
+            self.check_tasks(check);
         }
         self.check_progress(check);
+    }
+
+    fn is_down(&self) -> bool {
+        self.slots.running == 0 && !self.service.spec.mode.is_job()
     }
 
     /// Several tasks that each exit once, as when their database restarts, are not a loop.
@@ -154,15 +158,14 @@ impl Availability<'_> {
         self.slots.last_failed().map(describe_failure).unwrap_or_default()
     }
 
-    /// The tasks show the kills of their main process at once. The nodes' reports also have those of its children.
+    /// Reports kills for lack of memory, and returns whether it has. The tasks show the kills of their main process at
+    /// once. The nodes' reports also have those of its children.
     fn check_memory(&self, check: &mut Check<'_>, target: &Target<'_>, reports: &[&HealthReport]) -> bool {
         let is_killed = |task: &Task| task.status.exit.is_some_and(|exit| exit.oom_killed);
         let killed = self.slots.failed.iter().filter(|task| is_killed(task));
-        let stored = killed.map(|task| {
-            (
-                task.status.timestamp,
-                task.spec.resources.limits.memory_bytes.unsigned_abs(),
-            )
+        let stored = killed.map(|task| OomKill {
+            at: task.status.timestamp,
+            limit: task.spec.resources.limits.memory_bytes.unsigned_abs(),
         });
         let updated_at = self
             .service
@@ -172,18 +175,20 @@ impl Availability<'_> {
             .unwrap_or_default();
         let reported = reports
             .iter()
-            .filter_map(|report| target.kills(report))
-            .filter(|(at, _)| *at >= updated_at);
-        let Some((at, limit)) = stored.chain(reported).max() else {
+            .filter_map(|report| target.last_kill(report))
+            .filter(|kill| kill.at >= updated_at);
+        let Some(kill) = stored.chain(reported).max() else {
             return false;
         };
         let keeps_dying = self.is_looping(check) && self.slots.last_failed().is_some_and(is_killed);
-        let stays_dead = !self.service.spec.mode.is_job() && self.slots.blocked.iter().any(|(task, _)| is_killed(task));
-        if !(is_recent(check, at) || keeps_dying || stays_dead) {
+        let is_job = self.service.spec.mode.is_job();
+        let stays_dead = !is_job && self.slots.blocked.iter().any(|blocked| is_killed(blocked.task));
+        if !(is_recent(check, kill.at) || keeps_dying || stays_dead) {
             return false;
         }
-        let finding = target.add_kills(check, at, limit);
-        if stays_dead || self.slots.slot_exits > 1 && !self.service.spec.mode.is_job() {
+        let finding = target.add_kills(check, kill);
+        let is_repeated = !is_job && self.slots.slot_exits > 1;
+        if stays_dead || is_repeated {
             finding.problem.severity = self.loop_severity();
         }
         true
@@ -195,6 +200,7 @@ impl Availability<'_> {
             (None, Some(run)) => job::outcome(check.tables, service, run),
             _ => last_run(service).map(|end| end.outcome),
         };
+        let is_retrying = |task: &Task| is_live(task) && !task.status.state.is_terminal() && task.failures > 1;
         let mut tasks = check.tables.service_tasks(service.id);
         let (title, cause) = match outcome {
             Some(RunOutcome::Failed) => (format!("The last run of job {name} failed"), self.failure()),
@@ -202,11 +208,14 @@ impl Availability<'_> {
                 format!("The last run of job {name} did not finish"),
                 "The next run replaced it.".to_owned(),
             ),
-            _ if tasks.any(|task| is_live(task) && !task.status.state.is_terminal() && task.failures > 1) => {
+            _ if tasks.any(|task| is_retrying(task)) => {
                 (format!("The tasks of job {name} keep failing"), self.failure())
             }
             // A run in progress does not hide the previous failure.
-            None if service.active_iterations().next().is_some() => return check.unknown.push(Rule::JobFailed),
+            None if service.active_iterations().next().is_some() => {
+                check.unknown.push(Rule::JobFailed);
+                return;
+            }
             None | Some(RunOutcome::Complete) => return,
         };
         let fix = format!(
@@ -214,24 +223,30 @@ impl Availability<'_> {
             read_logs(name)
         );
         let since = self.slots.last_failed().map_or(check.now, |task| task.status.timestamp);
-        check.add(Rule::JobFailed, &title, &cause, &fix).problem.since = since;
+        let finding = check.add(Rule::JobFailed, &title, &cause, &fix);
+        finding.problem.since = since;
     }
 
-    fn check_tasks(&self, check: &mut Check<'_>, is_down: bool) {
+    /// Reports the worst blocked task, or else the one that is slowest to start.
+    fn check_tasks(&self, check: &mut Check<'_>) {
         let Self { service, name, slots } = self;
         let is_job = service.spec.mode.is_job();
         let is_unplaced = |task: &Task| task.status.state <= TaskState::Pending;
-        let blocked = slots.blocked.iter().filter(|(task, _)| !is_job || is_unplaced(task));
-        // What no lost node explains comes first.
-        let worst = blocked.min_by_key(|(task, lost)| (lost.is_some(), !is_unplaced(task), task.status.timestamp));
+        let blocked = slots
+            .blocked
+            .iter()
+            .filter(|blocked| !is_job || is_unplaced(blocked.task));
+        // A task that no lost node explains comes first, then one without a node, then the oldest.
+        let worst = blocked
+            .min_by_key(|Blocked { task, lost_node }| (lost_node.is_some(), !is_unplaced(task), task.status.timestamp));
         let slowest = slots.starting.iter().copied().min_by_key(|task| task.status.timestamp);
         check.depends_on_time |= slowest.is_some();
         let task = match (worst, slowest) {
-            (Some((task, _)), _) => *task,
+            (Some(blocked), _) => blocked.task,
             (None, Some(task)) if !is_job && check.now.since(task.status.timestamp) >= SLOW_START => task,
             (None, _) => return,
         };
-        let (rule, title) = if is_down {
+        let (rule, title) = if self.is_down() {
             (Rule::NoRunningTask, format!("Service {name} has no running task"))
         } else if is_unplaced(task) {
             (
@@ -239,12 +254,8 @@ impl Availability<'_> {
                 format!("Service {name} has tasks that cannot be placed"),
             )
         } else {
-            let wanted = counted(
-                explain::status(check.tables, service)
-                    .desired
-                    .max(slots.running as u64 + 1),
-                "task",
-            );
+            let desired = explain::status(check.tables, service).desired;
+            let wanted = counted(desired.max(slots.running as u64 + 1), "task");
             (
                 Rule::ReplicasShort,
                 format!("Service {name} has {} of {wanted} running", slots.running),
@@ -259,7 +270,7 @@ impl Availability<'_> {
         let finding = check.add(rule, &title, &cause, &fix);
         finding.problem.since = since;
         match worst {
-            Some((_, lost)) => finding.cause.clone_from(lost),
+            Some(blocked) => finding.cause.clone_from(&blocked.lost_node),
             None => finding.expected_until = since + STUCK_START,
         }
     }
@@ -313,6 +324,7 @@ impl Availability<'_> {
         );
     }
 
+    /// Reports an update or a rollback that has stopped creating tasks.
     fn check_progress(&self, check: &mut Check<'_>) {
         let Self { service, name, .. } = *self;
         let Some(status) = &service.update_status else { return };

@@ -19,13 +19,21 @@ pub fn is_restarted(task: &Task) -> bool {
     has_failed(task) && task.spec.restart.condition != RestartCondition::None
 }
 
+/// A task that should run and does not.
+pub(super) struct Blocked<'a> {
+    pub(super) task: &'a Task,
+    /// The loss of a node that explains it.
+    pub(super) lost_node: Option<Key>,
+}
+
+/// The summary of one service's slots.
 #[derive(Default)]
 pub(super) struct Slots<'a> {
+    /// How many slots have a running task.
     pub(super) running: usize,
     /// Some slot runs a task that is not merely between two crashes.
     pub(super) has_steady_task: bool,
-    /// The tasks that should run and do not, each with the loss of a node that explains it.
-    pub(super) blocked: Vec<(&'a Task, Option<Key>)>,
+    pub(super) blocked: Vec<Blocked<'a>>,
     /// The tasks that are starting without any sign of trouble.
     pub(super) starting: Vec<&'a Task>,
     /// The recent exits of tasks with the current spec, in all slots and in the worst one.
@@ -44,13 +52,13 @@ impl<'a> Slots<'a> {
             let Some(newest) = tasks.iter().rfind(|task| is_live(task)).or(tasks.last()).copied() else {
                 continue;
             };
-            if newest.desired == TaskState::Remove || matches!(slot, Slot::Node(node) if must_evacuate(tables, node)) {
+            let is_evacuated = matches!(slot, Slot::Node(node) if must_evacuate(tables, node));
+            if newest.desired == TaskState::Remove || is_evacuated {
                 continue;
             }
             let exits = slots.count_exits(tables, service, &tasks, now);
-            let runs =
-                |task: &&&Arc<Task>| task.status.effective_state() == TaskState::Running && !is_lost(tables, task);
-            let running = tasks.iter().find(runs);
+            let runs = |task: &Task| task.status.effective_state() == TaskState::Running && !is_lost(tables, task);
+            let running = tasks.iter().find(|task| runs(task));
             if let Some(task) = running {
                 slots.running += 1;
                 slots.has_steady_task |= exits == 0 || has_run_for(task, BACKOFF_RESET_AFTER, now);
@@ -63,6 +71,7 @@ impl<'a> Slots<'a> {
         slots
     }
 
+    /// Adds one slot's failures to the summary, and returns how often it has exited recently.
     fn count_exits(&mut self, tables: &Tables, service: &Service, tasks: &[&'a Arc<Task>], now: Timestamp) -> usize {
         let mut exits = 0;
         for task in tasks.iter().copied() {
@@ -92,24 +101,28 @@ impl<'a> Slots<'a> {
         exits
     }
 
+    /// Lists a slot's newest task as blocked or starting, unless nothing is expected of it now.
     fn add_missing(&mut self, tables: &Tables, service: &Service, task: &'a Task, tasks: &[&Arc<Task>]) {
         let is_moving = tables
             .move_holding(task)
             .is_some_and(|object| !object.phase.is_outcome());
         let has_ended_for_good = has_failed(task) && is_current(tables, service, task);
-        if !(is_live(task) || has_ended_for_good) || task.status.state == TaskState::Complete && !has_failed(task) {
+        let should_run = is_live(task) || has_ended_for_good;
+        let has_completed = task.status.state == TaskState::Complete && !has_failed(task);
+        if !should_run || has_completed {
             return;
         }
         if is_moving || switch_of(tables, &task.service_name, task.slot).is_some() {
             return;
         }
-        let mut placed = tasks.iter().filter(|it| it.node.is_some());
-        let last_started = placed.rfind(|it| it.status.state >= TaskState::Running || is_lost(tables, it));
-        let has_crashed = last_started.is_some_and(|it| has_failed(it) && it.spec_version == task.spec_version);
+        let mut placed = tasks.iter().filter(|other| other.node.is_some());
+        let last_started = placed.rfind(|other| other.status.state >= TaskState::Running || is_lost(tables, other));
+        let has_crashed = last_started.is_some_and(|last| has_failed(last) && last.spec_version == task.spec_version);
         let is_obstructed = !task.status.error.is_empty() && !tasks.iter().any(|other| is_stopping(tables, other));
         if has_crashed || has_ended_for_good || is_obstructed || task.failures > 0 || is_lost(tables, task) {
-            self.blocked
-                .push((task, last_started.and_then(|it| loss(tables, it.node?))));
+            let last_node = last_started.and_then(|last| last.node);
+            let lost_node = last_node.and_then(|node| loss(tables, node));
+            self.blocked.push(Blocked { task, lost_node });
         } else if !service.is_held {
             self.starting.push(task);
         }
@@ -132,7 +145,7 @@ pub(super) fn describe_failure(task: &Task) -> String {
     }
 }
 
-/// The error of a template quotes it.
+/// Returns whether the task's error may quote its environment, as the error of a template in it would.
 pub(super) fn may_quote_environment(task: &Task) -> bool {
     task.spec.container.env.iter().any(|entry| entry.contains("{{"))
 }

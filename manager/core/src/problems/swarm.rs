@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use shoal_proto::model::{AlertChannelId, NodeId, Problem, ProblemSubject, Rule, Severity, SubjectKind, Timestamp};
 use shoal_syntax::human::counted;
 
-use super::check::{Check, Subject, problem, subject};
+use super::check::{Check, Key, Subject, problem, subject};
 use super::{data, nodes};
 use crate::limits::ROOT_EXPIRY_NOTICE;
 use crate::names::{display_name, name_list, node_name, utc};
@@ -34,7 +34,7 @@ pub fn without_leader(tables: &Tables, own: NodeId, since: Timestamp) -> Problem
     );
     let fix = "Start or unlock a majority of the managers, and check that TCP port 2377 is open between them. Only if \
                they are lost for good, run `shoal swarm recover`.";
-    problem(Rule::NoLeader, swarm_subject(tables), since, [&title, &cause, fix])
+    problem(Rule::NoLeader, swarm_subject(tables), since, &title, &cause, fix)
 }
 
 pub(super) fn check(check: &mut Check<'_>) {
@@ -43,22 +43,28 @@ pub(super) fn check(check: &mut Check<'_>) {
     check.depends_on_time = true;
     check_quorum(check);
     check_floating(check);
-    if let Some(cluster) = tables.cluster()
+    check_root_certificate(check);
+    check_versions(check);
+    data::check_copies(check, "");
+}
+
+fn check_root_certificate(check: &mut Check<'_>) {
+    if let Some(cluster) = check.tables.cluster()
         && let Ok(root) = Leaf::without_key(cluster.root_ca.certificate_pem.as_bytes())
         && root.not_after < check.now + ROOT_EXPIRY_NOTICE
     {
+        let title = "The swarm's root certificate expires in less than 30 days";
         let cause = format!(
             "It is valid until {}. Nodes cannot connect after that.",
             utc(root.not_after)
         );
-        let title = "The swarm's root certificate expires in less than 30 days";
-        check.add(
-            Rule::RootCertificateExpiring,
-            title,
-            &cause,
-            "Run `shoal swarm ca --rotate`.",
-        );
+        let fix = "Run `shoal swarm ca --rotate`.";
+        check.add(Rule::RootCertificateExpiring, title, &cause, fix);
     }
+}
+
+fn check_versions(check: &mut Check<'_>) {
+    let tables = check.tables;
     let mut versions: BTreeSet<String> = tables
         .nodes()
         .map(|node| node.description.engine_version.clone())
@@ -74,7 +80,6 @@ pub(super) fn check(check: &mut Check<'_>) {
             fix,
         );
     }
-    data::check_copies(check, "");
 }
 
 fn check_floating(check: &mut Check<'_>) {
@@ -96,7 +101,7 @@ fn check_floating(check: &mut Check<'_>) {
     let faults = status
         .addresses
         .iter()
-        .filter_map(|it| Some(format!("{}: {}.", it.address, it.fault.as_ref()?)));
+        .filter_map(|view| Some(format!("{}: {}.", view.address, view.fault.as_ref()?)));
     let cause = faults.collect::<Vec<_>>().join(" ");
     if !cause.is_empty() {
         let fix = "Run `shoal swarm addresses`. A holder must be reachable, upgraded, not drained, and serve routes.";
@@ -135,29 +140,26 @@ fn check_floating(check: &mut Check<'_>) {
     }
 }
 
-/// A swarm with one manager has chosen to tolerate no failure.
+/// Reports that the loss of one more manager would end the quorum. A swarm with one manager has chosen to tolerate no
+/// failure.
 fn check_quorum(check: &mut Check<'_>) {
     let voters = check.observed.voters;
     let reachable = voters - check.observed.unreachable.len();
-    if voters < 2 || reachable > voters / 2 + 1 {
+    let majority = voters / 2 + 1;
+    if voters < 2 || reachable > majority {
         return;
     }
     let away = check.observed.unreachable.keys().next();
     let explanation =
-        away.map(|id| nodes::loss(check.tables, *id).unwrap_or((Subject::Node(*id), Rule::ManagerUnreachable)));
+        away.map(|id| nodes::loss(check.tables, *id).unwrap_or(Key::new(Subject::Node(*id), Rule::ManagerUnreachable)));
     let cause = format!(
         "The leader reaches {reachable} of {}, including itself.",
         counted(voters, "manager")
     );
     let fix = "Run `shoal node ls`. Bring back the unreachable managers, or promote nodes until there are three.";
-    check
-        .add(
-            Rule::QuorumAtRisk,
-            "The swarm loses its quorum if one more manager fails",
-            &cause,
-            fix,
-        )
-        .cause = explanation;
+    let title = "The swarm loses its quorum if one more manager fails";
+    let finding = check.add(Rule::QuorumAtRisk, title, &cause, fix);
+    finding.cause = explanation;
 }
 
 pub(super) fn check_channel(check: &mut Check<'_>, id: AlertChannelId) {
@@ -169,9 +171,7 @@ pub(super) fn check_channel(check: &mut Check<'_>, id: AlertChannelId) {
     if let Some(failure) = &channel.failure {
         let title = format!("Messages to channel {name} are not delivered");
         let fix = format!("Check the receiver and the channel's URL, then run `shoal alert test {name}`.");
-        check
-            .add(Rule::ChannelFailing, &title, &failure.message, &fix)
-            .problem
-            .since = failure.since;
+        let finding = check.add(Rule::ChannelFailing, &title, &failure.message, &fix);
+        finding.problem.since = failure.since;
     }
 }

@@ -10,7 +10,7 @@ use shoal_proto::model::{
     Meta, Problem, ProblemEnd, ProblemId, ProblemRecord, ProblemState, Rule, Severity, Timestamp,
 };
 
-use super::check::{Check, Finding, Key, Subject, family};
+use super::check::{Check, Finding, Key, Subject};
 use crate::alerts::{delay_cap, is_due, silenced_until, skip_unheard};
 use crate::limits::{
     PROBLEM_HISTORY, PROBLEM_LISTED_AFTER, PROBLEM_QUIET, PROBLEM_RECORDS_MAX, PROBLEM_REWRITE_AFTER, PROBLEM_TAKEOVER,
@@ -19,11 +19,12 @@ use crate::plan::Step;
 use crate::random::Random;
 use crate::store::Tables;
 
+/// A problem that is pending, firing or recovering.
 #[derive(Debug)]
 struct Entry {
-    /// The last finding, with the start of the first.
+    /// The latest finding, except that `since` is that of the first one.
     finding: Finding,
-    /// The start, moved on by the times in which the condition did not hold.
+    /// The time from which the rule's delay counts: the start, plus the periods in which the condition did not hold.
     counts_from: Timestamp,
     /// Set while the condition does not hold.
     cleared: Option<ProblemEnd>,
@@ -31,6 +32,7 @@ struct Entry {
     written: Option<Written>,
 }
 
+/// A problem as its record was last written.
 #[derive(Debug)]
 struct Written {
     id: ProblemId,
@@ -38,6 +40,7 @@ struct Written {
     at: Timestamp,
 }
 
+/// The problems that have not ended, including those that have no record yet.
 #[derive(Debug)]
 pub(super) struct Tracker {
     entries: BTreeMap<Key, Entry>,
@@ -47,8 +50,13 @@ pub(super) struct Tracker {
 impl Tracker {
     pub(super) fn new(tables: &Tables, now: Timestamp) -> Self {
         let open = tables.problem_records().filter(|record| record.end.is_none());
-        let keyed = open.filter_map(|it| Some(((Subject::of(&it.problem.subject)?, family(it.problem.rule)), it)));
-        let keyed: Vec<_> = keyed.collect();
+        let mut keyed = Vec::new();
+        for record in open {
+            if let Some(subject) = Subject::of(&record.problem.subject) {
+                keyed.push((Key::new(subject, record.problem.rule), record));
+            }
+        }
+        // A record names its cause by the text form of that problem's key.
         let keys: BTreeMap<String, &Key> = keyed.iter().map(|(key, record)| (record.problem.key(), key)).collect();
         let mut entries = BTreeMap::new();
         for (key, record) in &keyed {
@@ -86,82 +94,88 @@ impl Tracker {
     }
 
     pub(super) fn subjects(&self) -> impl Iterator<Item = &Subject> {
-        self.entries.keys().map(|(subject, _)| subject)
+        self.entries.keys().map(|key| &key.subject)
     }
 
     /// Takes the result of a subject's evaluation.
-    pub(super) fn update(&mut self, subject: &Subject, check: Check<'_>) {
-        let now = check.now;
+    pub(super) fn update(&mut self, subject: &Subject, mut check: Check<'_>) {
         let mut found = Vec::new();
-        for finding in check.findings {
-            let rule = family(finding.problem.rule);
-            if !found.contains(&rule) {
-                found.push(rule);
-                self.on_finding((subject.clone(), rule), finding, now);
+        for finding in std::mem::take(&mut check.findings) {
+            let key = Key::new(subject.clone(), finding.problem.rule);
+            if !found.contains(&key.family) {
+                found.push(key.family);
+                self.on_finding(key, finding, check.now);
             }
         }
-        let known = self
-            .entries
-            .range((subject.clone(), Rule::NoLeader)..=(subject.clone(), Rule::Unknown));
-        let gone: Vec<Key> = known
-            .map(|(key, _)| key)
-            .filter(|key| !found.contains(&key.1))
-            .cloned()
-            .collect();
+        // These are the first and the last rule, so the range has all entries of the subject.
+        let all = Key::new(subject.clone(), Rule::NoLeader)..=Key::new(subject.clone(), Rule::Unknown);
+        let known = self.entries.range(all).map(|(key, _)| key);
+        let gone: Vec<Key> = known.filter(|key| !found.contains(&key.family)).cloned().collect();
         for key in gone {
-            let Some(entry) = self.entries.get_mut(&key) else {
-                continue;
-            };
-            let is_removed = check.subject.is_none();
-            let was_excused = now < entry.finding.expected_until || entry.finding.cause.is_some();
-            if entry.written.is_none() && (is_removed || was_excused) {
-                self.entries.remove(&key);
-            } else if entry.written.is_none() || !check.unknown.contains(&entry.finding.problem.rule) {
-                // The store tells a new leader when a node returned.
-                let at = match key {
-                    (Subject::Node(id), Rule::NodeDown) => check.tables.node(id).map_or(now, |it| it.status.since),
-                    _ => now,
-                };
-                entry.cleared.get_or_insert(ProblemEnd {
-                    at: at.min(now),
-                    is_removed,
-                });
-            }
+            self.on_absence(&key, &check);
         }
     }
 
+    /// Handles a known problem that the evaluation of its subject has not found.
+    fn on_absence(&mut self, key: &Key, check: &Check<'_>) {
+        let Some(entry) = self.entries.get_mut(key) else { return };
+        let now = check.now;
+        let is_removed = check.subject.is_none();
+        if entry.written.is_none() {
+            // Time in which the condition was excused must not count towards a later occurrence.
+            let was_excused = now < entry.finding.expected_until || entry.finding.cause.is_some();
+            if is_removed || was_excused {
+                self.entries.remove(key);
+                return;
+            }
+        } else if check.unknown.contains(&entry.finding.problem.rule) {
+            // Without evidence, a firing problem stays as it is.
+            return;
+        }
+        let mut at = now;
+        // The store tells a new leader when a node returned.
+        if key.family == Rule::NodeDown
+            && let Subject::Node(id) = key.subject
+            && let Some(node) = check.tables.node(id)
+        {
+            at = node.status.since.min(now);
+        }
+        entry.cleared.get_or_insert(ProblemEnd { at, is_removed });
+    }
+
     fn on_finding(&mut self, key: Key, mut finding: Finding, now: Timestamp) {
-        finding
-            .cause
-            .take_if(|cause| self.entries.get(cause).is_none_or(|cause| cause.cleared.is_some()));
+        // Only a problem whose condition holds can be a new cause.
+        let cause = finding.cause.as_ref().and_then(|cause| self.entries.get(cause));
+        if cause.is_none_or(|cause| cause.cleared.is_some()) {
+            finding.cause = None;
+        }
         finding.problem.since = finding.problem.since.min(now);
         let Some(mut entry) = self.entries.remove(&key) else {
-            // Only a new leader has missed the start. Otherwise, an old one is from a time that was excused.
+            // Only a new leader can have missed the start. Otherwise, an old start is from a time that was excused.
             let since = finding.problem.since;
             let is_credible = now.since(since) <= PROBLEM_LISTED_AFTER || now.since(self.elected_at) < PROBLEM_TAKEOVER;
             let counts_from = if is_credible { since } else { now };
-            self.entries.insert(
-                key,
-                Entry {
-                    finding,
-                    counts_from,
-                    cleared: None,
-                    written: None,
-                },
-            );
+            let entry = Entry {
+                finding,
+                counts_from,
+                cleared: None,
+                written: None,
+            };
+            self.entries.insert(key, entry);
             return;
         };
         if let Some(cleared) = entry.cleared.take() {
             entry.counts_from = entry.counts_from + now.since(cleared.at);
         }
-        if let (Some(earlier), None) = (entry.finding.cause.take(), &finding.cause) {
-            // An effect outlasts its cause for a moment. It gets until the cause has ended, or else its own delay.
-            if self
-                .entries
-                .get(&earlier)
-                .is_some_and(|cause| cause.written.is_some() && cause.cleared.is_some())
-            {
-                finding.cause = Some(earlier);
+        if finding.cause.is_none()
+            && let Some(earlier) = &entry.finding.cause
+        {
+            // An effect outlasts its cause for a moment. It keeps a cause that is recovering, and otherwise starts its own
+            // delay.
+            let cause = self.entries.get(earlier);
+            let is_recovering = cause.is_some_and(|cause| cause.written.is_some() && cause.cleared.is_some());
+            if is_recovering {
+                finding.cause = Some(earlier.clone());
             } else {
                 entry.counts_from = now;
             }
@@ -178,27 +192,33 @@ impl Tracker {
         let lasting = self.entries.values().filter(|entry| entry.cleared.is_none());
         let explaining: BTreeSet<Key> = lasting.filter_map(|entry| entry.finding.cause.clone()).collect();
         let mut open = self.entries.values().filter(|entry| entry.written.is_some()).count();
-        // The causes are back in the map when it is the turn of their effects.
+        // A cause sorts before its effects, so it is already back in the map when they look it up.
         for (key, mut entry) in std::mem::take(&mut self.entries) {
             let cause = entry.finding.cause.as_ref().and_then(|cause| self.entries.get(cause));
+            let may_write = has_taken_over || entry.finding.problem.since >= self.elected_at;
+            let fits = entry.written.is_some() || has_room(&key.subject, entry.finding.problem.severity, open);
             if let Some(end) = entry.cleared {
+                // The swarm's alert delay does not shorten the quiet period of a cause whose effects last.
                 let quiet = if explaining.contains(&key) {
                     PROBLEM_QUIET
                 } else {
                     delay_cap(tables, PROBLEM_QUIET)
                 };
-                if has_taken_over && (now.since(end.at) >= quiet || entry.ends_early(tables, cause, now)) {
-                    let ended = entry
-                        .written
-                        .map(|written| record(tables, written.id, written.problem, Some(end), now));
-                    steps.extend(ended.map(Step::SetProblemRecord));
+                let is_over = now.since(end.at) >= quiet || entry.ends_early(tables, cause, now);
+                if has_taken_over && is_over {
+                    if let Some(written) = entry.written {
+                        let ended = record(tables, written.id, written.problem, Some(end), now);
+                        steps.push(Step::SetProblemRecord(ended));
+                    }
                     continue;
                 }
-            } else if (has_taken_over || entry.finding.problem.since >= self.elected_at)
-                && (entry.written.is_some() || has_room(&key.0, entry.finding.problem.severity, open))
+            } else if may_write
+                && fits
                 && let Some(problem) = entry.next_write(tables, cause, now)
             {
-                open += usize::from(entry.written.is_none());
+                if entry.written.is_none() {
+                    open += 1;
+                }
                 let id = entry.written.as_ref().map_or_else(|| random.id(), |written| written.id);
                 steps.push(Step::SetProblemRecord(record(tables, id, problem.clone(), None, now)));
                 entry.written = Some(Written { id, problem, at: now });
@@ -241,9 +261,9 @@ impl Entry {
         let is_unheard = tables
             .problem_record(*id)
             .is_some_and(|record| record.announced.is_empty());
-        self.cleared.is_some_and(|end| end.is_removed)
-            || has_cause_ended
-            || is_unheard && silenced_until(tables, problem, now).is_some()
+        let healed_in_silence = is_unheard && silenced_until(tables, problem, now).is_some();
+        let is_removed = self.cleared.is_some_and(|end| end.is_removed);
+        is_removed || has_cause_ended || healed_in_silence
     }
 
     /// Returns the problem as it must be written now, if it must.
@@ -265,13 +285,18 @@ impl Entry {
                 ..found.clone()
             });
         };
-        // Titles and causes have counters, and fixes have none.
+        // Titles and causes contain counters that change all the time, so only the rule and the fix are compared.
         let has_new_meaning = found.rule != old.rule || found.fix != old.fix;
-        let is_due = found.severity > old.severity
-            || caused_by != old.caused_by
-            || has_new_meaning && (found.rule < old.rule || now.since(*at) >= PROBLEM_REWRITE_AFTER)
-            || tables.problem_record(*id).is_none();
-        is_due.then(|| Problem {
+        let is_more_telling = found.rule < old.rule;
+        let may_rewrite = is_more_telling || now.since(*at) >= PROBLEM_REWRITE_AFTER;
+        let needs_new_texts = has_new_meaning && may_rewrite;
+        let is_worse = found.severity > old.severity;
+        let has_new_cause = caused_by != old.caused_by;
+        let is_missing = tables.problem_record(*id).is_none();
+        if !(is_worse || has_new_cause || needs_new_texts || is_missing) {
+            return None;
+        }
+        Some(Problem {
             caused_by,
             severity: found.severity.max(old.severity),
             ..found.clone()
@@ -338,7 +363,8 @@ pub(super) fn trim(tables: &Tables, now: Timestamp) -> Vec<Step> {
         };
         *count += 1;
         let is_expired = *count > PROBLEM_RECORDS_MAX || now.since(ended_at) > PROBLEM_HISTORY;
-        if is_expired && (*count > 2 * PROBLEM_RECORDS_MAX || !is_due(tables, record, now)) {
+        let awaits_delivery = || *count <= 2 * PROBLEM_RECORDS_MAX && is_due(tables, record, now);
+        if is_expired && !awaits_delivery() {
             steps.push(Step::DeleteProblemRecord { id: record.id });
         }
     }

@@ -55,44 +55,24 @@ pub(super) fn list(
             });
         }
     }
-    views.sort_by_key(
-        |ProblemView {
-             problem, state, end, ..
-         }| {
-            (
-                end.map(|end| Reverse(end.at)),
-                *state == ProblemState::Recovering,
-                Reverse(problem.severity),
-                problem.since,
-            )
-        },
-    );
+    views.sort_by_key(|view| {
+        // `None` sorts first, so the current problems precede the ended ones.
+        let newest_end_first = view.end.map(|end| Reverse(end.at));
+        let is_recovering = view.state == ProblemState::Recovering;
+        (
+            newest_end_first,
+            is_recovering,
+            Reverse(view.problem.severity),
+            view.problem.since,
+        )
+    });
     views
 }
 
 /// Removes what the reader may not see, and moves each effect's subject to its first cause.
 pub(super) fn fold(mut views: Vec<ProblemView>, rights: Option<&Rights>) -> Vec<ProblemView> {
     views.retain(|view| rights.is_none_or(|rights| rights.has(Right::View, view.problem.subject.stack.as_deref())));
-    let mut by_key: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    for (index, view) in views.iter().enumerate() {
-        by_key.entry(view.problem.key()).or_default().push(index);
-    }
-    // A key has a record for each time. An effect ends while its cause is open, or just after the cause has cleared.
-    let cause_of = |index: &usize| {
-        let effect = &views[*index];
-        let began_before = |cause: &ProblemView| match effect.end {
-            Some(end) => cause.problem.since <= end.at,
-            None => cause.end.is_none(),
-        };
-        by_key
-            .get(effect.problem.caused_by.as_ref()?)?
-            .iter()
-            .copied()
-            .find(|cause| began_before(&views[*cause]))
-    };
-    // The longest chain leads from a route through its service to a node.
-    let root_of = |index: usize| std::iter::successors(cause_of(&index), cause_of).take(2).last();
-    let roots: Vec<Option<usize>> = (0..views.len()).map(root_of).collect();
+    let roots = root_causes(&views);
     for (index, root) in roots.iter().enumerate() {
         if let Some(root) = root {
             let subject = views[index].problem.subject.clone();
@@ -113,4 +93,39 @@ pub(super) fn fold(mut views: Vec<ProblemView>, rights: Option<&Rights>) -> Vec<
             .retain(|subject| *subject != view.problem.subject && subject.kind != SubjectKind::Swarm);
     }
     folded
+}
+
+/// The longest chain of causes leads from a route through its service to a node.
+const CAUSE_CHAIN_MAX: usize = 2;
+
+/// Returns, for each view, the index of the view at the end of its chain of causes, or `None` if it has no cause.
+fn root_causes(views: &[ProblemView]) -> Vec<Option<usize>> {
+    // A key has one view for each occurrence of its problem.
+    let mut occurrences: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    for (index, view) in views.iter().enumerate() {
+        occurrences.entry(view.problem.key()).or_default().push(index);
+    }
+    let cause_of = |index: &usize| {
+        let effect = &views[*index];
+        let candidates = occurrences.get(effect.problem.caused_by.as_ref()?)?;
+        candidates
+            .iter()
+            .copied()
+            .find(|cause| may_have_caused(&views[*cause], effect))
+    };
+    let root_of = |index: usize| {
+        std::iter::successors(cause_of(&index), cause_of)
+            .take(CAUSE_CHAIN_MAX)
+            .last()
+    };
+    (0..views.len()).map(root_of).collect()
+}
+
+/// Returns whether the times of two occurrences fit. An effect ends while its cause is open, or just after the cause has
+/// cleared.
+fn may_have_caused(cause: &ProblemView, effect: &ProblemView) -> bool {
+    match effect.end {
+        Some(end) => cause.problem.since <= end.at,
+        None => cause.end.is_none(),
+    }
 }

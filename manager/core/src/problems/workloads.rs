@@ -11,6 +11,14 @@ use crate::names::{node_name, utc};
 /// The rules that need a node's report.
 pub(super) const REPORTED: [Rule; 3] = [Rule::OutOfMemory, Rule::MemoryNearLimit, Rule::CpuThrottled];
 
+/// A kill by the kernel for lack of memory. The later of two kills is the greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct OomKill {
+    pub(super) at: Timestamp,
+    /// The memory limit at that time, in bytes. 0 means none.
+    pub(super) limit: u64,
+}
+
 /// A workload as the texts name it.
 pub(super) struct Target<'a> {
     pub(super) workload: Workload,
@@ -20,6 +28,7 @@ pub(super) struct Target<'a> {
 }
 
 impl Target<'_> {
+    /// Returns the command that sets a limit. Services and containers have different flags for it.
     fn command(&self, resource: &str, container_flag: &str, value: &str) -> String {
         match self.workload {
             Workload::Service(_) => format!("`shoal service update --limit-{resource} {value} {}`", self.name),
@@ -27,18 +36,21 @@ impl Target<'_> {
         }
     }
 
-    /// Returns the time of the last kill, and the memory limit then.
-    pub(super) fn kills(&self, report: &HealthReport) -> Option<(Timestamp, u64)> {
-        report
+    /// Returns the workload's last kill for lack of memory, according to one node.
+    pub(super) fn last_kill(&self, report: &HealthReport) -> Option<OomKill> {
+        let kills = report
             .out_of_memory
             .iter()
-            .find(|kills| kills.workload == self.workload)
-            .map(|it| (it.last_at, it.limit))
+            .find(|kills| kills.workload == self.workload)?;
+        Some(OomKill {
+            at: kills.last_at,
+            limit: kills.limit,
+        })
     }
 
-    pub(super) fn add_kills<'c>(&self, check: &'c mut Check<'_>, at: Timestamp, limit: u64) -> &'c mut Finding {
+    pub(super) fn add_kills<'c>(&self, check: &'c mut Check<'_>, kill: OomKill) -> &'c mut Finding {
         let command = self.command("memory", "memory", "SIZE");
-        let (limit, fix) = match limit {
+        let (reason, fix) = match kill.limit {
             0 => (
                 "its host ran out of memory".to_owned(),
                 format!("add memory, or set a limit with {command}"),
@@ -48,7 +60,7 @@ impl Target<'_> {
                 format!("raise the limit with {command}"),
             ),
         };
-        let cause = format!("The kernel killed a process at {}, because {limit}.", utc(at));
+        let cause = format!("The kernel killed a process at {}, because {reason}.", utc(kill.at));
         let title = format!("{} ran out of memory", self.label);
         let finding = check.add(
             Rule::OutOfMemory,
@@ -56,11 +68,12 @@ impl Target<'_> {
             &cause,
             &format!("Look for a leak, or {fix}."),
         );
-        finding.problem.since = at;
+        finding.problem.since = kill.at;
         finding
     }
 
-    /// `kills` is the problem that explains a high use of memory.
+    /// Checks whether a container is near its memory limit or is throttled. `kills` is the problem that explains a high
+    /// use of memory.
     pub(super) fn check_limits(&self, check: &mut Check<'_>, reports: &[&HealthReport], kills: Option<Key>) {
         let highest = |list: fn(&HealthReport) -> &[(Workload, u8)]| {
             let all = reports.iter().flat_map(|report| list(report));
@@ -74,14 +87,9 @@ impl Target<'_> {
                 "Look for a leak, or raise the limit with {}.",
                 self.command("memory", "memory", "SIZE")
             );
-            check
-                .add(
-                    Rule::MemoryNearLimit,
-                    &title,
-                    &format!("A container uses {percent}% of it."),
-                    &fix,
-                )
-                .cause = kills;
+            let cause = format!("A container uses {percent}% of it.");
+            let finding = check.add(Rule::MemoryNearLimit, &title, &cause, &fix);
+            finding.cause = kills;
         }
         if let Some(percent) = highest(|report| &report.throttled) {
             let cause = format!("A container reaches its CPU limit in {percent}% of the scheduler's periods.");
@@ -115,9 +123,11 @@ pub(super) fn check_container(check: &mut Check<'_>, node: NodeId, name: &str) {
         name,
         label,
     };
-    if let Some((at, limit)) = target.kills(report).filter(|(at, _)| is_recent(check, *at)) {
-        target.add_kills(check, at, limit);
+    if let Some(kill) = target.last_kill(report)
+        && is_recent(check, kill.at)
+    {
+        target.add_kills(check, kill);
     }
-    let kills = (Subject::Container(node, name.to_owned()), Rule::OutOfMemory);
+    let kills = Key::new(Subject::Container(node, name.to_owned()), Rule::OutOfMemory);
     target.check_limits(check, &[report], Some(kills));
 }
