@@ -2,6 +2,9 @@
 //!
 //! There is no queue: the news that is due follows from the records, the channels and the silences in the store. The
 //! shell formats and sends the messages that the [`Planner`] returns.
+//!
+//! *News* is the start or the end of a problem that a channel has yet to accept. A problem is *folded* for a channel
+//! that also accepts its cause: the message about the cause lists it, and it gets none of its own.
 
 mod due;
 mod message;

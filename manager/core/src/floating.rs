@@ -21,7 +21,7 @@ use crate::store::Tables;
 
 pub(crate) use records::stated_addresses;
 
-/// An earlier release may have stored invalid labels, which mean nothing.
+/// Returns the swarm's settings. Invalid labels, which an earlier release may have stored, count as none.
 fn settings(tables: &Tables) -> FloatingSettings<'_> {
     tables
         .cluster()
@@ -42,6 +42,7 @@ pub(crate) fn label_after_restore(tables: &Tables) -> Option<(String, String)> {
     is_used.then(|| (FLOATING_PAUSED.to_owned(), true.to_string()))
 }
 
+/// Returns the IP address at which the other nodes reach the node.
 pub(crate) fn advertised_address(node: &Node) -> Option<IpAddr> {
     let advertised = node
         .description
@@ -49,7 +50,7 @@ pub(crate) fn advertised_address(node: &Node) -> Option<IpAddr> {
         .as_ref()
         .and_then(|text| text.parse::<SocketAddr>().ok());
     advertised
-        .map(|it| it.ip())
+        .map(|address| address.ip())
         .or_else(|| node.data_path_address.parse().ok())
 }
 

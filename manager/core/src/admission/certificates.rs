@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use shoal_proto::model::{ControlError, RouteSpec, SecretOrConfig, ServiceRoutes, ServiceSpec, Timestamp};
+use shoal_proto::model::{
+    ControlError, Route, SecretOrConfig, SecretOrConfigId, ServiceRoutes, ServiceSpec, Timestamp,
+};
 use shoal_syntax::label::VERSION_OF;
 
 use super::Problems;
@@ -20,51 +22,47 @@ pub(crate) fn check_certificates<'a>(
     now: Timestamp,
 ) -> Result<(), ControlError> {
     let mut problems = Problems::default();
-    let mut parsed = BTreeMap::new();
-    let groups = specs.into_iter().flat_map(|spec| {
+    // Parsing is slow, and many services may share a secret.
+    let mut parsed: BTreeMap<SecretOrConfigId, Result<Leaf, String>> = BTreeMap::new();
+    for spec in specs {
         let routes = effective_routes(spec);
-        by_certificate(&routes).into_iter().map(move |group| (spec, group))
-    });
-    for (spec, routes) in groups {
-        let Some(new) = routes.certificate.as_ref().and_then(|name| secret(after, spec, name)) else {
-            continue;
-        };
-        for host in routes
-            .routes
-            .iter()
-            .filter(|route| route.is_tls)
-            .map(|route| &route.host)
-        {
-            let old = supplied(before, host);
-            if old.is_some_and(|old| old.spec.data == new.spec.data) {
-                continue;
+        for (name, routes) in by_certificate(&routes) {
+            let Some(new) = secret(after, spec, name) else { continue };
+            for route in routes.iter().filter(|route| route.is_tls) {
+                let host = &route.host;
+                let old = supplied(before, host);
+                if old.is_some_and(|old| old.spec.data == new.spec.data) {
+                    continue;
+                }
+                let was_uncovered = old.is_some_and(|old| fitting_version(before, old, host).is_none());
+                let problem = match parsed.entry(new.id).or_insert_with(|| valid_leaf(new, now)) {
+                    Err(problem) => problem.clone(),
+                    Ok(leaf) => {
+                        let Err(problem) = leaf.expiry_for(host) else { continue };
+                        // A host that the old certificate did not cover must not block a renewal for the others.
+                        if was_uncovered && routes.iter().any(|route| leaf.covers(&route.host)) {
+                            continue;
+                        }
+                        format!("{problem}: supply one for every HTTPS host of service {}", spec.name)
+                    }
+                };
+                problems.add(format!("a route cannot use secret {}: {problem}", new.spec.name));
+                break;
             }
-            let was_uncovered = old.is_some_and(|old| fitting_version(before, old, host).is_none());
-            let problem = match parsed.entry(new.id).or_insert_with(|| valid_leaf(new, now)) {
-                Err(problem) => problem.clone(),
-                Ok(leaf) => match leaf.expiry_for(host) {
-                    Ok(_) => continue,
-                    Err(_) if was_uncovered && routes.routes.iter().any(|route| leaf.covers(&route.host)) => continue,
-                    Err(problem) => format!("{problem}: supply one for every HTTPS host of service {}", spec.name),
-                },
-            };
-            problems.add(format!("a route cannot use secret {}: {problem}", new.spec.name));
-            break;
         }
     }
     problems.into_result()
 }
 
-/// Merges the groups that name the same certificate.
-fn by_certificate(routes: &ServiceRoutes) -> Vec<RouteSpec> {
-    let mut merged: BTreeMap<&String, RouteSpec> = BTreeMap::new();
+/// Groups a service's routes by the name of their certificate's secret. Routes without one are left out.
+fn by_certificate(routes: &ServiceRoutes) -> BTreeMap<&str, Vec<&Route>> {
+    let mut grouped: BTreeMap<&str, Vec<&Route>> = BTreeMap::new();
     for group in &routes.groups {
-        let Some(name) = &group.certificate else { continue };
-        let entry = merged.entry(name).or_default();
-        entry.certificate = Some(name.clone());
-        entry.routes.extend_from_slice(&group.routes);
+        if let Some(name) = &group.certificate {
+            grouped.entry(name).or_default().extend(&group.routes);
+        }
     }
-    merged.into_values().collect()
+    grouped
 }
 
 /// Like [`check_certificates`], for all services in `after`.
@@ -76,13 +74,15 @@ pub(crate) fn check_all_certificates(before: &Tables, after: &Tables, now: Times
 /// Returns whether a host gets its certificate from this superseded version of a secret.
 pub(super) fn is_served(tables: &Tables, version: &SecretOrConfig) -> bool {
     tables.routed_hosts().any(|host| {
-        let current = supplied(tables, host).filter(|it| version.spec.labels.get(VERSION_OF) == Some(&it.spec.name));
-        current
-            .and_then(|current| fitting_version(tables, current, host))
-            .is_some_and(|it| it.id == version.id)
+        let Some(current) = supplied(tables, host) else {
+            return false;
+        };
+        let is_same_secret = version.spec.labels.get(VERSION_OF) == Some(&current.spec.name);
+        is_same_secret && fitting_version(tables, current, host).is_some_and(|served| served.id == version.id)
     })
 }
 
+/// Returns the secret with the host's certificate, if the user supplies that.
 fn supplied<'a>(tables: &'a Tables, host: &str) -> Option<&'a SecretOrConfig> {
     match certificate_source(tables, host)? {
         CertificateSource::Secret(secret) => secret.map(AsRef::as_ref),
@@ -90,6 +90,7 @@ fn supplied<'a>(tables: &'a Tables, host: &str) -> Option<&'a SecretOrConfig> {
     }
 }
 
+/// Parses the certificate in a secret, and checks that it is valid now.
 fn valid_leaf(secret: &SecretOrConfig, now: Timestamp) -> Result<Leaf, String> {
     let leaf = Leaf::parse(secret.spec.data.reveal())?;
     let date = |at: Timestamp| jiff::Timestamp::from_second(at.0 / 1_000_000_000).unwrap_or_default();

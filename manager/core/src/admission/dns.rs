@@ -13,17 +13,18 @@ use crate::store::Tables;
 
 pub(super) fn check_dns_settings(tables: &Tables, labels: &Labels) -> Result<(), ControlError> {
     let mut problems = Problems::default();
-    problems.0.extend(check_lists(labels).err().map(String::from));
+    if let Err(problem) = check_lists(labels) {
+        problems.add(problem);
+    }
     for (name, credential) in Credential::all(labels) {
-        problems.0.extend(
-            swarm_secret(tables, name)
-                .and_then(|secret| credential.check(&secret.spec))
-                .err(),
-        );
+        if let Err(problem) = swarm_secret(tables, name).and_then(|secret| credential.check(&secret.spec)) {
+            problems.add(problem);
+        }
     }
     problems.into_result()
 }
 
+/// Checks the providers, which are `DOMAIN=SECRET` entries, and the published hosts, which may be wildcards.
 fn check_lists(labels: &Labels) -> Result<(), LabelError> {
     label::check_known(labels, DNS_PREFIX)?;
     for key in [DNS_PROVIDERS, DNS_PUBLISH] {

@@ -25,6 +25,7 @@ pub(super) fn check_new_addresses(tables: &Tables, stored: &Labels, labels: &Lab
     problems.into_result()
 }
 
+/// Describes how the swarm already uses the address, if it does.
 fn usage(tables: &Tables, address: IpAddr) -> Option<String> {
     if let Some(node) = tables.nodes().find(|node| has_address(node, address)) {
         return Some(format!("the address of node {}", display_name(node)));
@@ -35,13 +36,17 @@ fn usage(tables: &Tables, address: IpAddr) -> Option<String> {
     if let Some(network) = overlays.find(|network| network.subnets().any(|subnet| subnet.contains(address))) {
         return Some(format!("in a subnet of network {}", network.spec.name));
     }
-    let is_edge = |route: &&HostRoute| {
-        let (first, last) = route.subnet.bounds();
-        let is_lan = route.is_direct && route.subnet.contains(address) && last - first > 1;
-        is_lan && address.is_ipv4() && [first, last].contains(&Cidr::host(address).bounds().0)
-    };
-    let route = tables.nodes().flat_map(|node| &node.description.routes).find(is_edge)?;
+    let mut routes = tables.nodes().flat_map(|node| &node.description.routes);
+    let route = routes.find(|route| is_network_or_broadcast(route, address))?;
     Some(format!("the network or broadcast address of {}", route.subnet))
+}
+
+/// Returns whether the address is the first or the last of an IPv4 LAN. A /31 or a /32 reserves neither.
+fn is_network_or_broadcast(route: &HostRoute, address: IpAddr) -> bool {
+    let (first, last) = route.subnet.bounds();
+    let (bits, _) = Cidr::host(address).bounds();
+    let is_lan = route.is_direct && route.subnet.contains(address) && last - first > 1;
+    is_lan && address.is_ipv4() && [first, last].contains(&bits)
 }
 
 fn has_address(node: &Node, address: IpAddr) -> bool {

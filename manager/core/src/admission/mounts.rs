@@ -36,6 +36,7 @@ fn volume_problem(source: &str, options: &VolumeOptions) -> Option<String> {
         Ok(value) => value == Some(true),
         Err(error) => return Some(error.to_string()),
     };
+    // At most one of the two labels gives the volume its first data.
     let key = match options.labels.get(FILL_FROM) {
         Some(image) if !is_reference(image) || ImageDigest::of_reference(image).is_none() => {
             return Some(format!("invalid label {FILL_FROM}={image:?}: write NAME@sha256:DIGEST"));
@@ -46,6 +47,10 @@ fn volume_problem(source: &str, options: &VolumeOptions) -> Option<String> {
         None => return None,
     };
     let is_plain = matches!(options.driver.as_str(), "" | "local") && options.driver_options.is_empty();
-    (source.is_empty() || !is_plain)
-        .then(|| format!("the label {key} needs a named volume of the local driver, without driver options"))
+    if source.is_empty() || !is_plain {
+        return Some(format!(
+            "the label {key} needs a named volume of the local driver, without driver options"
+        ));
+    }
+    None
 }

@@ -11,8 +11,8 @@ use crate::allowances::allow_list::AllowList;
 use crate::store::mounts::namespace_owners;
 use crate::store::{Tables, fold_case};
 
-/// Checks `spec` both as a service that joins others and as one that others join. Those may have outlived an earlier
-/// service of its name.
+/// Checks `spec` both as a joiner, which runs in another service's namespaces, and as an owner, whose namespaces others
+/// join. A new service can already have joiners, if they have outlived an earlier service of its name.
 pub(crate) fn check_namespaces(tables: &Tables, spec: &ServiceSpec) -> Result<(), ControlError> {
     let mut problems = Problems::default();
     match Namespaces::from_labels(&spec.task.container.labels) {
@@ -49,7 +49,8 @@ pub(crate) fn check_namespaces(tables: &Tables, spec: &ServiceSpec) -> Result<()
     problems.into_result()
 }
 
-/// The network `none` is accepted, because a stack file's service always has a network.
+/// Refuses the network settings of a service that joins another's network namespace. The network `none` is accepted,
+/// because a stack file's service always has a network.
 fn check_no_own_network(spec: &ServiceSpec, problems: &mut Problems) {
     let container = &spec.task.container;
     for (setting, is_used) in [
@@ -68,6 +69,7 @@ fn check_no_own_network(spec: &ServiceSpec, problems: &mut Problems) {
     }
 }
 
+/// Checks that the owner has exactly one task to join, and that both services stay on one node.
 fn check_pair(joiner: &ServiceSpec, owner: &ServiceSpec, problems: &mut Problems) {
     let has_one_task =
         matches!(owner.mode, ServiceMode::Replicated { replicas: 0 | 1 }) && !owner.labels.contains_key(AUTOSCALE);
@@ -101,6 +103,7 @@ fn check_confined_joiner(tables: &Tables, joiner: &ServiceSpec, owner: &ServiceS
     }
 }
 
+/// Returns whether the chain of owners leads back to the service.
 fn joins_itself(tables: &Tables, spec: &ServiceSpec) -> bool {
     let mut open: Vec<&str> = namespace_owners(&spec.task).collect();
     let mut seen = BTreeSet::new();

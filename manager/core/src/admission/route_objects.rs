@@ -2,17 +2,17 @@
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use shoal_proto::model::{
-    CONFINED, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, ServiceRoutes, ServiceSpec, UpdateState,
-};
+use shoal_proto::model::{CONFINED, SecretOrConfig, SecretOrConfigSpec, ServiceRoutes, ServiceSpec, UpdateState};
 use shoal_syntax::text;
 
 use super::Problems;
 use crate::labels::routes::effective_routes;
 use crate::limits::ROUTE_SECRET_BYTES;
+use crate::predicates::update_state;
 use crate::routes::{Content, default_error_page, named_contents, named_object, named_service, sign_in_service};
 use crate::store::Tables;
 
+/// Checks that each secret or config that the routes name exists, and has what they need.
 pub(super) fn check_named_objects(
     tables: &Tables,
     spec: &ServiceSpec,
@@ -28,6 +28,9 @@ pub(super) fn check_named_objects(
     }
 }
 
+/// The length of a bcrypt hash in its text form.
+const BCRYPT_LENGTH: usize = 60;
+
 /// Returns the fix for data that a route cannot use.
 fn fix_for(data: &[u8], content: Content) -> Option<&'static str> {
     if data.len() > ROUTE_SECRET_BYTES {
@@ -38,15 +41,15 @@ fn fix_for(data: &[u8], content: Content) -> Option<&'static str> {
             let text = text::decode_lossy(data);
             let is_entry = |line: &str| {
                 line.split_once(':')
-                    .is_some_and(|(_, hash)| hash.starts_with("$2") && hash.len() == 60)
+                    .is_some_and(|(_, hash)| hash.starts_with("$2") && hash.len() == BCRYPT_LENGTH)
             };
             let mut lines = text
                 .lines()
                 .map(str::trim)
                 .filter(|line| !line.is_empty() && !line.starts_with('#'))
                 .peekable();
-            (lines.peek().is_none() || !lines.all(is_entry))
-                .then_some("each line must be USER:HASH with a bcrypt hash, as from `htpasswd -nB USER`")
+            let is_valid = lines.peek().is_some() && lines.all(is_entry);
+            (!is_valid).then_some("each line must be USER:HASH with a bcrypt hash, as from `htpasswd -nB USER`")
         }
         Content::Certificate => {
             let text = text::pem(data);
@@ -71,14 +74,15 @@ pub(super) fn check_content(spec: &SecretOrConfigSpec, content: Content, problem
     }
 }
 
+/// Returns what the routes of `spec` use the secret or config for. The list is empty if they do not name it.
 fn content_for(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, object: &SecretOrConfig) -> Vec<Content> {
-    let is_it =
-        |kind: SecretOrConfigKind, name| named_object(tables, spec, kind, name).is_some_and(|it| it.id == object.id);
-    let named = named_contents(routes).into_iter();
-    named
-        .filter(|(content, name)| is_it(content.kind(), name))
-        .map(|(content, _)| content)
-        .collect()
+    let mut contents = Vec::new();
+    for (content, name) in named_contents(routes) {
+        if named_object(tables, spec, content.kind(), name).is_some_and(|named| named.id == object.id) {
+            contents.push(content);
+        }
+    }
+    contents
 }
 
 /// Describes the routes that use the secret or config, each with what it must hold.
@@ -102,15 +106,14 @@ pub(super) fn is_awaited_by_routes(tables: &Tables, object: &SecretOrConfig) -> 
         let routes = effective_routes(spec);
         !content_for(tables, spec, &routes, object).is_empty()
     };
-    let mut updating = tables.services().filter(|it| {
-        it.update_status
-            .as_ref()
-            .is_some_and(|it| it.state == UpdateState::Updating)
-    });
+    let mut updating = tables
+        .services()
+        .filter(|service| update_state(service) == Some(UpdateState::Updating));
     updating.any(|service| service.previous_spec.as_deref().is_some_and(uses))
         || tables.release_that_needs(uses).is_some()
 }
 
+/// Checks that the routes which use `object` can also use its new `spec`. Only the first problem is reported.
 pub(super) fn check_new_content(
     tables: &Tables,
     object: &SecretOrConfig,
@@ -123,6 +126,8 @@ pub(super) fn check_new_content(
     }
 }
 
+/// Checks the services that `forward-auth` names.
+///
 /// A sign-in service may be missing or have no route yet, because Docker's client creates and updates a stack's services
 /// in any order. Until it has its route, the proxy admits nobody.
 pub(crate) fn check_sign_in_services(tables: &Tables, spec: &ServiceSpec) -> Result<(), String> {

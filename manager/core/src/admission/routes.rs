@@ -17,29 +17,29 @@ use crate::routes::{
 use crate::store::Tables;
 
 pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &ServiceSpec, problems: &mut Problems) {
+    let keeps_stored_labels = || {
+        existing.is_some_and(|existing| RouteSpec::labels(&existing.spec.labels).eq(RouteSpec::labels(&spec.labels)))
+    };
     let routes = match ServiceRoutes::from_labels(&spec.labels) {
         Ok(routes) => routes,
-        // An earlier release stored any label.
-        Err(_)
-            if existing.is_some_and(|existing| {
-                RouteSpec::labels(&existing.spec.labels).eq(RouteSpec::labels(&spec.labels))
-            }) =>
-        {
-            None
-        }
+        // An earlier release stored any label, and such a service must remain updatable.
+        Err(_) if keeps_stored_labels() => None,
         Err(problem) => return problems.add(problem),
     };
     let is_other = |service: &Service| service.spec.name != spec.name;
     if !spec.endpoint.ports.is_empty()
         && let Some(port) = proxy_port_of(spec, &settings(tables))
     {
-        let other = tables.routed_services().find(|(other, _)| {
-            is_other(other) && !gives_up(tables, other, spec, |next| !effective_routes(next).routes.is_empty())
-        });
-        let user = routes
-            .as_ref()
-            .map(|_| &spec.name)
-            .or(other.map(|(other, _)| &other.spec.name));
+        let keeps_routes =
+            |other: &Service| !gives_up(tables, other, spec, |next| !effective_routes(next).routes.is_empty());
+        let other = tables
+            .routed_services()
+            .find(|(other, _)| is_other(other) && keeps_routes(other));
+        let user = if routes.is_some() {
+            Some(&spec.name)
+        } else {
+            other.map(|(other, _)| &other.spec.name)
+        };
         if let Some(user) = user {
             problems.add(format!(
                 "port '{port}' is in use by the routes of service {user}: publish another port, or {MOVE_PORTS}"
@@ -101,9 +101,13 @@ fn check_wildcards(tables: &Tables, existing: Option<&Service>, routes: &Service
 fn check_hosts(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, problems: &mut Problems) {
     let is_other = |service: &Service| service.spec.name != spec.name;
     for route in &routes.routes {
-        for (other, its, _) in tables.host_services(&route.host).filter(|(other, ..)| is_other(other)) {
+        for (other, other_routes, _) in tables.host_services(&route.host).filter(|(other, ..)| is_other(other)) {
             let name = &other.spec.name;
-            let has_it = |routes: &[Route]| routes.iter().any(|it| it.host == route.host && it.path == route.path);
+            let has_route = |routes: &[Route]| {
+                routes
+                    .iter()
+                    .any(|known| known.host == route.host && known.path == route.path)
+            };
             if other.spec.stack() != spec.stack() {
                 let owner = other.spec.stack().map_or_else(
                     || format!("service {name}"),
@@ -113,8 +117,8 @@ fn check_hosts(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, prob
                     "host {} belongs to {owner}: choose another host, or remove its route first",
                     route.host
                 ));
-            } else if has_it(&its.routes)
-                && !gives_up(tables, other, spec, |next| has_it(&effective_routes(next).routes))
+            } else if has_route(&other_routes.routes)
+                && !gives_up(tables, other, spec, |next| has_route(&effective_routes(next).routes))
             {
                 problems.add(format!(
                     "route {route} belongs to service {name}: choose another path, or remove its route first"

@@ -23,16 +23,16 @@ pub(super) fn check_later_labels(
     if found.is_empty() {
         return;
     }
-    let mut stored = existing
+    let mut excused = existing
         .map(|service| all_problems(tables, existing, &service.spec))
         .unwrap_or_default();
     // A secret or host that an earlier spec names may be gone by now, so only its own problems are excused.
     if is_earlier_spec(tables, spec) {
-        stored.extend(own_problems(spec));
-        stored.extend(ServiceRoutes::from_labels(&spec.labels).err().map(String::from));
-        stored.extend(Settings::from_labels(&spec.labels).err().map(String::from));
+        excused.extend(own_problems(spec));
+        excused.extend(ServiceRoutes::from_labels(&spec.labels).err().map(String::from));
+        excused.extend(Settings::from_labels(&spec.labels).err().map(String::from));
     }
-    found.retain(|problem| !stored.contains(problem));
+    found.retain(|problem| !excused.contains(problem));
     problems.0.extend(found);
 }
 
@@ -69,10 +69,10 @@ pub(crate) fn is_earlier_spec(tables: &Tables, spec: &ServiceSpec) -> bool {
     let mut entries = revisions
         .iter()
         .filter_map(|revision| tables.entry_named(revision.id, &spec.name));
-    tables
+    let previous = tables
         .service_named(&spec.name)
-        .is_some_and(|service| service.previous_spec.as_deref().is_some_and(is_same))
-        || entries.any(|entry| entry.before.as_deref().is_some_and(is_same))
+        .and_then(|service| service.previous_spec.as_deref());
+    previous.is_some_and(is_same) || entries.any(|entry| entry.before.as_deref().is_some_and(is_same))
 }
 
 /// Compares the labels that have this prefix.

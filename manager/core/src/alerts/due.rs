@@ -35,12 +35,15 @@ pub fn is_due(tables: &Tables, record: &ProblemRecord, now: Timestamp) -> bool {
         .any(|channel| news(tables, channel, record, now).is_some())
 }
 
-/// Must be called when a record ends. If it ends while it is silenced or folded, it is then never announced, even after
-/// the silence or the record of its cause is gone.
+/// Marks an ending record as announced to the channels for which it is silenced or folded, so that they never hear of
+/// it, even after the silence or the record of its cause is gone. It must be called whenever a record ends.
 pub fn skip_unheard(tables: &Tables, record: &mut ProblemRecord, now: Timestamp) {
     let is_silenced = silenced_until(tables, &record.problem, now).is_some();
     for channel in tables.alert_channels() {
-        if accepts(channel, &record.problem) && (is_silenced || is_folded(tables, channel, &record.problem)) {
+        if !accepts(channel, &record.problem) {
+            continue;
+        }
+        if is_silenced || is_folded(tables, channel, &record.problem) {
             record.announced.entry(channel.id).or_insert(Announced::End);
         }
     }
@@ -54,15 +57,24 @@ pub(super) fn news(
     now: Timestamp,
 ) -> Option<Announced> {
     let problem = &record.problem;
-    match (record.announced.get(&channel.id), record.end) {
-        (Some(Announced::End), _) => None,
-        (Some(Announced::Start(_)), Some(_)) => Some(Announced::End),
-        (None, Some(end)) => (end.at >= channel.meta.created_at && accepts(channel, problem)).then_some(Announced::End),
-        (Some(Announced::Start(severity)), None) if *severity >= problem.severity => None,
-        (Some(Announced::Start(_)) | None, None) => {
-            is_wanted(tables, channel, problem, now).then_some(Announced::Start(problem.severity))
-        }
+    let announced = record.announced.get(&channel.id);
+    if let Some(end) = record.end {
+        let is_due = match announced {
+            Some(Announced::End) => false,
+            Some(Announced::Start(_)) => true,
+            // The problem began and ended without a message. A channel that was added later does not hear of it.
+            None => end.at >= channel.meta.created_at && accepts(channel, problem),
+        };
+        return is_due.then_some(Announced::End);
     }
+    let is_unheard = match announced {
+        Some(Announced::End) => false,
+        // A problem is announced again if it gets worse.
+        Some(Announced::Start(severity)) => *severity < problem.severity,
+        None => true,
+    };
+    let is_due = is_unheard && is_wanted(tables, channel, problem, now);
+    is_due.then_some(Announced::Start(problem.severity))
 }
 
 /// Returns whether the channel should hear that the problem has started.
@@ -70,6 +82,7 @@ pub(super) fn is_wanted(tables: &Tables, channel: &AlertChannel, problem: &Probl
     accepts(channel, problem) && !is_folded(tables, channel, problem) && silenced_until(tables, problem, now).is_none()
 }
 
+/// Returns whether the problem belongs to one of the channel's stacks. A channel without stacks gets all problems.
 pub(super) fn is_in_stacks(channel: &AlertChannel, problem: &Problem) -> bool {
     let stacks = &channel.spec.stacks;
     stacks.is_empty()
@@ -90,6 +103,7 @@ pub(super) fn causes<'a>(tables: &'a Tables, problem: &Problem) -> impl Iterator
     successors(cause(problem), move |record: &&ProblemRecord| cause(&record.problem)).take(CAUSE_DEPTH_MAX)
 }
 
+/// Returns whether the problem passes the channel's filters. A channel is never told of its own failure.
 fn accepts(channel: &AlertChannel, problem: &Problem) -> bool {
     let spec = &channel.spec;
     let is_selected = match problem.rule {
@@ -100,10 +114,12 @@ fn accepts(channel: &AlertChannel, problem: &Problem) -> bool {
     is_selected && spec.kind != ChannelKind::Heartbeat && is_in_stacks(channel, problem)
 }
 
+/// Returns whether the channel hears of the problem through the message about one of its causes.
 fn is_folded(tables: &Tables, channel: &AlertChannel, problem: &Problem) -> bool {
     causes(tables, problem).any(|cause| accepts(channel, &cause.problem))
 }
 
+/// Returns whether a silence applies to the problem. An empty field of its scope matches everything.
 fn covers(tables: &Tables, scope: &SilenceScope, problem: &Problem) -> bool {
     let SilenceScope {
         problem: name,
@@ -115,8 +131,10 @@ fn covers(tables: &Tables, scope: &SilenceScope, problem: &Problem) -> bool {
     let names_node = |problem: &Problem| {
         problem.subject.id.contains(node) || problem.caused_by.as_ref().is_some_and(|key| key.contains(node))
     };
-    (stack.is_empty() || problem.subject.stack.as_ref() == Some(stack))
-        && (service.is_empty() || problem.subject.service == *service)
-        && (name.is_empty() || *name == problem.rule.to_string() || *name == problem.key())
-        && (node.is_empty() || names_node(problem) || causes(tables, problem).any(|cause| names_node(&cause.problem)))
+    let matches_stack = stack.is_empty() || problem.subject.stack.as_ref() == Some(stack);
+    let matches_service = service.is_empty() || problem.subject.service == *service;
+    let matches_name = || name.is_empty() || *name == problem.rule.to_string() || *name == problem.key();
+    let matches_node =
+        || node.is_empty() || names_node(problem) || causes(tables, problem).any(|cause| names_node(&cause.problem));
+    matches_stack && matches_service && matches_name() && matches_node()
 }

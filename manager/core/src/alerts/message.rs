@@ -11,17 +11,20 @@ use crate::limits::MESSAGE_TITLE_BYTES;
 use crate::names::{name_list, truncate_middle, utc};
 use crate::store::Tables;
 
+/// Why a message is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// The leader's news of stored records.
     News,
     /// This manager has no leader.
     Outage,
-    /// It has no items.
+    /// A sign of life for an outside monitor. It has no items.
     Heartbeat,
+    /// An administrator ran `shoal alert test`.
     Test,
 }
 
+/// One notification to one channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
     /// The same news has the same ID, whichever manager sends it and however often.
@@ -30,8 +33,9 @@ pub struct Message {
     pub channel: Arc<AlertChannel>,
     /// The start of the swarm's ID. A restored copy adds when it was restored.
     pub swarm: String,
-    /// Describes the first of the `records`.
+    /// Describes the first few of the `records`. The rest are only counted.
     pub items: Vec<Item>,
+    /// The news that counts as announced once the channel has accepted the message.
     pub records: Vec<(ProblemId, Announced)>,
 }
 
@@ -160,14 +164,12 @@ impl Message {
             let Problem { since, cause, fix, .. } = &item.problem;
             let head = escape(&format!("{}\nBegan: {}", item.headline(), utc(*since)));
             let details = escape(&(line("Cause", cause) + &line("Affected", &item.affected)));
-            let fix = escape(&line(
-                if item.resolution().is_some() {
-                    "Fix, if it returns"
-                } else {
-                    "Fix"
-                },
-                fix,
-            ));
+            let fix_label = if item.resolution().is_some() {
+                "Fix, if it returns"
+            } else {
+                "Fix"
+            };
+            let fix = escape(&line(fix_label, fix));
             let details_room = room.saturating_sub(text.len() + head.len() + fix.len());
             if shown > 0 && details.len() >= details_room {
                 break;
@@ -200,12 +202,16 @@ fn shorten(text: String, bytes: usize) -> String {
 
 /// Bounds a text, and replaces the characters that start a line, control a terminal or reorder text.
 pub(super) fn one_line(text: &str) -> String {
-    let is_special = |it: char| it.is_control() || matches!(it, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let is_special = |character: char| {
+        character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
     truncate_middle(text.replace(is_special, " "))
 }
 
-/// FNV-1a.
+/// Returns the 128-bit FNV-1a hash, which is the same on every manager.
 pub(super) fn hash(text: &str) -> u128 {
-    let step = |hash: u128, byte: u8| (hash ^ u128::from(byte)).wrapping_mul((1 << 88) + 0x13b);
-    text.bytes().fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d, step)
+    const OFFSET_BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
+    const PRIME: u128 = (1 << 88) + 0x13b;
+    text.bytes()
+        .fold(OFFSET_BASIS, |hash, byte| (hash ^ u128::from(byte)).wrapping_mul(PRIME))
 }

@@ -17,6 +17,7 @@ use crate::store::{PendingState, Tables};
 /// Describes the problem of a manager that has had no leader since the given time.
 pub type DescribeOutage = fn(&Tables, NodeId, Timestamp) -> Problem;
 
+/// An outage that this manager has announced, and that no leader has stored yet.
 #[derive(Debug)]
 pub(super) struct Outage {
     pub(super) id: ProblemId,
@@ -33,8 +34,9 @@ pub(super) fn speaks_at(
     reachable: &BTreeSet<NodeId>,
     since: Timestamp,
 ) -> Option<Timestamp> {
-    tables.node(own)?.manager.as_ref()?;
-    if reachable.first().is_some_and(|first| *first < own) {
+    let is_manager = tables.node(own).is_some_and(|node| node.manager.is_some());
+    let has_lower_peer = reachable.first().is_some_and(|first| *first < own);
+    if !is_manager || has_lower_peer {
         return None;
     }
     let rank = tables.managers().filter(|manager| manager.id < own).count();
@@ -57,6 +59,7 @@ impl Outage {
         }
     }
 
+    /// Returns the announcement for a channel, unless it has had that or does not want it.
     pub(super) fn message(&self, tables: &Tables, channel: &Arc<AlertChannel>, now: Timestamp) -> Option<Message> {
         if self.told.contains(&channel.id) || !is_wanted(tables, channel, &self.problem, now) {
             return None;
@@ -66,6 +69,7 @@ impl Outage {
         Some(Message::new(tables, channel, Purpose::Outage, items, records))
     }
 
+    /// Returns the request that hands the outage to the next leader.
     pub(super) fn report(&self) -> AlertRequest {
         AlertRequest::RecordOutage {
             id: self.id,
@@ -90,10 +94,9 @@ pub(super) fn record(pending: &mut PendingState, id: ProblemId, problem: Problem
     }
     let start = Announced::Start(problem.severity);
     let can_share = |record: &&Arc<ProblemRecord>| {
-        record.end.is_some_and(|end| end.at >= problem.since)
-            && told
-                .iter()
-                .all(|channel| record.announced.get(channel) != Some(&Announced::End))
+        let overlaps = record.end.is_some_and(|end| end.at >= problem.since);
+        let has_heard_end = |channel| record.announced.get(channel) == Some(&Announced::End);
+        overlaps && !told.iter().any(has_heard_end)
     };
     let shared = tables.newest_problem_record(&problem.key()).filter(can_share);
     let mut record = match tables.problem_record(id).or(shared) {

@@ -24,11 +24,11 @@ use crate::store::Tables;
 /// A manager's place in the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Standing {
-    /// It leads, and a quorum has confirmed that just before the tables were read.
+    /// This manager leads, and a quorum has confirmed that just before the tables were read.
     Leader,
     /// Another manager leads.
     Follower,
-    /// It knows of no leader, and is connected to these other managers.
+    /// This manager knows of no leader, and is connected to these other managers.
     Leaderless(BTreeSet<NodeId>),
 }
 
@@ -46,24 +46,31 @@ pub struct Due {
 impl Due {
     /// Returns whether the time has come, and otherwise asks to be woken then.
     fn has_come(&mut self, at: Timestamp, now: Timestamp) -> bool {
-        if at > now {
-            self.wake = Some(self.wake.map_or(at, |wake| wake.min(at)));
-        }
+        self.wake_at(at, now);
         at <= now
     }
 
-    fn report(&mut self, report: AlertRequest, at: &mut Timestamp, now: Timestamp) {
-        if *at <= now {
-            self.reports.push(report);
-            *at = now + DELIVERY_REPORT_RETRY;
+    /// Asks to be woken at this time, unless it has passed.
+    fn wake_at(&mut self, at: Timestamp, now: Timestamp) {
+        if at > now {
+            self.wake = Some(self.wake.map_or(at, |wake| wake.min(at)));
         }
-        self.has_come(*at, now);
+    }
+
+    /// Adds a report if its next attempt is due, and schedules the attempt after that.
+    fn report(&mut self, report: AlertRequest, next_attempt: &mut Timestamp, now: Timestamp) {
+        if *next_attempt <= now {
+            self.reports.push(report);
+            *next_attempt = now + DELIVERY_REPORT_RETRY;
+        }
+        self.wake_at(*next_attempt, now);
     }
 }
 
+/// Why a message was not delivered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SendError {
-    /// It contains neither the URL nor the secret.
+    /// The error text, which contains neither the channel's URL nor its secret.
     pub message: String,
     /// The pause that the receiver asked for.
     pub retry_after: Option<Duration>,
@@ -78,6 +85,7 @@ impl From<String> for SendError {
     }
 }
 
+/// The state of the deliveries to one channel.
 #[derive(Debug, Default)]
 struct Pace {
     is_sending: bool,
@@ -90,7 +98,7 @@ struct Pace {
     next_report: Timestamp,
 }
 
-/// One manager's notifications.
+/// Decides which notifications one manager sends, and when.
 #[derive(Debug)]
 pub struct Planner {
     own: NodeId,
@@ -120,6 +128,7 @@ impl Planner {
         }
     }
 
+    /// Returns the messages and reports that are due now.
     pub fn plan(&mut self, tables: &Tables, standing: &Standing, now: Timestamp) -> Due {
         let mut due = Due::default();
         self.channels.retain(|id, _| tables.alert_channel(*id).is_some());
@@ -130,27 +139,26 @@ impl Planner {
         }
         let is_speaking = self.follow_outage(tables, standing, now, &mut due);
         if is_speaking || *standing == Standing::Leader {
-            tables
-                .silences()
-                .for_each(|silence| _ = due.has_come(silence.until, now));
+            // The end of a silence can make news due.
+            for silence in tables.silences() {
+                due.wake_at(silence.until, now);
+            }
         }
         for channel in tables.alert_channels() {
             let pace = self.channels.entry(channel.id).or_default();
             let message = match standing {
                 Standing::Leader => pace.lead(tables, channel, now, &mut due),
                 Standing::Follower => {
-                    // The new leader's results are more recent than this one's failure.
-                    pace.report
-                        .take_if(|report| matches!(report, AlertRequest::DeliveryFailed { .. }));
-                    pace.due_since = None;
-                    pace.is_reported(now, &mut due);
+                    pace.follow(now, &mut due);
                     None
                 }
-                Standing::Leaderless(_) if is_speaking && pace.is_ready(now, &mut due) => self
-                    .outage
-                    .as_ref()
-                    .and_then(|outage| outage.message(tables, channel, now)),
-                Standing::Leaderless(_) => None,
+                Standing::Leaderless(_) => {
+                    let may_send = is_speaking && pace.is_ready(now, &mut due);
+                    match &self.outage {
+                        Some(outage) if may_send => outage.message(tables, channel, now),
+                        Some(_) | None => None,
+                    }
+                }
             };
             if let Some(message) = message {
                 pace.is_sending = true;
@@ -166,9 +174,8 @@ impl Planner {
         let Standing::Leaderless(reachable) = standing else {
             self.leaderless_since = None;
             // A message in flight may still add its channel to the notified ones.
-            if let Some(outage) = &self.outage
-                && !self.channels.values().any(|pace| pace.is_sending && pace.failures == 0)
-            {
+            let awaits_result = self.channels.values().any(|pace| pace.is_sending && pace.failures == 0);
+            if !awaits_result && let Some(outage) = &self.outage {
                 due.report(outage.report(), &mut self.next_outage_report, now);
             }
             return false;
@@ -188,6 +195,7 @@ impl Planner {
             return;
         };
         pace.is_sending = false;
+        let is_delivered = result.is_ok();
         let report = match result {
             Ok(()) => {
                 pace.failures = 0;
@@ -218,16 +226,20 @@ impl Planner {
         if message.purpose != Purpose::Outage {
             pace.report = Some(report);
             pace.next_report = now;
-        } else if let (Some(outage), 0) = (&mut self.outage, pace.failures) {
+        } else if is_delivered && let Some(outage) = &mut self.outage {
             outage.told.push(channel);
         }
     }
 
     /// Notes that the leader has committed a report. The tables of the next plan must have been read after this.
     pub fn stored(&mut self, report: &AlertRequest) {
-        self.outage.take_if(|outage| outage.report() == *report);
+        if self.outage.as_ref().is_some_and(|outage| outage.report() == *report) {
+            self.outage = None;
+        }
         for pace in self.channels.values_mut() {
-            pace.report.take_if(|waiting| waiting == report);
+            if pace.report.as_ref() == Some(report) {
+                pace.report = None;
+            }
         }
     }
 }
@@ -237,20 +249,41 @@ impl Pace {
         !self.is_sending && due.has_come(self.next_send, now)
     }
 
-    fn is_reported(&mut self, now: Timestamp, due: &mut Due) -> bool {
-        let Some(report) = &self.report else { return true };
-        due.report(report.clone(), &mut self.next_report, now);
-        false
+    /// Asks for the last result to be stored, if there is one.
+    fn repeat_report(&mut self, now: Timestamp, due: &mut Due) {
+        if let Some(report) = &self.report {
+            due.report(report.clone(), &mut self.next_report, now);
+        }
+    }
+
+    /// Hands the last result to the leader, now that another manager leads.
+    fn follow(&mut self, now: Timestamp, due: &mut Due) {
+        // The new leader's results are more recent than this manager's failure.
+        if matches!(self.report, Some(AlertRequest::DeliveryFailed { .. })) {
+            self.report = None;
+        }
+        self.due_since = None;
+        self.repeat_report(now, due);
     }
 
     /// Returns the leader's next message for the channel.
     fn lead(&mut self, tables: &Tables, channel: &Arc<AlertChannel>, now: Timestamp, due: &mut Due) -> Option<Message> {
-        if !self.is_reported(now, due) || !self.is_ready(now, due) {
+        self.repeat_report(now, due);
+        if self.report.is_some() || !self.is_ready(now, due) {
             return None;
         }
         if channel.spec.kind == ChannelKind::Heartbeat {
-            let is_own = !channel.spec.url.0.is_empty();
-            return is_own.then(|| Message::new(tables, channel, Purpose::Heartbeat, Vec::new(), Vec::new()));
+            // The heartbeats of a restored swarm have lost their URL.
+            if channel.spec.url.0.is_empty() {
+                return None;
+            }
+            return Some(Message::new(
+                tables,
+                channel,
+                Purpose::Heartbeat,
+                Vec::new(),
+                Vec::new(),
+            ));
         }
         let with_news = |record: &'_ Arc<ProblemRecord>| Some((record.clone(), news(tables, channel, record, now)?));
         let all: Vec<_> = tables.problem_records().filter_map(with_news).collect();
@@ -259,8 +292,10 @@ impl Pace {
             return None;
         }
         let since = *self.due_since.get_or_insert(now);
-        due.has_come(since + MESSAGE_GATHER, now)
-            .then(|| compose(tables, channel, all))
+        if !due.has_come(since + MESSAGE_GATHER, now) {
+            return None;
+        }
+        Some(compose(tables, channel, all))
     }
 }
 
@@ -277,13 +312,21 @@ fn interval(tables: &Tables, kind: ChannelKind) -> Duration {
     }
 }
 
+/// Builds one message from as much of the news as the channel takes at once.
 fn compose(tables: &Tables, channel: &Arc<AlertChannel>, mut all: Vec<(Arc<ProblemRecord>, Announced)>) -> Message {
     if matches!(channel.spec.kind, ChannelKind::PagerDuty | ChannelKind::Webhook) {
         // A program gets each problem on its own, and one occurrence's end before the next one's start.
         all.sort_by_key(|(record, _)| (record.meta.created_at, record.end.is_none()));
         all.truncate(1);
     } else {
-        all.sort_by_key(|(it, _)| (it.end.is_some(), Reverse(it.problem.severity), it.problem.since));
+        // People read the open problems first, and of those the worst.
+        all.sort_by_key(|(record, _)| {
+            (
+                record.end.is_some(),
+                Reverse(record.problem.severity),
+                record.problem.since,
+            )
+        });
         all.truncate(MESSAGE_RECORDS_MAX);
     }
     let item = |record: &ProblemRecord| Item::new(&record.problem, record.end, affected(tables, channel, record));
@@ -303,7 +346,7 @@ fn affected(tables: &Tables, channel: &AlertChannel, cause: &ProblemRecord) -> V
             && record.problem.subject != cause.problem.subject
             && record.problem.subject.kind != SubjectKind::Swarm
             && is_in_stacks(channel, &record.problem)
-            && causes(tables, &record.problem).any(|it| it.id == cause.id)
+            && causes(tables, &record.problem).any(|other| other.id == cause.id)
     });
     caused
         .map(|record| record.problem.subject.name.clone())

@@ -20,13 +20,14 @@ use crate::names::{check_name, truncate_middle};
 use crate::random::Random;
 use crate::store::{PendingState, Tables};
 
+/// Lists the channels by name, and the silences in effect by their end.
 pub(crate) fn list(tables: &Tables, now: Timestamp) -> ControlReply {
     let mut channels: Vec<_> = tables.alert_channels().map(|channel| redacted(channel)).collect();
     channels.sort_by(|one, other| one.spec.name.cmp(&other.spec.name));
     let mut silences: Vec<_> = tables
         .silences()
-        .filter(|it| it.until > now)
-        .map(|it| Silence::clone(it))
+        .filter(|silence| silence.until > now)
+        .map(|silence| Silence::clone(silence))
         .collect();
     silences.sort_by_key(|silence| silence.until);
     ControlReply::Alerts { channels, silences }
@@ -36,7 +37,7 @@ pub(crate) fn find_silence<'a>(tables: &'a Tables, reference: &str) -> Result<&'
     by_prefix(
         "silence",
         reference,
-        tables.silences().map(|it| (it.id.to_string(), it)),
+        tables.silences().map(|silence| (silence.id.to_string(), silence)),
     )
 }
 
@@ -76,15 +77,7 @@ pub(crate) fn apply(
         } => {
             let scope = resolve_scope(pending.tables(), scope)?;
             check_silence(pending, &scope, duration, &comment)?;
-            let expired: Vec<_> = pending
-                .tables()
-                .silences()
-                .filter(|it| it.until <= now)
-                .map(|it| it.id)
-                .collect();
-            expired
-                .into_iter()
-                .for_each(|id| pending.remove(ObjectKey::Silence(id)));
+            remove_expired_silences(pending);
             let author = pending
                 .author
                 .as_ref()
@@ -134,6 +127,14 @@ pub(crate) fn apply(
     Ok(ControlReply::Alerts { channels, silences })
 }
 
+fn remove_expired_silences(pending: &mut PendingState) {
+    let now = pending.now();
+    let expired = pending.tables().silences().filter(|silence| silence.until <= now);
+    for id in expired.map(|silence| silence.id).collect::<Vec<_>>() {
+        pending.remove(ObjectKey::Silence(id));
+    }
+}
+
 /// Takes the URLs from the heartbeats of a restored swarm, which would otherwise hide the loss of the original. The
 /// channels fail until they are replaced, so that a real recovery is not left without a heartbeat unnoticed.
 pub(crate) fn stop_heartbeats(pending: &mut PendingState) {
@@ -153,6 +154,8 @@ pub(crate) fn stop_heartbeats(pending: &mut PendingState) {
     }
 }
 
+/// Finds a channel by its exact name.
+///
 /// # Errors
 /// Fails if no channel has the name.
 pub fn find_channel<'a>(tables: &'a Tables, name: &str) -> Result<&'a Arc<AlertChannel>, ControlError> {
@@ -186,9 +189,9 @@ fn check_channel_name(name: &str) -> Result<(), ControlError> {
 
 fn check_channel(tables: &Tables, spec: &AlertChannelSpec) -> Result<(), ControlError> {
     check_channel_name(&spec.name)?;
-    spec.stacks
-        .iter()
-        .try_for_each(|stack| check_name("stack", stack, "-_."))?;
+    for stack in &spec.stacks {
+        check_name("stack", stack, "-_.")?;
+    }
     if find_channel(tables, &spec.name).is_ok() {
         let text = format!(
             "channel {} already exists: remove it first, or choose another name",
@@ -197,7 +200,7 @@ fn check_channel(tables: &Tables, spec: &AlertChannelSpec) -> Result<(), Control
         return Err(ControlError::new(ControlErrorKind::Conflict, text));
     }
     let has_filters = spec.releases || !spec.stacks.is_empty() || spec.severity != Severity::default();
-    Err(invalid(if tables.alert_channels().count() >= CHANNELS_MAX {
+    let problem = if tables.alert_channels().count() >= CHANNELS_MAX {
         format!("a swarm can have at most {CHANNELS_MAX} channels: remove one")
     } else if !codec::encode(spec).is_ok_and(|bytes| bytes.len() <= CHANNEL_BYTES) {
         format!("a channel can take at most {CHANNEL_BYTES} bytes: give only the root certificates that it needs")
@@ -207,7 +210,8 @@ fn check_channel(tables: &Tables, spec: &AlertChannelSpec) -> Result<(), Control
         "each release would open an incident in PagerDuty: send releases to another channel".to_owned()
     } else {
         return Ok(());
-    }))
+    };
+    Err(invalid(problem))
 }
 
 /// Replaces the references to a node and a service. The service's stack is added, so that its users see the silence.
@@ -246,8 +250,12 @@ fn check_silence(
             .silences()
             .filter(|silence| silence.until > pending.now())
     };
+    let is_full = || {
+        let in_stack = active().filter(|silence| silence.scope.stack == scope.stack);
+        active().count() >= SILENCES_MAX || in_stack.count() >= SILENCES_PER_STACK
+    };
     let is_line = |text: &str| text.len() <= SILENCE_TEXT_BYTES && one_line(text) == text;
-    Err(invalid(if !is_line(comment) || !is_line(&scope.problem) {
+    let problem = if !is_line(comment) || !is_line(&scope.problem) {
         format!("a silence's comment or problem is invalid: use one line of at most {SILENCE_TEXT_BYTES} bytes")
     } else if !scope.problem.is_empty() && rule.parse::<Rule>().unwrap_or_default() == Rule::Unknown {
         format!(
@@ -257,11 +265,10 @@ fn check_silence(
     } else if !(Duration::from_secs(1)..=SILENCE_DURATION_MAX).contains(&duration) {
         let days = SILENCE_DURATION_MAX.as_secs() / 86_400;
         format!("invalid duration {duration:?}: a silence lasts from 1 second to {days} days")
-    } else if active().count() >= SILENCES_MAX
-        || active().filter(|silence| silence.scope.stack == scope.stack).count() >= SILENCES_PER_STACK
-    {
+    } else if is_full() {
         format!("a swarm can have at most {SILENCES_MAX} silences, and a stack {SILENCES_PER_STACK}: remove one")
     } else {
         return Ok(());
-    }))
+    };
+    Err(invalid(problem))
 }

@@ -150,7 +150,7 @@ impl<'a> AllowList<'a> {
         self.task(name, task);
     }
 
-    /// Admission refuses the values that cannot be parsed.
+    /// A value that cannot be parsed has no effect, so it needs no allowance. Admission refuses it if it is new.
     fn service_label(&mut self, spec: &ServiceSpec, key: &str, value: &str) {
         let row = label::find(key).filter(|row| row.deployer != Deployer::Refused);
         // The key of a route's option may have a selector.

@@ -34,6 +34,7 @@ pub(super) fn may_name_service(tables: &Tables, stack: &str, name: &str) -> bool
     may_use(tables, stack, name, tables.service_volume_records(name))
 }
 
+/// Returns whether the stack may use a name, given the volume records that already have it.
 fn may_use<'a>(
     tables: &'a Tables,
     stack: &str,
@@ -46,7 +47,8 @@ fn may_use<'a>(
         // A name without the prefix was used under an allowance, which may have been withdrawn.
         return without_prefix(stack, name).is_some();
     }
-    (owners.is_empty() || owners.contains(&None)) && may_take_name(tables, stack, name)
+    let has_no_known_owner = owners.is_empty() || owners.contains(&None);
+    has_no_known_owner && may_take_name(tables, stack, name)
 }
 
 fn without_prefix<'a>(stack: &str, name: &'a str) -> Option<&'a str> {

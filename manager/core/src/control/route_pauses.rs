@@ -6,7 +6,7 @@ use crate::limits::{PAUSE_HOLD_MAX, PAUSE_MESSAGE_BYTES, PAUSED_HOSTS_MAX};
 use crate::routes::check_serving_nodes;
 use crate::store::{PendingState, Tables};
 
-/// Resuming a host that has routes and is not paused does nothing.
+/// Pauses a host, or resumes it if `pause` is `None`. Resuming a host that has routes and is not paused does nothing.
 pub(super) fn set(
     pending_state: &mut PendingState,
     host: String,
@@ -22,9 +22,14 @@ pub(super) fn set(
                 pause,
             };
             check(tables, &host, &paused).map_err(|text| ControlError::new(ControlErrorKind::Invalid, text))?;
-            pending_state.change_cluster(|cluster| drop(cluster.routes.pauses.insert(host, paused)));
+            pending_state.change_cluster(|cluster| {
+                cluster.routes.pauses.insert(host, paused);
+            });
         }
-        (None, _) if is_stored => pending_state.change_cluster(|cluster| drop(cluster.routes.pauses.remove(&host))),
+        // A pause can outlast the routes of its host.
+        (None, _) if is_stored => pending_state.change_cluster(|cluster| {
+            cluster.routes.pauses.remove(&host);
+        }),
         (None, Some(_)) => {}
         (_, None) => {
             let text =

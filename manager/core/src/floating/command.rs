@@ -4,7 +4,8 @@ use shoal_proto::model::{FloatingNode, FloatingStatus, Sensitive};
 
 use crate::FloatingCommand;
 
-/// An empty set of serving nodes is never published: stale DNS records may still work, and none cannot.
+/// Returns the command with its environment, or `None` if it must not run. It never gets an empty set of serving nodes,
+/// because stale DNS records may still work, but an empty set cannot.
 pub(super) fn wanted(command: &str, status: &FloatingStatus) -> Option<FloatingCommand> {
     if status.is_paused || status.serving.is_empty() {
         return None;
@@ -30,10 +31,14 @@ fn environment(status: &FloatingStatus) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// A node chooses its own name, which a script must not take for several words, a pattern or an option.
+/// Replaces the unsafe characters of a node's name. A node chooses its own name, which a script must not take for
+/// several words, a pattern or an option.
 fn word(name: &str) -> String {
-    let is_safe = |index: usize, it: char| it.is_ascii_alphanumeric() || (index > 0 && ".-".contains(it));
-    name.char_indices()
-        .map(|(index, it)| if is_safe(index, it) { it } else { '_' })
-        .collect()
+    let mut word = String::new();
+    for character in name.chars() {
+        let is_inner_sign = !word.is_empty() && matches!(character, '.' | '-');
+        let is_safe = character.is_ascii_alphanumeric() || is_inner_sign;
+        word.push(if is_safe { character } else { '_' });
+    }
+    word
 }

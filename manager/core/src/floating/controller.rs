@@ -41,9 +41,12 @@ pub(crate) struct Controller {
     pub(crate) leaving: BTreeSet<NodeId>,
     /// An address waits for a node to become current, or for time to pass.
     is_waiting: bool,
-    /// This and `errors` outlast a node's session, so that a restart of its daemon changes nothing.
+    /// The nodes whose proxy has failed. This and `errors` outlast a node's session, so that a restart of its daemon changes
+    /// nothing.
     without_proxy: BTreeSet<NodeId>,
+    /// Why each of these nodes cannot hold an address.
     errors: BTreeMap<NodeId, String>,
+    /// When each node last reported such an error, for `FAILED_HOLDER_PAUSE`.
     failed_at: BTreeMap<NodeId, Timestamp>,
     pub(crate) command: Runs<FloatingCommand>,
     pub(crate) records: Runs<AddressRecords>,
@@ -73,7 +76,7 @@ impl Controller {
             change,
             Change::Node(_) | Change::Cluster(_) | Change::FloatingAddress(_)
         );
-        // It may have a DNS provider's credentials.
+        // A secret may have a DNS provider's credentials.
         self.is_due |= matches!(change, Change::SecretOrConfig(_));
         if let Change::Node(node) = change
             && let (Some(removed), None) = (&node.before, &node.after)
@@ -84,11 +87,12 @@ impl Controller {
     }
 
     pub(crate) fn on_report(&mut self, node: NodeId, report: &HealthReport, now: Timestamp) {
-        self.is_due |= match report.proxy_error {
+        let has_proxy_changed = match report.proxy_error {
             Some(_) => self.without_proxy.insert(node),
             None => self.without_proxy.remove(&node),
         };
-        self.is_due |= self.errors.remove(&node) != report.floating_error;
+        let last_error = self.errors.remove(&node);
+        self.is_due |= has_proxy_changed || last_error != report.floating_error;
         if let Some(error) = &report.floating_error {
             self.errors.insert(node, error.clone());
             self.failed_at.insert(node, now);
@@ -98,14 +102,16 @@ impl Controller {
     /// Plans the changes of holders, and the ends of handovers.
     pub(crate) fn plan(&mut self, tables: &Tables, contact: &dyn Contact, now: Timestamp) -> Vec<Step> {
         let mut settings = settings(tables);
-        if settings.is_paused || (settings.is_used() && !can_store(tables, FormatVersion::V15)) {
+        let has_old_manager = settings.is_used() && !can_store(tables, FormatVersion::V15);
+        if settings.is_paused || has_old_manager {
             settings.addresses.clear();
         }
         self.failed_at.retain(|_, at| now.since(*at) < FAILED_HOLDER_PAUSE);
         self.leaving.clear();
         self.is_waiting = false;
-        let is_valid =
-            |it: &FloatingAddress| settings.addresses.contains(&it.address) && tables.node(it.holder).is_some();
+        let is_valid = |record: &FloatingAddress| {
+            settings.addresses.contains(&record.address) && tables.node(record.holder).is_some()
+        };
         let obsolete = tables.floating_addresses().filter(|record| !is_valid(record));
         let mut steps: Vec<Step> = obsolete
             .map(|record| Step::DeleteFloatingAddress { id: record.id })
@@ -116,8 +122,8 @@ impl Controller {
         let serving = self.serving(tables, contact);
         let mut holders: BTreeMap<IpAddr, NodeId> = tables
             .floating_addresses()
-            .filter(|it| is_valid(it))
-            .map(|it| (it.address, it.holder))
+            .filter(|record| is_valid(record))
+            .map(|record| (record.address, record.holder))
             .collect();
         for &address in &settings.addresses {
             let holder = holders.get(&address).copied();
@@ -131,15 +137,14 @@ impl Controller {
             if !successors.is_empty() {
                 self.leaving.extend(holder);
             }
-            self.is_waiting |= !successors.is_empty() || holder.is_some_and(|it| self.errors.contains_key(&it));
-            // The loss of the leader takes longest to notice.
-            let rank = |node: &NodeId| (*node == self.leader, holders.values().filter(|it| *it == node).count());
+            let has_holder_failed = holder.is_some_and(|node| self.errors.contains_key(&node));
+            self.is_waiting |= !successors.is_empty() || has_holder_failed;
+            // Avoid the leader, whose loss takes longest to notice, and then prefer the node with the fewest addresses.
+            let held_by = |node: &NodeId| holders.values().filter(|holder| *holder == node).count();
+            let ready = successors.into_iter().filter(|node| contact.is_current(*node));
+            let next = ready.min_by_key(|node| (*node == self.leader, held_by(node)));
             let id = floating_id(address);
-            if let Some(next) = successors
-                .into_iter()
-                .filter(|node| contact.is_current(*node))
-                .min_by_key(rank)
-            {
+            if let Some(next) = next {
                 holders.insert(address, next);
                 let previous = holder.filter(|node| is_running(tables, contact, *node));
                 let meta = Meta {
@@ -161,6 +166,7 @@ impl Controller {
         steps
     }
 
+    /// Returns the nodes that serve routes now, and can therefore hold an address.
     fn serving<'a>(&self, tables: &'a Tables, contact: &dyn Contact) -> Vec<&'a Node> {
         let proxy = routes::settings(tables);
         let serves = |node: &&Node| {
@@ -180,15 +186,22 @@ impl Controller {
         let all: Vec<NodeId> = candidates.iter().map(|node| node.id).collect();
         let mut sound = all.clone();
         sound.retain(|node| !self.errors.contains_key(node) && !self.failed_at.contains_key(node));
-        match holder.filter(|holder| all.contains(holder)) {
-            Some(holder) if self.errors.contains_key(&holder) => sound,
-            Some(_) => Vec::new(),
-            None if sound.is_empty() => all,
-            None => sound,
+        match holder {
+            Some(holder) if all.contains(&holder) => {
+                if self.errors.contains_key(&holder) {
+                    sound
+                } else {
+                    Vec::new()
+                }
+            }
+            // Without a holder that serves, even a node that has failed is worth a try.
+            Some(_) | None if sound.is_empty() => all,
+            Some(_) | None => sound,
         }
     }
 
-    /// In a cloud, new connections go to the previous holder until the command has succeeded.
+    /// Returns the step that ends the address's handover, if that is due. The handover counts from the success of the
+    /// command, because in a cloud, new connections go to the previous holder until then.
     fn end_handover(
         &mut self,
         tables: &Tables,
@@ -198,7 +211,8 @@ impl Controller {
     ) -> Option<Step> {
         let previous = record.previous?;
         let moved_at = self.command.idle_since().map(|since| since.max(record.meta.updated_at));
-        if moved_at.is_some_and(|at| now.since(at) >= HANDOVER) || !is_running(tables, contact, previous) {
+        let is_over = moved_at.is_some_and(|at| now.since(at) >= HANDOVER);
+        if is_over || !is_running(tables, contact, previous) {
             return Some(Step::SetFloatingAddress(Box::new(FloatingAddress {
                 previous: None,
                 ..record.clone()
@@ -246,6 +260,7 @@ impl Controller {
         }
     }
 
+    /// Describes the addresses, the serving nodes, the command and the address records.
     pub(crate) fn status(&self, tables: &Tables, contact: &dyn Contact) -> FloatingStatus {
         let settings = settings(tables);
         let view = |address: &IpAddr| {
@@ -301,11 +316,11 @@ fn describe(node: &Node) -> Option<FloatingNode> {
 fn is_running(tables: &Tables, contact: &dyn Contact, id: NodeId) -> bool {
     let is_up = tables
         .node(id)
-        .is_some_and(|it| it.status.state != NodeState::Down || it.status.is_shutting_down());
+        .is_some_and(|node| node.status.state != NodeState::Down || node.status.is_shutting_down());
     is_up && !contact.is_suspect(id)
 }
 
-/// A route to the address alone says only that the node has held it.
+/// Returns whether the node is in the address's LAN. A route to the address alone says only that the node has held it.
 fn is_on_link(node: &Node, address: IpAddr) -> bool {
     let mut routes = node.description.routes.iter();
     routes.any(|route| route.is_direct && route.subnet.contains(address) && route.subnet != Cidr::host(address))

@@ -1,6 +1,6 @@
 //! Decides which addresses the published hosts have in DNS.
 //!
-//! A family without any address is left as it is, because stale records may still work, and none cannot.
+//! An address family without any address is left as it is, because stale records may still work, but an empty set cannot.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use crate::limits::PUBLISHED_ADDRESSES_MAX;
 use crate::routes::provider;
 use crate::store::Tables;
 
-/// Returns `None` if no serving node has a public address.
+/// Returns the records that the hosts should have, or `None` if no serving node has a public address.
 pub(super) fn wanted(tables: &Tables, hosts: &[&str], serving: &[FloatingNode]) -> Option<AddressRecords> {
     let all: BTreeSet<IpAddr> = serving.iter().flat_map(|node| public_addresses(tables, node)).collect();
     let ipv4 = all
@@ -36,7 +36,8 @@ pub(super) fn wanted(tables: &Tables, hosts: &[&str], serving: &[FloatingNode]) 
     Some(AddressRecords { hosts, addresses })
 }
 
-/// In a cloud, nodes advertise private addresses, which would take a working site off the internet.
+/// Returns the addresses in the node's label, or else its own if that is public. In a cloud, nodes advertise private
+/// addresses, which would take a working site off the internet.
 fn public_addresses(tables: &Tables, node: &FloatingNode) -> Vec<IpAddr> {
     let stated = tables
         .node(node.id)

@@ -7,18 +7,20 @@ use shoal_proto::model::{FloatingCommandStatus, Timestamp};
 
 use crate::limits::{FLOATING_COMMAND_BACKOFF, FLOATING_COMMAND_SETTLE};
 
+/// The runs of one kind of work. `Work` holds the facts that a run acts on.
 #[derive(Debug)]
 pub(crate) struct Runs<Work> {
     /// The work with the newest facts, if it should run at all.
     wanted: Option<Work>,
     /// The log entry that must be committed before those facts are true.
     index: u64,
-    /// When it succeeded with them.
+    /// When a run with those facts succeeded.
     succeeded_at: Option<Timestamp>,
     /// The run in progress, and its start.
     running: Option<(Timestamp, Work)>,
     failures: u32,
     error: Option<String>,
+    /// The end of the pause after an election or a failure.
     not_before: Timestamp,
 }
 
@@ -41,6 +43,7 @@ impl<Work: Clone + PartialEq> Runs<Work> {
         self.not_before = now;
     }
 
+    /// Replaces the facts, which hold once the log entry `index` is committed. New facts end the pause after a failure.
     pub(super) fn set_wanted(&mut self, wanted: Option<Work>, index: u64, now: Timestamp) {
         if wanted == self.wanted {
             return;
@@ -59,7 +62,9 @@ impl<Work: Clone + PartialEq> Runs<Work> {
 
     /// Starts a run if one is due. `committed` is the index of the committed state.
     pub(crate) fn poll(&mut self, committed: u64, now: Timestamp) -> Option<Work> {
-        if self.running.is_some() || self.succeeded_at.is_some() || now < self.not_before || committed < self.index {
+        let is_needed = self.running.is_none() && self.succeeded_at.is_none();
+        let may_start = now >= self.not_before && committed >= self.index;
+        if !is_needed || !may_start {
             return None;
         }
         let work = self.wanted.clone()?;
@@ -67,6 +72,7 @@ impl<Work: Clone + PartialEq> Runs<Work> {
         Some(work)
     }
 
+    /// Notes the result of the run that began at `started`. A run with outdated facts is followed by another at once.
     pub(crate) fn on_end(&mut self, started: Timestamp, result: Result<(), String>, now: Timestamp) {
         let Some((_, ran)) = self.running.take_if(|(at, _)| *at == started) else {
             return;

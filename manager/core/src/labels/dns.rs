@@ -19,7 +19,7 @@ const VARIABLES: &str = "CF_DNS_API_TOKEN CF_BASE_URL HTTPREQ_ENDPOINT HTTPREQ_U
 const CHOICE: &str = "set one of CF_DNS_API_TOKEN, RFC2136_NAMESERVER and HTTPREQ_ENDPOINT, with its own options";
 const CLOUDFLARE: &str = "https://api.cloudflare.com/client/v4";
 
-/// Whoever changes the records of a domain.
+/// A DNS provider, through which the leader changes the records of a domain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Provider {
     pub api: ProviderApi,
@@ -27,6 +27,7 @@ pub struct Provider {
     pub resolver: Option<SocketAddr>,
 }
 
+/// How a provider is told to change records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProviderApi {
     Rfc2136(UpdateServer),
@@ -46,7 +47,7 @@ pub struct UpdateServer {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpApi {
-    /// It has no final slash. Its path may contain a token.
+    /// The base URL, without a final slash. Its path may contain a token.
     pub url: Sensitive,
     /// The value of the Authorization header.
     pub authorization: Option<Sensitive>,
@@ -79,6 +80,7 @@ pub(crate) fn published_hosts(labels: &Labels) -> Vec<&str> {
 }
 
 impl Provider {
+    /// Parses a secret. The variables that it sets choose the provider, and any that the provider would ignore is an error.
     pub(crate) fn parse(data: &[u8]) -> Result<Self, String> {
         let mut rest = Variables(variables::parse(data, VARIABLES, CHOICE)?);
         let api = if let Some(server) = rest.take("RFC2136_NAMESERVER") {
@@ -180,6 +182,7 @@ fn update_server(server: &str, rest: &mut Variables) -> Result<UpdateServer, Str
     })
 }
 
+/// Adds the DNS port to a server's name or address, unless it has a port.
 fn with_port(server: &str) -> String {
     match server.parse::<IpAddr>() {
         Ok(address) => SocketAddr::new(address, 53).to_string(),
@@ -203,7 +206,8 @@ mod tests {
     #[test]
     fn the_longest_domain_chooses_the_provider() {
         let labels = Labels::from([(DNS_PROVIDERS.to_owned(), "eu.a.com=inner, a.com=outer".to_owned())]);
-        let found = ["a.com", "*.a.com", "*.eu.a.com", "neu.a.com", "ba.com"].map(|it| provider_secret(&labels, it));
+        let found =
+            ["a.com", "*.a.com", "*.eu.a.com", "neu.a.com", "ba.com"].map(|host| provider_secret(&labels, host));
         assert_eq!(
             found,
             [Some("outer"), Some("outer"), Some("inner"), Some("outer"), None]

@@ -44,7 +44,9 @@ impl<'a> FloatingSettings<'a> {
             addresses.push(address);
         }
         let command = labels.get(FLOATING_COMMAND).map(String::as_str);
-        if command.is_some_and(|it| it.trim().is_empty() || it.len() > FLOATING_COMMAND_BYTES || it.contains('\0')) {
+        let is_invalid =
+            |text: &str| text.trim().is_empty() || text.len() > FLOATING_COMMAND_BYTES || text.contains('\0');
+        if command.is_some_and(is_invalid) {
             let fix = format!("use a shell command of 1 to {FLOATING_COMMAND_BYTES} bytes, or remove the label");
             return Err(LabelError::new(FLOATING_COMMAND, &fix));
         }

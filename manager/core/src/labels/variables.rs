@@ -6,7 +6,8 @@ use shoal_proto::model::Sensitive;
 
 use crate::limits::CREDENTIALS_BYTES;
 
-/// `allowed` has the names, separated by spaces. `fix` is the advice for any other.
+/// Returns the variables by name. `allowed` lists the names that may be set, separated by spaces, and `fix` is the
+/// advice for any other name.
 pub(crate) fn parse(data: &[u8], allowed: &str, fix: &str) -> Result<BTreeMap<String, Sensitive>, String> {
     if data.len() > CREDENTIALS_BYTES {
         return Err("it can have at most 16 KiB".to_owned());
@@ -39,15 +40,14 @@ pub(crate) fn parse(data: &[u8], allowed: &str, fix: &str) -> Result<BTreeMap<St
             .into_iter()
             .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
         // The user must know exactly which password is used.
-        if unquoted.is_none() && (value.contains(" #") || value.starts_with(['"', '\''])) {
+        let has_comment_or_open_quote = value.contains(" #") || value.starts_with(['"', '\'']);
+        if unquoted.is_none() && has_comment_or_open_quote {
             return Err(format!(
                 "the value on line {number} is ambiguous: quote all of it, and put comments on their own lines"
             ));
         }
-        if variables
-            .insert(name.to_owned(), Sensitive(unquoted.unwrap_or(value).to_owned()))
-            .is_some()
-        {
+        let earlier = variables.insert(name.to_owned(), Sensitive(unquoted.unwrap_or(value).to_owned()));
+        if earlier.is_some() {
             return Err(format!("it sets {name} twice: remove one line"));
         }
     }

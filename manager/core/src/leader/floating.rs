@@ -20,6 +20,7 @@ impl Contact for Dispatcher {
 }
 
 impl LeaderState {
+    /// Chooses holders, and updates the facts of the command and the address records, if anything has changed.
     pub(super) fn advance_floating(&mut self) {
         if !std::mem::take(&mut self.floating.is_due) {
             return;
@@ -28,6 +29,7 @@ impl LeaderState {
             .floating
             .plan(self.pending_state.tables(), &self.dispatcher, self.now);
         execute_all(&mut self.pending_state, &mut self.random, steps);
+        // The facts hold once the entry being built is committed, or the one before it if nothing has changed.
         let index = self.pending_state.index() - u64::from(self.pending_state.is_clean());
         let status = self
             .floating

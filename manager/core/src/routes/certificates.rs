@@ -7,6 +7,8 @@
 //!
 //! The leader tests each challenge itself. A failed test delays an attempt but never prevents it, because a leader behind NAT
 //! or split DNS cannot reach an address that the CA can. A test that gets further than the last one ends the delay.
+//!
+//! The *issuer* of a certificate is the URL of an ACME directory, or empty for the swarm's own CA.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,7 +27,9 @@ use crate::store::Tables;
 /// What the shell does for one certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
+    /// Order the certificate, or continue its order.
     Obtain,
+    /// Ask the CA when it suggests the renewal.
     CheckRenewal,
     /// Remove the record of a DNS challenge that has ended.
     CleanUp,
@@ -65,8 +69,13 @@ impl Agenda {
 pub fn decide(tables: &Tables, now: Timestamp) -> Agenda {
     let mut agenda = Agenda::default();
     let wanted = wanted(tables);
-    let orders = tables.certificates().flat_map(|certificate| &certificate.ordered_at);
-    let mut orders = orders.filter(|at| !agenda.is_due(**at + ORDER_WINDOW, now)).count();
+    // The orders that count against the CA's limit. The agenda wakes when one of them stops counting.
+    let mut orders = 0;
+    for &ordered_at in tables.certificates().flat_map(|certificate| &certificate.ordered_at) {
+        if !agenda.is_due(ordered_at + ORDER_WINDOW, now) {
+            orders += 1;
+        }
+    }
     let settings_changed = settings_version(tables);
     for (subject, issuer) in &wanted {
         let certificate = starting_point(tables, subject, issuer);
@@ -84,7 +93,9 @@ pub fn decide(tables: &Tables, now: Timestamp) -> Agenda {
         if certificate.order.is_some() || agenda.is_due(certificate.renew_at, now) {
             let places_order =
                 certificate.order.is_none() && !issuer.is_empty() && matches!(subject, CertificateSubject::Host(_));
-            orders += usize::from(places_order);
+            if places_order {
+                orders += 1;
+            }
             if !places_order || orders <= ORDERS_MAX {
                 agenda.due.push((Action::Obtain, certificate));
             }
@@ -92,29 +103,37 @@ pub fn decide(tables: &Tables, now: Timestamp) -> Agenda {
             agenda.due.push((Action::CheckRenewal, certificate));
         }
     }
-    for certificate in tables
-        .certificates()
-        .filter(|certificate| !wanted.contains_key(&certificate.subject))
-    {
-        let expiry = certificate
-            .issued
-            .as_ref()
-            .map(|issued| issued.not_after)
-            .unwrap_or_default();
-        let is_needed = match &certificate.subject {
-            CertificateSubject::Host(_) => !agenda.is_due(expiry.max(certificate.meta.updated_at + ORDER_WINDOW), now),
-            CertificateSubject::SwarmCa => true,
-            account @ CertificateSubject::Account(_) => {
-                AcmeSettings::of(tables).is_none_or(|acme| acme.subject() == *account)
-            }
-        };
-        if agenda.is_cleanup_due(certificate, now) {
-            agenda.due.push((Action::CleanUp, Certificate::clone(certificate)));
-        } else if !is_needed {
-            agenda.due.push((Action::Remove, Certificate::clone(certificate)));
+    for certificate in tables.certificates() {
+        if !wanted.contains_key(&certificate.subject) {
+            retire(tables, certificate, now, &mut agenda);
         }
     }
     agenda
+}
+
+/// Plans the cleanup and the removal of a certificate that no route wants.
+fn retire(tables: &Tables, certificate: &Certificate, now: Timestamp, agenda: &mut Agenda) {
+    let is_needed = match &certificate.subject {
+        CertificateSubject::Host(_) => {
+            // Even without a valid certificate, its orders still count against the CA's limit.
+            let expiry = certificate
+                .issued
+                .as_ref()
+                .map(|issued| issued.not_after)
+                .unwrap_or_default();
+            let kept_until = expiry.max(certificate.meta.updated_at + ORDER_WINDOW);
+            !agenda.is_due(kept_until, now)
+        }
+        CertificateSubject::SwarmCa => true,
+        account @ CertificateSubject::Account(_) => {
+            AcmeSettings::of(tables).is_none_or(|acme| acme.subject() == *account)
+        }
+    };
+    if agenda.is_cleanup_due(certificate, now) {
+        agenda.due.push((Action::CleanUp, certificate.clone()));
+    } else if !is_needed {
+        agenda.due.push((Action::Remove, certificate.clone()));
+    }
 }
 
 /// Returns the last change of the swarm's settings, or of a secret that they name.
@@ -131,12 +150,14 @@ fn settings_version(tables: &Tables) -> Version {
 /// Returns whether new settings may be the fix for the last failure: for a server that could not be used, for a refused
 /// account, or for a host that the CA cannot reach.
 fn depends_on_settings(tables: &Tables, certificate: &Certificate) -> bool {
-    certificate.outages > 0
-        || match &certificate.subject {
-            CertificateSubject::Account(_) => certificate.refusals > 0,
-            CertificateSubject::Host(host) => has_failed_test(certificate) && has_provider(tables, host),
-            CertificateSubject::SwarmCa => false,
-        }
+    if certificate.outages > 0 {
+        return true;
+    }
+    match &certificate.subject {
+        CertificateSubject::Account(_) => certificate.refusals > 0,
+        CertificateSubject::Host(host) => has_failed_test(certificate) && has_provider(tables, host),
+        CertificateSubject::SwarmCa => false,
+    }
 }
 
 /// Returns each subject with its issuer. A host comes only after the CA or the account that it needs.
@@ -154,6 +175,7 @@ fn wanted(tables: &Tables) -> BTreeMap<CertificateSubject, &str> {
         } else {
             certified_name(tables, host)
         };
+        // A public CA issues a wildcard only after a DNS challenge.
         let has_challenge = issuer.is_empty() || !name.starts_with('*') || has_provider(tables, &name);
         if has_challenge && tables.certificate_of(&needed).is_some_and(|stored| is_ready(stored)) {
             wanted.insert(CertificateSubject::Host(name), issuer);
@@ -270,7 +292,8 @@ pub fn record_success(certificate: &mut Certificate, issued: Issued, now: Timest
     } else {
         issued.not_after
     };
-    certificate.check_at = (is_host && !certificate.issuer.is_empty()).then_some(now);
+    let is_from_acme = is_host && !certificate.issuer.is_empty();
+    certificate.check_at = is_from_acme.then_some(now);
     certificate.issued = Some(issued);
     certificate.order = None;
     certificate.refusals = 0;
@@ -296,9 +319,9 @@ pub fn record_failure(certificate: &mut Certificate, failure: Failure, error: St
     let delay = |delays: [u64; 6], count: u32| Duration::from_secs(delays[(count as usize).min(delays.len() - 1)]);
     let outages = std::mem::take(&mut certificate.outages);
     certificate.error = truncate_middle(error);
-    if matches!(failure, Failure::Outage | Failure::Throttled(_)) {
+    if matches!(failure, Failure::Outage | Failure::Throttled(_)) && has_failed_test(certificate) {
         // A repaired challenge must not end this wait.
-        certificate.self_test.take_if(|result| *result != SelfTest::Passed);
+        certificate.self_test = None;
     }
     match failure {
         Failure::SelfTest => certificate.retry_at = now + SELF_TEST_WAIT,

@@ -66,6 +66,7 @@ pub(crate) fn swarm_secret<'a>(tables: &'a Tables, name: &str) -> Result<&'a Sec
         .ok_or_else(|| format!("secret {name:?} was not found: create it first"))
 }
 
+/// Parses a secret that the swarm's labels name, if it is safe and possible for a manager to read it.
 fn read<T>(secret: &SecretOrConfigSpec, parse: fn(&[u8]) -> Result<T, String>) -> Result<T, String> {
     let parsed = if secret.labels.contains_key(STACK_LABEL) {
         Err("a stack's deployers could read or replace it: create it outside any stack".to_owned())
@@ -103,10 +104,8 @@ pub fn provider(tables: &Tables, host: &str) -> Result<Provider, String> {
     let name = tables
         .cluster()
         .and_then(|cluster| provider_secret(&cluster.spec.labels, host));
-    read(
-        &swarm_secret(tables, name.ok_or_else(|| no_provider(host))?)?.spec,
-        Provider::parse,
-    )
+    let name = name.ok_or_else(|| no_provider(host))?;
+    read(&swarm_secret(tables, name)?.spec, Provider::parse)
 }
 
 pub(crate) fn no_provider(host: &str) -> String {
@@ -122,8 +121,14 @@ pub(crate) fn certified_name(tables: &Tables, host: &str) -> String {
         let stored = tables.certificate_of(&CertificateSubject::Host(wildcard.clone()));
         let is_routed = || matches!(certificate_source(tables, wildcard), Some(CertificateSource::Acme(_)));
         match stored {
-            Some(it) if it.issued.is_some() && !it.issuer.is_empty() => it.refusals < WILDCARD_REFUSALS_MAX,
-            Some(it) => is_routed() && (it.error.is_empty() || (1..WILDCARD_OUTAGES_MAX).contains(&it.outages)),
+            Some(stored) if stored.issued.is_some() && !stored.issuer.is_empty() => {
+                stored.refusals < WILDCARD_REFUSALS_MAX
+            }
+            Some(stored) => {
+                let is_brief_outage = (1..WILDCARD_OUTAGES_MAX).contains(&stored.outages);
+                let may_succeed = stored.error.is_empty() || is_brief_outage;
+                is_routed() && may_succeed
+            }
             None => is_routed(),
         }
     };

@@ -16,9 +16,11 @@ use crate::store::Tables;
 /// What a route needs a secret or config for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Content {
+    /// The password hashes for basic authentication.
     Users,
     Certificate,
     ErrorPage,
+    /// The root certificates with which the proxy verifies the tasks.
     Roots,
 }
 
@@ -57,16 +59,13 @@ pub(crate) fn named_object<'a>(
 ) -> Option<&'a Arc<SecretOrConfig>> {
     let own = service.stack().and_then(|stack| {
         let found = tables.secret_or_config_named(kind, &format!("{stack}_{name}"))?;
-        found
-            .spec
-            .labels
-            .get(STACK_LABEL)
-            .is_none_or(|owner| owner == stack)
-            .then_some(found)
+        let is_foreign = found.spec.labels.get(STACK_LABEL).is_some_and(|owner| owner != stack);
+        if is_foreign { None } else { Some(found) }
     });
     own.or_else(|| tables.secret_or_config_named(kind, name))
 }
 
+/// Returns the config with the swarm's error page, if its defaults name one that exists.
 pub(crate) fn default_error_page(tables: &Tables) -> Option<&Arc<SecretOrConfig>> {
     let name = tables
         .route_defaults()
@@ -114,7 +113,7 @@ pub fn sign_in_service<'a>(
     };
     if tables
         .route_spec(service.id)
-        .is_some_and(|its| its.to_tasks().any(|route| route.port == *port))
+        .is_some_and(|routes| routes.to_tasks().any(|route| route.port == *port))
     {
         Ok(service)
     } else {

@@ -7,6 +7,7 @@ use super::{CertificateSource, Leaf, certificate_source};
 use crate::limits::CERTIFICATE_EXPIRY_NOTICE;
 use crate::store::Tables;
 
+/// The state of a host's certificate, as users see it.
 #[derive(Debug)]
 pub struct CertificateStatus {
     /// `swarm`, `acme` or `secret`, as the API shows it.
@@ -19,7 +20,8 @@ pub struct CertificateStatus {
     pub problem: String,
 }
 
-/// Returns `None` if the host has no TLS, or if its secret is missing. `parse` reads a secret, which is slow.
+/// Describes the host's certificate. Returns `None` if the host has no TLS, or if its secret is missing. The caller
+/// supplies `parse`, because reading a secret is slow.
 pub fn certificate_status(
     tables: &Tables,
     host: &str,
