@@ -64,10 +64,8 @@ pub(crate) fn truncate_middle(text: String) -> String {
     if text.len() <= PROBLEM_BYTES {
         return text;
     }
-    let (head, tail) = (
-        text.floor_char_boundary(PROBLEM_BYTES / 2),
-        text.ceil_char_boundary(text.len() - PROBLEM_BYTES / 2),
-    );
+    let head = text.floor_char_boundary(PROBLEM_BYTES / 2);
+    let tail = text.ceil_char_boundary(text.len() - PROBLEM_BYTES / 2);
     format!("{}[...]{}", &text[..head], &text[tail..])
 }
 
@@ -75,7 +73,9 @@ pub(crate) fn truncate_middle(text: String) -> String {
 pub(crate) fn check_name(kind: &str, name: &str, signs: &str) -> Result<(), ControlError> {
     if name.len() <= USER_NAME_LENGTH
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.chars().all(|it| it.is_ascii_alphanumeric() || signs.contains(it))
+        && name
+            .chars()
+            .all(|character| character.is_ascii_alphanumeric() || signs.contains(character))
     {
         return Ok(());
     }

@@ -90,8 +90,9 @@ pub(crate) fn note_returning_secrets(tables: &Tables, from: &ServiceSpec, to: &S
 /// Refuses a rollback to a spec whose secret or config has been removed.
 pub(crate) fn check_not_removed(tables: &Tables, earlier: &ServiceSpec) -> Result<(), ControlError> {
     let references = &earlier.task.container.secrets_and_configs;
-    let Some(SecretOrConfigRef { kind, name, .. }) =
-        references.iter().find(|it| tables.secret_or_config(it.id).is_none())
+    let Some(SecretOrConfigRef { kind, name, .. }) = references
+        .iter()
+        .find(|reference| tables.secret_or_config(reference.id).is_none())
     else {
         return Ok(());
     };
@@ -137,10 +138,14 @@ pub(crate) fn skips_canary(stable: &ServiceSpec, new: &ServiceSpec) -> bool {
 
 /// Says what a rotation means for a service that has canaries.
 pub(crate) fn canary_warning(tables: &Tables, stable: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
-    Share::from_labels(&new.labels).ok()??;
+    let has_canaries = matches!(Share::from_labels(&new.labels), Ok(Some(_)));
+    if !has_canaries {
+        return None;
+    }
     let secrets = returning_secrets(tables, [(Some(new), stable)])?;
     let name = &new.name;
-    let is_rotated = self::secrets(new).any(|it| counterpart(stable, it).is_some_and(|old| old.id != it.id));
+    let is_rotated =
+        self::secrets(new).any(|secret| counterpart(stable, secret).is_some_and(|old| old.id != secret.id));
     if skips_canary(stable, new) {
         Some(format!(
             "Service {name} is updated without a canary, because only its secrets change."
@@ -158,7 +163,8 @@ pub(crate) fn canary_warning(tables: &Tables, stable: &ServiceSpec, new: &Servic
 #[must_use]
 pub fn update_warning(tables: &Tables, before: &Service, spec: &ServiceSpec, rollback: Rollback) -> Option<String> {
     if rollback == Rollback::No {
-        return canary_warning(tables, baseline(before).0, spec);
+        let (stable, _) = baseline(before);
+        return canary_warning(tables, stable, spec);
     }
     let secrets = returning_secrets(tables, [(Some(&before.spec), spec)])?;
     Some(format!(

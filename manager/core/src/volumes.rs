@@ -3,6 +3,13 @@
 //! The scheduler, drains, moves, explanations and dry runs learn where data is only from `records`, so they agree.
 //! A record is written in the log entry that assigns a task, and a node receives only committed assignments, so no task
 //! writes to a volume that has no record. docs/internals/volume-records.md has the rules.
+//!
+//! The code uses these terms:
+//!
+//! - A *copy* is a volume on one node. It has a *record* for each slot that uses it, and that slot is the record's
+//! *user*.
+//! - A copy is *left behind* if its user was started on another node without it.
+//! - A *group* is a set of services that share data, and its *home* is the one node on which they run.
 
 pub(crate) mod advice;
 pub(crate) mod anonymous;

@@ -24,6 +24,7 @@ pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> BTreeMap<DataJobId, Ar
         .collect()
 }
 
+/// Adds to a job everything that its nodes need to perform it.
 fn assignment(tables: &Tables, record: &BackupRecord, job: &DataJob) -> DataJobAssignment {
     let slot = BackedUpSlot::new(tables, record);
     let allowed_tasks = slot.tasks_for_commands(job.node);
@@ -37,6 +38,7 @@ fn assignment(tables: &Tables, record: &BackupRecord, job: &DataJob) -> DataJobA
     commands.extend(settings.command);
     let interval = settings.standby.map(|standby| standby.interval).unwrap_or_default();
     let uses_repository = job.work.locks_repository() || matches!(job.work, DataWork::Restore { .. });
+    // The first node performs the job. Only a job that sends a copy has a second.
     let receiver = job.nodes().nth(1).and_then(|node| tables.node(node));
     let mut repository = if uses_repository {
         repository(tables, record).ok()
@@ -129,6 +131,8 @@ pub fn repository(tables: &Tables, record: &BackupRecord) -> Result<Repository, 
     })
 }
 
+/// Returns the name under which this swarm makes backups. A restored swarm has the original's ID, so it adds the time
+/// of the restore.
 fn swarm_name(tables: &Tables) -> String {
     let Some(cluster) = tables.cluster() else {
         return String::new();

@@ -127,8 +127,12 @@ impl<'a> Draft<'a> {
 
     /// Deletes a copy: drops it from the record, and queues the job that removes its files.
     pub(super) fn discard(&mut self, copy: StagedCopy) {
-        self.record.standby.take_if(|standby| standby.copy == copy);
-        self.record.next_standby.take_if(|next| *next == copy);
+        if self.record.standby.as_ref().is_some_and(|standby| standby.copy == copy) {
+            self.record.standby = None;
+        }
+        if self.record.next_standby == Some(copy) {
+            self.record.next_standby = None;
+        }
         self.record.jobs.retain(|job| job.work != DataWork::Sync { to: copy });
         self.add_job(copy.node, DataWork::Discard { copy: copy.id }, Vec::new());
     }
@@ -169,7 +173,8 @@ impl<'a> Draft<'a> {
         );
     }
 
-    /// Records a failure. That of a switch ends it, so it must not have been committed.
+    /// Records a failure. If the activity is the switch in progress, this ends the switch, which must not have been
+    /// committed.
     pub(super) fn fail(&mut self, activity: Activity, reason: String) {
         let failures = self
             .record

@@ -24,22 +24,23 @@ impl<'a> BackedUpSlot<'a> {
     }
 
     pub(super) fn check_no_other_switch(&self, record: &BackupRecord) -> Result<(), String> {
-        match self
-            .other_records(record)
-            .into_iter()
-            .find_map(|other| Some((other, other.switch.as_ref()?)))
-        {
-            Some((other, switch)) => Err(format!("a {} of {} is in progress", switch.activity(), other.subject())),
-            None => Ok(()),
+        for other in self.other_records(record) {
+            if let Some(switch) = &other.switch {
+                return Err(format!("a {} of {} is in progress", switch.activity(), other.subject()));
+            }
         }
+        Ok(())
     }
 
     /// Returns whether the group needs this record, or `None` without a group.
     pub(super) fn is_needed_by_group(&self, record: &BackupRecord) -> Option<bool> {
-        let has_backups = self.settings.backup.is_some() && (record.slot == 1 || record.backup.is_some());
-        self.slots
-            .is_group()
-            .then_some(has_backups || self.settings.standby.is_some())
+        if !self.slots.is_group() {
+            return None;
+        }
+        // The record of another replica stays only to restore the backups from before the group.
+        let may_have_backups = record.slot == 1 || record.backup.is_some();
+        let has_backups = self.settings.backup.is_some() && may_have_backups;
+        Some(has_backups || self.settings.standby.is_some())
     }
 
     /// Returns the limits of a deployer's jobs, with the volumes that any member may use.
@@ -128,20 +129,16 @@ impl<'a> BackedUpSlot<'a> {
     /// Checks that a switch to another node leaves no member and none of their data behind.
     pub(super) fn check_takes_group(&self, record: &BackupRecord, switch: &Switch) -> Result<(), String> {
         let tables = self.tables;
-        let Some(home) = record
-            .home
-            .filter(|home| self.slots.is_group() && *home != switch.to.node)
-        else {
+        let Some(home) = record.home else { return Ok(()) };
+        if !self.slots.is_group() || home == switch.to.node {
             return Ok(());
-        };
+        }
         if let Some(problem) = self.left_out_of_group() {
             return Err(problem);
         }
-        if let Some(other) = Group::of(tables, &record.service)
-            .iter()
-            .flat_map(Group::homes)
-            .find(|other| other.node != home)
-        {
+        let group = Group::of(tables, &record.service);
+        let mut homes = group.iter().flat_map(Group::homes);
+        if let Some(other) = homes.find(|other| other.node != home) {
             return Err(format!(
                 "the home of {} is another node: see shoal explain {0}",
                 other.service
@@ -161,12 +158,12 @@ impl<'a> BackedUpSlot<'a> {
             return Ok(());
         };
         let host = home_name(tables, home);
-        let remedy = match tables.copy_records(home, name).next() {
-            _ if switch.cause == SwitchCause::Restore && is_up(tables, home) => {
-                "restore it there, and then move the group".to_owned()
-            }
-            Some(volume) => format!("to go on without that volume: {}", forget_command(tables, volume)),
-            None => format!("to go on without it, move it from the label {SNAPSHOT_BINDS} to {SNAPSHOT_SKIP}"),
+        let remedy = if switch.cause == SwitchCause::Restore && is_up(tables, home) {
+            "restore it there, and then move the group".to_owned()
+        } else if let Some(volume) = tables.copy_records(home, name).next() {
+            format!("to go on without that volume: {}", forget_command(tables, volume))
+        } else {
+            format!("to go on without it, move it from the label {SNAPSHOT_BINDS} to {SNAPSHOT_SKIP}")
         };
         Err(format!(
             "the copy lacks {name}, which its group has on {host}; {remedy}"

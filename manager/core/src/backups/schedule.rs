@@ -79,6 +79,7 @@ fn wall_time(draft: &Draft<'_>, at: Timestamp, wall: Timestamp) -> Timestamp {
     Timestamp(at.0 - (draft.now.0 - wall.0))
 }
 
+/// Queues the check of the repository until one has succeeded, and the backup that is due.
 fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
     let schedule = draft
         .slot
@@ -86,6 +87,7 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
         .backup
         .as_ref()
         .and_then(|backup| backup.schedule.as_ref());
+    // The schedule counts from when the slot first has both a schedule and data, or from a clock that was set back.
     let until = &mut draft.record.scheduled_until;
     if schedule.is_none() || draft.record.home.is_none() {
         *until = Timestamp::default();
@@ -95,9 +97,10 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
     let is_due = schedule
         .and_then(|schedule| schedule.after(*until))
         .is_some_and(|due| due <= wall);
-    let (Ok(node), Some(_)) = (draft.snapshot_node(), &draft.record.repository) else {
+    if draft.record.repository.is_none() {
         return;
-    };
+    }
+    let Ok(node) = draft.snapshot_node() else { return };
     // A missing restic or a wrong password shows at once, and not only when a backup is due.
     let is_checked = draft
         .record
@@ -116,12 +119,13 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
     if is_due && has_paused && draft.may_begin(Activity::Backup, BACKUP_BACKOFF) {
         let trees = draft.slot.trees_on(node);
         // A directory, unlike a volume, gets a new identity in a restore or a failover, which drop the old one.
-        let may_begin_series = draft
+        let has_dropped_identities = draft
             .record
             .backup
             .as_ref()
-            .is_some_and(|point| point.identities.is_empty())
-            && !trees.iter().any(|tree| matches!(tree, Tree::Volume(_)));
+            .is_some_and(|point| point.identities.is_empty());
+        let has_volumes = trees.iter().any(|tree| matches!(tree, Tree::Volume(_)));
+        let may_begin_series = has_dropped_identities && !has_volumes;
         let is_scheduled = can_store(draft.tables, FormatVersion::V12);
         draft.add_job(
             node,

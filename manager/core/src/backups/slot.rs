@@ -34,10 +34,11 @@ impl<'a> BackedUpSlot<'a> {
         // The copy may have the volumes of a service that has left the group since.
         trees.extend(record.standby.iter().flat_map(|standby| &standby.point.trees).cloned());
         let is_member = |task: &Task| self.slots.is_group() && self.slots.has_task(task);
+        let may_write = |task: &Task| is_member(task) || mounts(self.tables, task, &trees, Access::Write);
         let may_run = |task: &Task| !task.status.state.is_terminal() || task.status.state == TaskState::Orphaned;
         self.tables
             .node_tasks(node)
-            .filter(|task| may_run(task) && (is_member(task) || mounts(self.tables, task, &trees, Access::Write)))
+            .filter(|task| may_run(task) && may_write(task))
             .collect()
     }
 
@@ -125,6 +126,7 @@ enum Access {
     Write,
 }
 
+/// Returns whether the task mounts one of the trees with this access, as a volume or as a bind mount.
 fn mounts(tables: &Tables, task: &Task, trees: &[Tree], access: Access) -> bool {
     let Some(node) = task.node else { return false };
     let counts = |is_writable: bool| is_writable || access == Access::Any;
@@ -135,14 +137,10 @@ fn mounts(tables: &Tables, task: &Task, trees: &[Tree], access: Access) -> bool 
         let source = volume_name(task, &NodeDescription::default(), source);
         has_path(trees.iter(), &source)
     };
-    local_mounts(&task.spec)
-        .any(|mount| counts(mount.is_writable) && has_tree(trees, &mount.name_on(tables, task, node)))
-        || task
-            .spec
-            .container
-            .mounts
-            .iter()
-            .any(|mount| counts(!mount.read_only) && binds_a_tree(mount))
+    let has_volume = local_mounts(&task.spec)
+        .any(|mount| counts(mount.is_writable) && has_tree(trees, &mount.name_on(tables, task, node)));
+    let mut mounts = task.spec.container.mounts.iter();
+    has_volume || mounts.any(|mount| counts(!mount.read_only) && binds_a_tree(mount))
 }
 
 /// Returns whether a task must not be sent to its node yet, because the node has to rename its data first.
@@ -177,9 +175,6 @@ pub(super) fn unreachable_home(tables: &Tables, record: &BackupRecord) -> Option
 /// Returns when the home became unreachable, if it is.
 pub(super) fn lost_at(tables: &Tables, record: &BackupRecord, now: Timestamp) -> Option<Timestamp> {
     let home = unreachable_home(tables, record)?;
-    Some(
-        record
-            .lost_at
-            .unwrap_or_else(|| tables.node(home).map_or(now, |node| node.status.since)),
-    )
+    let marked_at = tables.node(home).map_or(now, |node| node.status.since);
+    Some(record.lost_at.unwrap_or(marked_at))
 }

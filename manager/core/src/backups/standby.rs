@@ -33,9 +33,10 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
         return;
     }
     retire_unwanted(draft);
-    let (Some(settings), Ok(home)) = (draft.slot.settings.standby, draft.snapshot_node()) else {
+    let Some(settings) = draft.slot.settings.standby else {
         return;
     };
+    let Ok(home) = draft.snapshot_node() else { return };
     let is_starting = |task: &Task| is_live(task) && task.node == Some(home) && task.status.state < TaskState::Running;
     // The task may have yet to create its volumes.
     let has_started = !draft.slot.tasks.iter().any(|task| is_starting(task));
@@ -48,7 +49,8 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
                     .iter()
                     .any(|tree| !has_tree(&point.trees, tree.name()))
             };
-            draft.now >= point.at + settings.interval || (has_started && lacks_tree())
+            let is_old = draft.now >= point.at + settings.interval;
+            is_old || (has_started && lacks_tree())
         }
         None => has_started,
     };
@@ -85,7 +87,8 @@ fn retire_unwanted(draft: &mut Draft<'_>) {
     for copy in draft.record.copies().collect::<Vec<_>>() {
         let is_incomplete = draft.record.next_standby == Some(copy);
         let is_node_removed = draft.tables.node(copy.node).is_none();
-        if is_node_removed || (is_incomplete && is_unwanted(draft, copy)) {
+        let is_abandoned = is_incomplete && is_unwanted(draft, copy);
+        if is_node_removed || is_abandoned {
             draft.discard(copy);
         }
     }
@@ -119,13 +122,16 @@ fn confirm_or_release(draft: &mut Draft<'_>, copy: StagedCopy, point: RecoveryPo
     }
 }
 
-/// Returns false while a failover to the copy may yet be needed.
+/// Returns whether the home is up and no move is deciding on another. Otherwise a failover to the copy may yet be
+/// needed.
 fn is_settled(draft: &Draft<'_>) -> bool {
     draft.record.home.is_none_or(|home| is_up(draft.tables, home)) && draft.slot.move_phase().is_none()
 }
 
 fn is_unwanted(draft: &Draft<'_>, copy: StagedCopy) -> bool {
-    is_settled(draft) && (draft.slot.settings.standby.is_none() || draft.record.home == Some(copy.node))
+    let is_turned_off = draft.slot.settings.standby.is_none();
+    let is_on_home = draft.record.home == Some(copy.node);
+    is_settled(draft) && (is_turned_off || is_on_home)
 }
 
 /// Returns whether the slot has gone on without some data of the copy, which the next snapshot would therefore destroy.
@@ -143,7 +149,8 @@ fn is_of_other_data(draft: &Draft<'_>, point: &RecoveryPoint) -> bool {
             // Nothing tells whether the host still has a directory that the service no longer mounts.
             Tree::Directory { .. } => false,
         };
-        is_replaced || (!is_present && !mounted.contains(tree))
+        let is_given_up = !is_present && !mounted.contains(tree);
+        is_replaced || is_given_up
     })
 }
 
@@ -209,6 +216,7 @@ pub(super) fn best_node<'a>(slot: &BackedUpSlot<'a>, home: NodeId) -> Result<&'a
             *copies.entry(copy.node).or_default() += 1;
         }
     }
+    // Prefer the most distant node, then the one with the fewest copies, then the one with the fewest tasks.
     let rank = |node: &&Node| {
         (
             shared_domains(slot, home, node),
@@ -245,7 +253,9 @@ fn shared_domains(slot: &BackedUpSlot<'_>, home: NodeId, node: &Node) -> Vec<boo
 
 /// Handles a snapshot that has arrived: its copy becomes the standby, and an earlier standby is retired.
 pub(super) fn on_sync(draft: &mut Draft<'_>, job: DataJob, to: StagedCopy, mut details: DataJobSuccess) {
-    draft.record.next_standby.take_if(|next| *next == to);
+    if draft.record.next_standby == Some(to) {
+        draft.record.next_standby = None;
+    }
     let point = draft.recovery_point(job, &mut details);
     if let Some(earlier) = draft.record.standby.clone().filter(|earlier| earlier.copy != to) {
         // The sender has compared the identities, unless an earlier release took one of the two snapshots.

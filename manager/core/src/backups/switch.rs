@@ -50,15 +50,13 @@ pub(super) fn fence_reason(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Op
     ))
 }
 
-/// Returns why a last snapshot from a reachable home would not have all data.
+/// Checks that a last snapshot from a reachable home would have all data.
 fn check_last_sync(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Result<(), String> {
     slot.check_intact(record)?;
     let Some(home) = record.home else { return Ok(()) };
-    match slot
-        .writers_on(record, home)
-        .iter()
-        .find(|task| !is_in_slot(task, record) && !slot.slots.has_task(task))
-    {
+    let writers = slot.writers_on(record, home);
+    let is_own = |task: &Task| is_in_slot(task, record) || slot.slots.has_task(task);
+    match writers.iter().find(|task| !is_own(task)) {
         Some(other) => Err(format!("task {} also writes to its data", other.name())),
         None => Ok(()),
     }
@@ -273,7 +271,8 @@ fn begin_automatic(draft: &mut Draft<'_>) {
         .slot
         .failover_delay()
         .is_some_and(|delay| draft.now >= lost_at + delay);
-    if (is_home_removed || has_waited)
+    let is_due = is_home_removed || has_waited;
+    if is_due
         && draft.may_begin(Activity::Failover, DATA_JOB_BACKOFF)
         && let Ok(switch) = plan_automatic(&draft.slot, &draft.record, lost_at)
     {
@@ -284,9 +283,8 @@ fn begin_automatic(draft: &mut Draft<'_>) {
 /// Handles the end of the snapshot that a failover from a reachable node sends first.
 pub(super) fn on_last_sync(draft: &mut Draft<'_>, error: Option<String>) {
     let error = error.or_else(|| check_last_sync(&draft.slot, &draft.record).err());
-    let (Some(switch), Some(standby)) = (&mut draft.record.switch, &draft.record.standby) else {
-        return;
-    };
+    let Some(switch) = &mut draft.record.switch else { return };
+    let Some(standby) = &draft.record.standby else { return };
     switch.stage = SwitchStage::Preparing;
     switch.point = standby.point.clone();
     switch.is_lossless = error.is_none();
@@ -359,57 +357,19 @@ fn stop_tasks(draft: &mut Draft<'_>, mut tasks: Vec<&Arc<Task>>) {
 
 /// Makes the copy the slot's current data, and its node the home.
 fn commit(draft: &mut Draft<'_>, switch: Switch) {
-    let tables = draft.tables;
     let trees = &switch.point.trees;
     let target = switch.to.node;
     let source = draft.record.home.filter(|home| *home != target);
-    let on_both = source
-        .into_iter()
-        .chain([target])
-        .flat_map(|node| tables.node_tasks(node));
-    let slots = &draft.slot.slots;
-    let is_affected = |task: &Task| uses(tables, task, trees) || (slots.is_group() && slots.has_task(task));
-    let affected = on_both.filter(|task| is_affected(task)).collect();
-    stop_tasks(draft, affected);
+    stop_users(draft, trees, source, target);
     move_records(draft, trees, target);
-    if draft.slot.slots.is_group() && draft.record.home != Some(target) {
-        draft.steps.extend(
-            Group::of(tables, &draft.record.service)
-                .iter()
-                .flat_map(|group| group.set_home(target)),
-        );
+    if draft.slot.slots.is_group()
+        && draft.record.home != Some(target)
+        && let Some(group) = Group::of(draft.tables, &draft.record.service)
+    {
+        draft.steps.extend(group.set_home(target));
     }
-    for failed in tables.moves().filter(|other| other.holds_slot) {
-        if !draft.slot.slots.next.iter().any(|next| failed.subject.includes(next)) {
-            continue;
-        }
-        let object = Box::new(Move {
-            holds_slot: false,
-            ..Move::clone(failed)
-        });
-        draft.steps.push(Step::SetMove {
-            object,
-            with: Vec::new(),
-        });
-    }
-    let time = utc(draft.now).replace(['-', ':', 'Z'], "").replace('T', "-");
-    let suffix = format!("set-aside-{time}");
-    draft.add_job(
-        target,
-        DataWork::Publish {
-            copy: switch.to.id,
-            suffix: suffix.clone(),
-        },
-        trees.clone(),
-    );
-    if let Some(source) = source {
-        let volumes = trees
-            .iter()
-            .filter(|tree| matches!(tree, Tree::Volume(_)))
-            .cloned()
-            .collect();
-        draft.add_job(source, DataWork::SetAside { suffix }, volumes);
-    }
+    release_from_moves(draft);
+    queue_renames(draft, &switch, source);
     // Publishing leaves only the manifest of the copy.
     draft.discard(switch.to);
     leave_old_data(draft, &switch);
@@ -426,6 +386,52 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
         stage: SwitchStage::Committed,
         ..switch
     });
+}
+
+/// Stops the tasks on the source and the target that use the trees, or that belong to the group.
+fn stop_users(draft: &mut Draft<'_>, trees: &[Tree], source: Option<NodeId>, target: NodeId) {
+    let tables = draft.tables;
+    let slots = &draft.slot.slots;
+    let is_member = |task: &Task| slots.is_group() && slots.has_task(task);
+    let nodes = source.into_iter().chain([target]);
+    let tasks = nodes.flat_map(|node| tables.node_tasks(node));
+    let users = tasks
+        .filter(|task| uses(tables, task, trees) || is_member(task))
+        .collect();
+    stop_tasks(draft, users);
+}
+
+/// Ends the hold that failed moves have on the slots, because the switch has decided where their data is.
+fn release_from_moves(draft: &mut Draft<'_>) {
+    for failed in draft.tables.moves().filter(|other| other.holds_slot) {
+        if draft.slot.slots.next.iter().any(|next| failed.subject.includes(next)) {
+            let object = Box::new(Move {
+                holds_slot: false,
+                ..Move::clone(failed)
+            });
+            draft.steps.push(Step::SetMove {
+                object,
+                with: Vec::new(),
+            });
+        }
+    }
+}
+
+/// Queues the jobs that publish the copy on the target, and set the old volumes aside on the source.
+fn queue_renames(draft: &mut Draft<'_>, switch: &Switch, source: Option<NodeId>) {
+    let trees = &switch.point.trees;
+    // For example, 20240131-235959.
+    let time = utc(draft.now).replace(['-', ':', 'Z'], "").replace('T', "-");
+    let suffix = format!("set-aside-{time}");
+    let publish = DataWork::Publish {
+        copy: switch.to.id,
+        suffix: suffix.clone(),
+    };
+    draft.add_job(switch.to.node, publish, trees.clone());
+    if let Some(source) = source {
+        let volumes = trees.iter().filter(|tree| matches!(tree, Tree::Volume(_)));
+        draft.add_job(source, DataWork::SetAside { suffix }, volumes.cloned().collect());
+    }
 }
 
 /// Retires a record's copies and jobs, which are of data that is no longer current.
@@ -455,7 +461,8 @@ fn move_records(draft: &mut Draft<'_>, trees: &[Tree], target: NodeId) {
         for volume in tables.named_volume_records(name) {
             let is_own = slots.has_user(volume);
             let is_on_home = Some(volume.node) == draft.record.home;
-            if volume.is_current && records::has_numbered_slot(volume) && (is_own || is_on_home) {
+            let is_movable = volume.is_current && records::has_numbered_slot(volume);
+            if is_movable && (is_own || is_on_home) {
                 unrecorded.retain(|next| !records::is_user(volume, next));
                 // A backup may be of an earlier volume, so the target reports the identity anew.
                 let moved = VolumeRecord {
@@ -473,9 +480,8 @@ fn move_records(draft: &mut Draft<'_>, trees: &[Tree], target: NodeId) {
         for next in unrecorded {
             let mounts = local_mounts(&next.spec).filter(|mount| mount.name(next) == name);
             if let Some(mount) = mounts.max_by_key(|mount| mount.is_writable) {
-                draft.steps.push(Step::CreateVolumeRecord(Box::new(upgrade::new_record(
-                    tables, next, mount, target,
-                ))));
+                let record = upgrade::new_record(tables, next, mount, target);
+                draft.steps.push(Step::CreateVolumeRecord(Box::new(record)));
             }
         }
     }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use shoal_proto::model::{
-    Activity, ActivityView, BackupRecord, BackupView, DataJobReports, Service, Switch, SwitchStage, Timestamp,
+    Activity, ActivityView, BackupRecord, BackupView, DataJobReports, NodeId, Service, Switch, SwitchStage, Timestamp,
 };
 use shoal_syntax::label::STANDBY;
 
 use super::assignments::repository;
 use super::risk::age;
 use super::{standby, switch, warnings};
-use crate::labels::backups::late_after;
+use crate::labels::backups::{BackupSettings, late_after};
 use crate::limits::{BACKUP_SLACK, LOSSES_MAX};
 use crate::names::{node_name, utc};
 use crate::store::Tables;
@@ -20,6 +20,7 @@ use crate::volumes::records::home_name;
 /// Describes a record for clients, with the progress of its jobs and its problems.
 pub(super) fn view(tables: &Tables, reports: &DataJobReports, record: &BackupRecord, now: Timestamp) -> BackupView {
     let mut running = BTreeMap::new();
+    // In reverse, so that the first job of each activity is the one shown.
     for job in record.jobs.iter().rev() {
         let Some(activity) = job.work.activity() else { continue };
         let status = if job.issued_at.is_some() { "running" } else { "queued" };
@@ -27,14 +28,7 @@ pub(super) fn view(tables: &Tables, reports: &DataJobReports, record: &BackupRec
         let progress = reports.get(&job.id).map(|report| report.progress).unwrap_or_default();
         running.insert(activity, ActivityView { status, progress });
     }
-    let mut renaming = record.jobs.iter().filter(|job| job.work.renames_trees());
-    let obstacle = renaming.find_map(|job| match &reports.get(&job.id)?.result {
-        Some(Err(error)) => Some(format!(
-            "node {} cannot set the old data aside yet: {error}",
-            node_name(tables, job.node)
-        )),
-        Some(Ok(_)) | None => None,
-    });
+    let obstacle = rename_obstacle(tables, reports, record);
     if let Some(switch) = &record.switch {
         let status = obstacle.clone().unwrap_or_else(|| stage(tables, switch));
         running.entry(switch.activity()).or_insert(ActivityView {
@@ -60,6 +54,19 @@ pub(super) fn view(tables: &Tables, reports: &DataJobReports, record: &BackupRec
         running,
         problems,
     }
+}
+
+/// Describes the error of a job that has yet to publish a copy or set the old data aside. Such a job is retried.
+fn rename_obstacle(tables: &Tables, reports: &DataJobReports, record: &BackupRecord) -> Option<String> {
+    for job in record.jobs.iter().filter(|job| job.work.renames_trees()) {
+        if let Some(report) = reports.get(&job.id)
+            && let Some(Err(error)) = &report.result
+        {
+            let node = node_name(tables, job.node);
+            return Some(format!("node {node} cannot set the old data aside yet: {error}"));
+        }
+    }
+    None
 }
 
 fn stage(tables: &Tables, switch: &Switch) -> String {
@@ -94,29 +101,53 @@ fn warning(record: &BackupRecord, activity: Activity) -> Option<String> {
 fn backup_problem(slot: &BackedUpSlot<'_>, record: &BackupRecord, now: Timestamp) -> Option<String> {
     let settings = slot.settings.backup.as_ref()?;
     let home = record.home?;
-    if let Err(reason) = slot
-        .check_node(home)
-        .and(slot.check_trees())
-        .and(slot.check_intact(record))
-        .and(repository(slot.tables, record))
-    {
+    if let Err(reason) = check_can_back_up(slot, record, home) {
         return Some(format!("backups are not possible: {reason}"));
     }
-    let late = || {
-        let schedule = settings.schedule.as_ref()?;
-        let due = schedule.after(record.scheduled_until)?;
-        let is_running = record.job(Activity::Backup).is_some_and(|job| job.issued_at.is_some());
-        let deadline = if is_running { schedule.after(due)? } else { due };
-        let is_late = record.scheduled_until != Timestamp::default() && now > deadline + BACKUP_SLACK;
-        is_late.then(|| format!("the backup that was due at {} is late", utc(due)))
-    };
+
     failure(record, Activity::Check, "backups are not possible")
         .or_else(|| failure(record, Activity::Backup, "the last backup failed"))
         .or_else(|| failure(record, Activity::Verify, "the last verification failed"))
-        .or_else(late)
+        .or_else(|| late_backup(settings, record, now))
         .or_else(|| warning(record, Activity::Backup))
         .or_else(|| slot.left_out_of_group())
         .or_else(|| warnings::no_schedule(settings))
+}
+
+fn check_can_back_up(slot: &BackedUpSlot<'_>, record: &BackupRecord, home: NodeId) -> Result<(), String> {
+    slot.check_node(home)?;
+    slot.check_trees()?;
+    slot.check_intact(record)?;
+    repository(slot.tables, record)?;
+    Ok(())
+}
+
+/// Describes a scheduled backup that is late. One that is running has until the next one is due.
+fn late_backup(settings: &BackupSettings, record: &BackupRecord, now: Timestamp) -> Option<String> {
+    let schedule = settings.schedule.as_ref()?;
+    let due = schedule.after(record.scheduled_until)?;
+    let is_running = record.job(Activity::Backup).is_some_and(|job| job.issued_at.is_some());
+    let deadline = if is_running { schedule.after(due)? } else { due };
+    let is_late = record.scheduled_until != Timestamp::default() && now > deadline + BACKUP_SLACK;
+    is_late.then(|| format!("the backup that was due at {} is late", utc(due)))
+}
+
+fn check_can_begin_standby(slot: &BackedUpSlot<'_>, home: NodeId) -> Result<(), String> {
+    slot.check_node(home)?;
+    slot.check_trees()?;
+    standby::best_node(slot, home)?;
+    Ok(())
+}
+
+fn check_can_sync(
+    slot: &BackedUpSlot<'_>,
+    record: &BackupRecord,
+    home: NodeId,
+    receiver: NodeId,
+) -> Result<(), String> {
+    slot.check_node(home)?;
+    check_node(slot.tables, receiver)?;
+    slot.check_intact(record)
 }
 
 fn standby_problem(slot: &BackedUpSlot<'_>, record: &BackupRecord, now: Timestamp) -> Option<String> {
@@ -142,11 +173,7 @@ fn standby_problem(slot: &BackedUpSlot<'_>, record: &BackupRecord, now: Timestam
         "the last snapshot for the standby copy failed",
     );
     let Some(standby) = &record.standby else {
-        if let Err(reason) = slot
-            .check_node(home)
-            .and(slot.check_trees())
-            .and_then(|()| standby::best_node(slot, home))
-        {
+        if let Err(reason) = check_can_begin_standby(slot, home) {
             return Some(format!("there is no standby copy: {reason}"));
         }
         let sent_since = record.job(Activity::Standby).and_then(|job| job.issued_at);
@@ -156,11 +183,7 @@ fn standby_problem(slot: &BackedUpSlot<'_>, record: &BackupRecord, now: Timestam
         return failed;
     };
     let age = age(now, standby.point.at);
-    if let Err(reason) = slot
-        .check_node(home)
-        .and(check_node(slot.tables, standby.copy.node))
-        .and(slot.check_intact(record))
-    {
+    if let Err(reason) = check_can_sync(slot, record, home, standby.copy.node) {
         return Some(format!("the standby copy is {age} old and gets no snapshots: {reason}"));
     }
     let is_late = now.since(standby.point.at) > late_after(settings.interval);

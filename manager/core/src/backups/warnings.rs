@@ -19,7 +19,7 @@ pub fn of_spec(spec: &ServiceSpec) -> Vec<String> {
             ));
         }
     }
-    if settings.backup.is_some() || settings.standby.is_some() {
+    if has_copies(&settings) {
         warnings.extend(left_out(spec, &settings));
     }
     warnings
@@ -56,7 +56,8 @@ pub(super) fn no_schedule(settings: &BackupSettings) -> Option<String> {
 /// user may not have meant to.
 #[must_use]
 pub fn of_change(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
-    let [old, new] = [before, after].map(|spec| Settings::from_labels(&spec.labels).unwrap_or_default());
+    let old = Settings::from_labels(&before.labels).unwrap_or_default();
+    let new = Settings::from_labels(&after.labels).unwrap_or_default();
     let mut losses = Vec::new();
     if let Some(backup) = &old.backup {
         losses.extend(weaker_backups(backup, new.backup.as_ref()));
@@ -64,10 +65,9 @@ pub fn of_change(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
     if let Some(standby) = old.standby {
         losses.extend(weaker_standby(standby, new.standby));
     }
-    if new.backup.is_some()
-        || new.standby.is_some()
-        || (after.has_home() && old.backup.is_none() && old.standby.is_none())
-    {
+    // Without copies of its own, a member's bind mounts may be in those of its group.
+    let is_copied_by_group = after.has_home() && !has_copies(&old);
+    if has_copies(&new) || is_copied_by_group {
         let dropped = old.binds.iter().filter(|path| !new.binds.contains(path));
         losses.extend(dropped.map(|path| format!("leaves {path} out of its snapshots")));
     }
@@ -76,14 +76,15 @@ pub fn of_change(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
             "may let its tasks start without their data (see the label {WAIT_FOR_VOLUMES})"
         ));
     }
-    (!losses.is_empty()).then(|| {
-        format!(
-            "WARNING: this change of service {} {}. If you did not mean to, add the labels again; a stack file needs them \
+    if losses.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "WARNING: this change of service {} {}. If you did not mean to, add the labels again; a stack file needs them \
              under deploy.labels",
-            after.name,
-            losses.join(", and ")
-        )
-    })
+        after.name,
+        losses.join(", and ")
+    ))
 }
 
 fn weaker_backups(old: &BackupSettings, new: Option<&BackupSettings>) -> Vec<String> {
@@ -106,19 +107,30 @@ fn weaker_backups(old: &BackupSettings, new: Option<&BackupSettings>) -> Vec<Str
     losses
 }
 
-/// Returns whether the new rules of retention may remove a backup that the old ones keep.
+/// Returns whether the new rules of retention may remove a backup that the old ones keep. No rules keep everything.
 fn keeps_fewer(old: &[String], new: &[String]) -> bool {
-    let parse = |rule: &String| {
-        let (period, value) = rule.split_once('=')?;
-        let count: u32 = value.trim_end_matches(['h', 'd']).parse().ok()?;
-        Some((period.to_owned(), if value.ends_with('d') { count * 24 } else { count }))
+    if new.is_empty() {
+        return false;
+    }
+    if old.is_empty() {
+        return true;
+    }
+    let new_rules: Vec<_> = new.iter().filter_map(|rule| parse_keep_rule(rule)).collect();
+    let is_covered = |period: &str, amount: u32| {
+        new_rules
+            .iter()
+            .any(|&(new_period, new_amount)| new_period == period && new_amount >= amount)
     };
-    let is_covered = |(period, count): (String, u32)| {
-        new.iter()
-            .filter_map(parse)
-            .any(|(new_period, new_count)| new_period == period && new_count >= count)
-    };
-    !new.is_empty() && (old.is_empty() || !old.iter().filter_map(parse).all(is_covered))
+    let mut old_rules = old.iter().filter_map(|rule| parse_keep_rule(rule));
+    old_rules.any(|(period, amount)| !is_covered(period, amount))
+}
+
+/// Splits a rule of retention into its period and its amount, which is a count or a number of hours.
+fn parse_keep_rule(rule: &str) -> Option<(&str, u32)> {
+    let (period, value) = rule.split_once('=')?;
+    let number: u32 = value.trim_end_matches(['h', 'd']).parse().ok()?;
+    let amount = if value.ends_with('d') { number * 24 } else { number };
+    Some((period, amount))
 }
 
 fn weaker_standby(old: StandbySettings, new: Option<StandbySettings>) -> Vec<String> {
@@ -135,16 +147,19 @@ fn weaker_standby(old: StandbySettings, new: Option<StandbySettings>) -> Vec<Str
     losses
 }
 
+fn has_copies(settings: &Settings) -> bool {
+    settings.backup.is_some() || settings.standby.is_some()
+}
+
 fn has_written_volumes(spec: &ServiceSpec) -> bool {
     local_mounts(&spec.task).any(|mount| mount.is_writable)
 }
 
 /// Like `wait_policy`, without the swarm's default.
 fn own_wait_setting(spec: &ServiceSpec, settings: &Settings) -> WaitForVolumes {
-    let has_copies = settings.backup.is_some() || settings.standby.is_some();
     match WaitForVolumes::from_labels(&spec.labels).unwrap_or_default() {
         Some(WaitForVolumes::No) => WaitForVolumes::No,
-        Some(_) | None if has_copies => WaitForVolumes::Always,
+        Some(_) | None if has_copies(settings) => WaitForVolumes::Always,
         None if spec.has_home() => WaitForVolumes::Always,
         own => own.unwrap_or(WaitForVolumes::No),
     }

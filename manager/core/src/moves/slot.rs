@@ -56,30 +56,7 @@ pub(super) fn subject(tables: &Tables, slots: &SlotSet, source: &Node) -> Result
 /// Returns the volumes that the members mount or have written on the source. None that they mount may stay behind.
 fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<String>, String> {
     for next in &slots.next {
-        let name = &next.service_name;
-        let of_removed = if tables.service_named(name).is_none() {
-            tables.home_of(name)
-        } else {
-            None
-        };
-        if let Some(path) = data_paths(&next.spec)
-            .next()
-            .or_else(|| Some(of_removed?.paths.first()?.as_str()))
-        {
-            return Err(format!(
-                "a move does not copy the host path {path} of {name}: list it in that service's label {SNAPSHOT_BINDS}, \
-                 give it the label {STANDBY}=1m, wait for the copy, and run shoal service failover {name}"
-            ));
-        }
-        if let Some(path) = tables
-            .service_named(name)
-            .and_then(|service| paths_read_at_home(&service.spec).next())
-        {
-            return Err(format!(
-                "a move does not copy the host path {path} of {name}: copy the paths that it reads to the other node, and \
-                 run shoal service update --label-rm {HOME_PATHS_ON} {name}"
-            ));
-        }
+        check_no_host_paths(tables, next)?;
     }
     let mut volumes = BTreeSet::new();
     for record in records::on_node(tables, source.id)
@@ -95,7 +72,8 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
         };
         // A removed service has no spec, so it may need any of its volumes when it is deployed again.
         let may_be_needed = record.is_written || tables.service(slots.next[0].service).is_none();
-        if !is_mounted && (!may_be_needed || !slots.has_user(record) || is_kept()) {
+        let is_own_unmounted = || may_be_needed && slots.has_user(record) && !is_kept();
+        if !is_mounted && !is_own_unmounted() {
             continue;
         }
         if let Some(problem) = advice::problem(tables, record) {
@@ -104,7 +82,9 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
         match why_it_stays(tables, slots, record) {
             Some(obstacle) if is_mounted => return Err(obstacle),
             Some(_) => {}
-            None => drop(volumes.insert(record.name.clone())),
+            None => {
+                volumes.insert(record.name.clone());
+            }
         }
     }
     if volumes.len() > GROUP_TREES_MAX {
@@ -113,6 +93,33 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
         ));
     }
     Ok(volumes.into_iter().collect())
+}
+
+/// Refuses a member that needs a host path of its home, because a move copies only volumes.
+fn check_no_host_paths(tables: &Tables, next: &Task) -> Result<(), String> {
+    let name = &next.service_name;
+    let service = tables.service_named(name);
+    let mut written = data_paths(&next.spec).next();
+    // A removed service has its paths only in the record of its home.
+    if written.is_none()
+        && service.is_none()
+        && let Some(home) = tables.home_of(name)
+    {
+        written = home.paths.first().map(String::as_str);
+    }
+    if let Some(path) = written {
+        return Err(format!(
+            "a move does not copy the host path {path} of {name}: list it in that service's label {SNAPSHOT_BINDS}, \
+             give it the label {STANDBY}=1m, wait for the copy, and run shoal service failover {name}"
+        ));
+    }
+    if let Some(path) = service.and_then(|service| paths_read_at_home(&service.spec).next()) {
+        return Err(format!(
+            "a move does not copy the host path {path} of {name}: copy the paths that it reads to the other node, and \
+             run shoal service update --label-rm {HOME_PATHS_ON} {name}"
+        ));
+    }
+    Ok(())
 }
 
 /// Returns all volumes that a slot has written on the source, and those that it only reads unless other tasks use them too.
@@ -134,9 +141,12 @@ fn slot_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<S
         let is_needed = is_mounted && record.is_written;
         if let Some(problem) = advice::problem(tables, record) {
             return Err(problem);
-        } else if let Some(reason) = why_it_stays(tables, slots, record) {
+        }
+        if let Some(reason) = why_it_stays(tables, slots, record) {
             obstacle = reason;
-            if is_needed && (record.device.is_none() || waits_for_data(tables, next)) {
+            // A device may stay behind if the task is allowed to start without its data.
+            let may_stay = || record.device.is_some() && !waits_for_data(tables, next);
+            if is_needed && !may_stay() {
                 return Err(obstacle);
             }
         } else if is_mounted || record.is_written {
@@ -260,7 +270,7 @@ pub(super) fn moved_slots<'a>(tables: &'a Tables, object: &Move) -> Vec<Vec<&'a 
     };
     tasks.retain(|task| tables.move_holding(task).is_some_and(|holder| holder.id == object.id));
     tasks
-        .chunk_by(|one, other| (one.service, one.slot) == (other.service, other.slot))
+        .chunk_by(|task, next| task.service == next.service && task.slot == next.slot)
         .map(<[_]>::to_vec)
         .collect()
 }
@@ -271,6 +281,7 @@ pub(super) fn is_awaited(object: &Move, tasks: &[&Arc<Task>]) -> bool {
         && !tasks.iter().any(|task| has_run(object, task))
 }
 
+/// Returns whether the task has run on the target since the move began.
 pub(super) fn has_run(object: &Move, task: &Task) -> bool {
     task.node == Some(object.target) && task.status.running_since() >= Some(object.meta.created_at)
 }

@@ -11,7 +11,8 @@ use shoal_proto::model::{
 use super::backoff;
 use crate::store::{Slot, Tables};
 
-/// Builds a task from the spec that its slot should run.
+/// Builds a task from the spec that its slot should run. `run` is the iteration of a job. Returns `None` if the service
+/// has been removed.
 pub(crate) fn new_task(
     tables: &Tables,
     now: Timestamp,
@@ -23,11 +24,10 @@ pub(crate) fn new_task(
 ) -> Option<Task> {
     let service = tables.service(service)?;
     // Creation times order the tasks of a slot, so they must differ even if one iteration creates two.
-    let last = tables
-        .slot_tasks((service.id, slot))
-        .last()
-        .map(|last| last.meta.created_at + Duration::from_nanos(1));
-    let created_at = last.map_or(now, |next| next.max(now));
+    let created_at = match tables.slot_tasks((service.id, slot)).last() {
+        Some(last) => now.max(last.meta.created_at + Duration::from_nanos(1)),
+        None => now,
+    };
     let (spec, spec_version) = service.slot_spec(slot.number());
     let host_ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
     Some(Task {

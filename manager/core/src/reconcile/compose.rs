@@ -38,7 +38,8 @@ pub(crate) fn inherits_files(tables: &Tables, task: &Task) -> bool {
 /// Returns whether the next task of the task's slot would continue its container.
 pub(super) fn is_continued(service: &Service, task: &Task) -> bool {
     let container = task.compose_container();
-    container.is_some() && container == service.slot_spec(task.slot).0.compose_container()
+    let (next_spec, _) = service.slot_spec(task.slot);
+    container.is_some() && container == next_spec.compose_container()
 }
 
 /// Returns whether a new task gets neither addresses nor a node yet, because an earlier one is about to release
@@ -47,7 +48,7 @@ pub(super) fn awaits_predecessor(tables: &Tables, task: &Task) -> bool {
     let stays_on_node = |last: &Task| {
         last.node
             .and_then(|node| tables.node(node))
-            .is_some_and(|it| accepts_tasks(it))
+            .is_some_and(|node| accepts_tasks(node))
     };
     if task.desired != TaskState::Ready || task.compose_container().is_none() {
         return false;

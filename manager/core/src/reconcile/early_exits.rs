@@ -64,7 +64,7 @@ pub(crate) fn is_fatal(
         return true;
     }
     let is_late = |start: Timestamp| task.status.timestamp >= start + release.policy.monitor;
-    // A task from before the other's start may have been unable to reach it.
+    // A task that was created before another one started may have been unable to reach it.
     let had_time = |other: &Arc<Task>| started_at(other).is_some_and(|at| task.meta.created_at >= at && is_late(at));
     let others = tables
         .stack_services(&release.stack)
@@ -87,14 +87,14 @@ fn may_be_awaited(tables: &Tables, service: &Service, other: &Service) -> bool {
         .filter(|task| task.spec_version == other.spec_version);
     let keeps_exiting = own.filter(|task| has_failed(task)).nth(1).is_some();
     let is_dependency = || {
-        service
-            .spec
-            .dependencies()
-            .unwrap_or_default()
-            .iter()
-            .any(|it| it.0 == other.spec.name)
+        let dependencies = service.spec.dependencies().unwrap_or_default();
+        dependencies.iter().any(|(name, _)| *name == other.spec.name)
     };
-    !keeps_exiting || (may_exit_early(tables, other) && is_dependency())
+    if keeps_exiting {
+        may_exit_early(tables, other) && is_dependency()
+    } else {
+        true
+    }
 }
 
 /// Returns whether `joiner` runs in a namespace of `owner`, directly or not. It then starts again with each of its exits.
@@ -102,13 +102,9 @@ fn joins(tables: &Tables, joiner: &Service, owner: &Service) -> bool {
     let mut open: Vec<&str> = namespace_owners(&joiner.spec.task).collect();
     let mut seen = BTreeSet::new();
     while let Some(name) = open.pop() {
-        if seen.insert(name) {
-            open.extend(
-                tables
-                    .service_named(name)
-                    .into_iter()
-                    .flat_map(|next| namespace_owners(&next.spec.task)),
-            );
+        let is_new = seen.insert(name);
+        if is_new && let Some(next) = tables.service_named(name) {
+            open.extend(namespace_owners(&next.spec.task));
         }
     }
     seen.contains(owner.spec.name.as_str())

@@ -41,10 +41,11 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedVolumes, name: &str, wai
     // A release creates a service late if it takes over another's port.
     let awaited = || Some(Group::around(tables, awaited_spec(tables, Some(&home?.stack), name)?));
     let Some(group) = Group::of(tables, name).or_else(awaited) else {
-        plan.steps.extend(
-            home.filter(|home| is_obsolete(tables, home))
-                .map(|home| Step::DeleteHome { id: home.id }),
-        );
+        if let Some(home) = home
+            && is_obsolete(tables, home)
+        {
+            plan.push(Step::DeleteHome { id: home.id });
+        }
         return plan;
     };
     let has_tasks = group
@@ -56,7 +57,7 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedVolumes, name: &str, wai
     let is_switching = group.members.iter().any(|spec| {
         tables
             .service_backup_records(&spec.name)
-            .any(|slot| slot.switch.is_some())
+            .any(|record| record.switch.is_some())
     });
     let is_moving = waiting
         .iter()
@@ -99,14 +100,17 @@ fn is_at_home(mut group: Group<'_>, reports: &ReportedVolumes, name: &str) -> bo
     group.home().is_some() && choose_home(&group, reports, Occasion::Change).is_ok_and(|steps| steps.is_empty())
 }
 
-/// A record without a group is kept for its host paths, and for as long as a removed service has volumes.
+/// Returns whether a record without a group can be deleted. It is kept for its host paths, and for as long as a removed
+/// service has volumes.
 fn is_obsolete(tables: &Tables, home: &Arc<Home>) -> bool {
     let is_removed = tables.service_named(&home.service).is_none();
-    home.all_paths().next().is_none() && !(is_removed && tables.service_volume_records(&home.service).next().is_some())
+    let has_paths = home.all_paths().next().is_some();
+    let keeps_volumes = is_removed && tables.service_volume_records(&home.service).next().is_some();
+    !has_paths && !keeps_volumes
 }
 
-/// Replaces the service's tasks on other nodes than its home, and those that the group's labels give or take a lease. Those
-/// of a job may finish.
+/// Replaces the service's tasks that run on another node than its home, and those that must gain or lose a lease
+/// because of the group's labels. The tasks of a job may finish.
 fn evict(tables: &Tables, name: &str) -> Vec<Step> {
     let Some(service) = tables.service_named(name) else {
         return Vec::new();
@@ -126,7 +130,7 @@ fn evict(tables: &Tables, name: &str) -> Vec<Step> {
         let can_restart = tables.node(home.node).is_some_and(|node| accepts_tasks(node));
         task.is_leased() != needs_lease && can_restart && is_current(tables, service, task)
     };
-    let wrong = placed
-        .filter(|task| (task.node != Some(home.node) || has_wrong_lease(task)) && tables.move_holding(task).is_none());
+    let is_misplaced = |task: &Task| task.node != Some(home.node) || has_wrong_lease(task);
+    let wrong = placed.filter(|task| is_misplaced(task) && tables.move_holding(task).is_none());
     wrong.flat_map(|task| changes::replace(tables, task)).collect()
 }

@@ -26,12 +26,13 @@ pub(crate) fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan
             continue;
         }
         for task in tasks.iter().filter(|task| is_live(task)) {
+            let is_completed_job = is_job && task.status.state == TaskState::Complete;
             if task.status.state < TaskState::Assigned {
                 plan.push(Step::SetDesired {
                     task: task.id,
                     state: TaskState::Remove,
                 });
-            } else if !is_job || task.status.state != TaskState::Complete {
+            } else if !is_completed_job {
                 plan.push(Step::SetDesired {
                     task: task.id,
                     state: TaskState::Shutdown,

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    ControlError, ControlErrorKind, EntryStage, MountKind, PublishMode, Release, ReleaseTarget, RevisionView, Service,
-    ServiceSpec, StackSpecs,
+    ControlError, ControlErrorKind, EntryStage, MountKind, PortProtocol, PublishMode, Release, ReleaseTarget,
+    RevisionView, Service, ServiceSpec, StackSpecs,
 };
 
 use super::apply;
@@ -47,16 +47,15 @@ pub(super) fn settle(
             Err(NoHome::Conflict(text)) => return Err(refusal(text)),
         }
     }
+    // A service that another one replaces is removed now, and not only once the release has succeeded.
     for old in entries().filter(|old| old.after.is_none() && !old.is_applied()) {
         let tables = pending.tables();
         // The entry lacks the spec if the release that created the service is still being watched.
         let Some(service) = tables.service_named(&old.name) else {
             continue;
         };
-        if !entries()
-            .filter_map(|new| new.after.as_deref())
-            .any(|new| replaces(tables, new, service))
-        {
+        let mut new_specs = entries().filter_map(|new| new.after.as_deref());
+        if !new_specs.any(|new| replaces(tables, new, service)) {
             continue;
         }
         apply::remove(pending, &old.name);
@@ -77,21 +76,21 @@ fn replaces(tables: &Tables, new: &ServiceSpec, old: &Service) -> bool {
     };
     let started = tables.service_named(&new.name).filter(|service| !service.is_held);
     let takes_data = writes_old_data(new) && !started.is_some_and(|service| writes_old_data(&service.spec));
-    let host_ports = |spec: &ServiceSpec| {
-        let ports = spec
-            .endpoint
-            .ports
-            .iter()
-            .filter(|port| port.mode == PublishMode::Host && port.published_port != 0);
-        ports
-            .map(|port| (port.protocol, port.published_port))
-            .collect::<Vec<_>>()
-    };
-    let shares_port = host_ports(new).iter().any(|port| host_ports(&old.spec).contains(port));
-    takes_data || (started.is_none() && new.has_home() && shares_port)
+    let old_ports = host_ports(&old.spec);
+    let shares_port = host_ports(new).iter().any(|port| old_ports.contains(port));
+    let takes_port = started.is_none() && new.has_home() && shares_port;
+    takes_data || takes_port
 }
 
-/// Only the volumes that the release mounts are checked, so a deployer learns nothing about others.
+/// Returns the fixed ports that the spec publishes in host mode.
+fn host_ports(spec: &ServiceSpec) -> Vec<(PortProtocol, u16)> {
+    let ports = spec.endpoint.ports.iter();
+    let fixed = ports.filter(|port| port.mode == PublishMode::Host && port.published_port != 0);
+    fixed.map(|port| (port.protocol, port.published_port)).collect()
+}
+
+/// Refuses an external volume that no node has. Only the volumes that the release mounts are checked, so a deployer
+/// learns nothing about others.
 fn check_external_volumes(tables: &Tables, reports: &ReportedVolumes, specs: &StackSpecs) -> Result<(), ControlError> {
     for mount in specs.services.iter().flat_map(|(spec, _)| &spec.task.container.mounts) {
         let MountKind::Volume { source, .. } = &mount.kind else {

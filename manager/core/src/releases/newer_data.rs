@@ -26,59 +26,100 @@ pub(super) struct Kept {
     pub(super) reasons: Vec<String>,
 }
 
+/// Returns the services that the revert of `revision` must leave as they are.
 pub(super) fn find(tables: &Tables, revision: &StackRevision, entries: &[Arc<RevisionEntry>], now: Timestamp) -> Kept {
     let mut kept = Kept::default();
     // The revert of a rollback returns to the newer images.
     if revision.origin != RevisionOrigin::Deploy || !can_store(tables, FormatVersion::V13) {
         return kept;
     }
-    let writers: Vec<_> = entries
-        .iter()
-        .filter_map(|entry| Some((entry, healthy_task(tables, revision, entry, now)?)))
-        .collect();
+    let mut writers = Vec::new();
+    for entry in entries {
+        if let Some(task) = healthy_task(tables, revision, entry, now) {
+            writers.push(Writer { entry, task });
+        }
+    }
     let mut needed = Vec::new();
     for entry in entries {
         let Some(before) = &entry.before else { continue };
-        let old = &before.task.container;
-        // A renamed service has been removed, and its data belongs to a new one.
-        let current = tables.service_named(&entry.name).map(|service| &service.spec);
-        let is_newer = |writer: &RevisionEntry, written: &ContainerSpec| match current {
-            None => !is_same_image(old, written),
-            // The image of a new service is known to be newer only if this service has changed to it too.
-            Some(spec) => {
-                let new = &spec.task.container;
-                !is_same_image(old, new) && (writer.before.is_some() || is_same_image(new, written))
-            }
-        };
-        if before.mode.is_job() && !before.labels.contains_key(SCHEDULE) {
+        let runs_once = before.mode.is_job() && !before.labels.contains_key(SCHEDULE);
+        if runs_once {
             continue;
         }
-        let mut restored = ServiceSpec::clone(before);
-        if let Some(current) = current {
-            anonymous::keep_volumes(current, &mut restored);
-        }
-        let mut newer = writers
-            .iter()
-            .filter(|(writer, task)| is_newer(writer, &task.spec.container));
-        let written = newer.find_map(|(writer, task)| Some((&writer.name, shared_data(&restored.task, &task.spec)?)));
-        let Some((writer, data)) = written else { continue };
+        // A renamed service has been removed, and its data belongs to a new one.
+        let current = tables.service_named(&entry.name).map(|service| &service.spec);
+        let Some((writer, data)) = newer_writer(&writers, before, current) else {
+            continue;
+        };
         let name = &entry.name;
         kept.reasons.push(format!(
             "{name} was not reverted, because the new image of {writer} has written to {data}"
         ));
         kept.services.insert(name.clone());
-        needed.push((writer.clone(), Condition::Started));
-        needed.extend(current.and_then(|spec| spec.dependencies().ok()).unwrap_or_default());
+        needed.push(writer.to_owned());
+        needed.extend(current.into_iter().flat_map(dependency_names));
     }
-    while let Some((name, _)) = needed.pop() {
-        if let Some(entry) = tables.entry_named(revision.id, &name)
-            && let (None, Some(spec)) = (&entry.before, &entry.after)
-            && kept.services.insert(name)
+    // The revert would remove the services that the release has created, although the kept ones need them.
+    while let Some(name) = needed.pop() {
+        let Some(entry) = tables.entry_named(revision.id, &name) else {
+            continue;
+        };
+        if entry.before.is_none()
+            && let Some(created) = &entry.after
         {
-            needed.extend(spec.dependencies().unwrap_or_default());
+            let is_new = kept.services.insert(name);
+            if is_new {
+                needed.extend(dependency_names(created));
+            }
         }
     }
     kept
+}
+
+/// A service of the release, with a task of it that has been healthy with a new image.
+struct Writer<'a> {
+    entry: &'a RevisionEntry,
+    task: &'a Task,
+}
+
+/// Finds a writer whose image is newer than that of `before`, and that shares data with it. Returns the writer's name, and
+/// the volume or host path.
+fn newer_writer<'a>(
+    writers: &[Writer<'a>],
+    before: &ServiceSpec,
+    current: Option<&ServiceSpec>,
+) -> Option<(&'a str, &'a str)> {
+    let mut restored = before.clone();
+    if let Some(current) = current {
+        anonymous::keep_volumes(current, &mut restored);
+    }
+    for writer in writers {
+        if has_newer_image(writer, before, current)
+            && let Some(data) = shared_data(&restored.task, &writer.task.spec)
+        {
+            return Some((&writer.entry.name, data));
+        }
+    }
+    None
+}
+
+fn has_newer_image(writer: &Writer<'_>, before: &ServiceSpec, current: Option<&ServiceSpec>) -> bool {
+    let old = &before.task.container;
+    let written = &writer.task.spec.container;
+    let Some(current) = current else {
+        return !is_same_image(old, written);
+    };
+    let new = &current.task.container;
+    // The image of a new service is known to be newer only if this service has changed to it too.
+    let is_known_newer = writer.entry.before.is_some() || is_same_image(new, written);
+    !is_same_image(old, new) && is_known_newer
+}
+
+fn dependency_names(spec: &ServiceSpec) -> impl Iterator<Item = String> {
+    spec.dependencies()
+        .unwrap_or_default()
+        .into_iter()
+        .map(|(name, _)| name)
 }
 
 /// Returns a task that has been healthy with a newer image than the one that the entry would return to. It may come from
@@ -103,14 +144,15 @@ fn healthy_task<'a>(
         .filter(is_old)
         .map(|task| task.meta.created_at)
         .max();
-    let is_cause = revision
+    let has_failed_release = revision
         .failure
         .as_ref()
-        .is_some_and(|it| it.service == entry.name && it.task.is_some());
+        .is_some_and(|failure| failure.service == entry.name && failure.task.is_some());
     // Without a health check, a task is taken for healthy while it runs, unless its service keeps exiting.
     let is_running = |task: &Task| {
         let is_first_attempt = task.failures == 0 && task.status.state == TaskState::Running;
-        !is_cause && (is_first_attempt || has_run_for(task, service.spec.update.monitor, now))
+        let looks_healthy = is_first_attempt || has_run_for(task, service.spec.update.monitor, now);
+        looks_healthy && !has_failed_release
     };
     let newer = tables
         .service_tasks(service.id)

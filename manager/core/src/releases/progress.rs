@@ -51,6 +51,7 @@ pub(super) fn of_entry(tables: &Tables, revision: &StackRevision, entry: &Revisi
     }
 }
 
+/// Judges a service to which the release gave its spec at `since`.
 fn of_service(tables: &Tables, revision: &StackRevision, service: &Service, since: Timestamp) -> Readiness {
     if let Some(status) = &service.update_status
         && status.started_at >= since
@@ -96,14 +97,15 @@ fn with_early_exits(tables: &Tables, revision: &StackRevision, service: &Service
     }
 }
 
+/// Judges a service that a revert has returned to its earlier spec.
 fn of_reverted(tables: &Tables, revision: &StackRevision, service: &Service) -> Readiness {
     if !may_exit_early(tables, service) {
         return readiness(tables, service, Condition::Healthy);
     }
     let state = with_early_exits(tables, revision, service, revision.since);
     // The exits would pause a rollback that outlasts the revert.
-    if state == Readiness::Ready && service.is_updating() && last_failed_task(tables, service, revision.since).is_some()
-    {
+    let has_exited = || last_failed_task(tables, service, revision.since).is_some();
+    if state == Readiness::Ready && service.is_updating() && has_exited() {
         return Readiness::Pending("restarted".to_owned());
     }
     state
@@ -163,25 +165,25 @@ pub(super) fn recovering<'a>(
     revision: &'a StackRevision,
     now: Timestamp,
 ) -> Option<&'a Arc<Service>> {
-    tables.stack_services(&revision.stack).find(|service| {
-        let since = match tables
-            .entry_named(revision.id, &service.spec.name)
-            .map(|entry| entry.stage)
-        {
-            Some(EntryStage::Applied(since)) => since,
-            Some(EntryStage::Waiting | EntryStage::Hook { .. } | EntryStage::Blocked) | None => {
-                revision.meta.created_at
-            }
-        };
-        let has_exited = is_disturbed(tables, revision, service)
-            || (may_exit_early(tables, service) && last_failed_task(tables, service, since).is_some());
-        let period = revision.policy.monitor.max(service.spec.update.monitor);
-        let is_unproven = |task: &Arc<Task>| {
-            is_live(task)
-                && task.meta.created_at >= since
-                && task.job_iteration.is_none()
-                && !has_run_for(task, period, now)
-        };
-        has_exited && tables.service_tasks(service.id).any(is_unproven)
-    })
+    tables
+        .stack_services(&revision.stack)
+        .find(|service| is_recovering(tables, revision, service, now))
+}
+
+fn is_recovering(tables: &Tables, revision: &StackRevision, service: &Service, now: Timestamp) -> bool {
+    let entry = tables.entry_named(revision.id, &service.spec.name);
+    let since = match entry.map(|entry| entry.stage) {
+        Some(EntryStage::Applied(since)) => since,
+        Some(EntryStage::Waiting | EntryStage::Hook { .. } | EntryStage::Blocked) | None => revision.meta.created_at,
+    };
+    let has_exited_early = || may_exit_early(tables, service) && last_failed_task(tables, service, since).is_some();
+    let has_exited = is_disturbed(tables, revision, service) || has_exited_early();
+    let period = revision.policy.monitor.max(service.spec.update.monitor);
+    let is_unproven = |task: &Arc<Task>| {
+        is_live(task)
+            && task.meta.created_at >= since
+            && task.job_iteration.is_none()
+            && !has_run_for(task, period, now)
+    };
+    has_exited && tables.service_tasks(service.id).any(is_unproven)
 }

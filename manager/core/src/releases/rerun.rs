@@ -24,7 +24,8 @@ pub(super) fn set_counters(
     let unfinished = tables
         .active_revision(stack)
         .filter(|active| active.state != RevisionState::Reverting);
-    let retries = (specs.reruns || release.policy.is_compose) && is_left_failed(tables, stack);
+    let may_retry = specs.reruns || release.policy.is_compose;
+    let retries = may_retry && is_left_failed(tables, stack);
     let mut awaited = BTreeSet::new();
     let mut unchanged = BTreeSet::new();
     let mut needed = Vec::new();
@@ -54,17 +55,28 @@ pub(super) fn set_counters(
         }
         needed.extend(spec.dependencies().unwrap_or_default());
     }
+    if specs.reruns {
+        rerun_needed_jobs(needed, unchanged, services);
+    }
+    awaited
+}
+
+/// Runs the `unchanged` jobs again that a changed service needs to have completed, and in turn the jobs that those need.
+fn rerun_needed_jobs(
+    mut needed: Vec<(String, Condition)>,
+    mut unchanged: BTreeSet<String>,
+    services: &mut BTreeMap<String, Option<ServiceSpec>>,
+) {
     while let Some((name, condition)) = needed.pop() {
-        if specs.reruns
-            && condition == Condition::Completed
-            && unchanged.remove(&name)
-            && let Some(Some(job)) = services.get_mut(&name)
-        {
+        if condition != Condition::Completed {
+            continue;
+        }
+        let was_unchanged = unchanged.remove(&name);
+        if was_unchanged && let Some(job) = services.get_mut(&name).and_then(Option::as_mut) {
             force(job);
             needed.extend(job.dependencies().unwrap_or_default());
         }
     }
-    awaited
 }
 
 /// What a service needs from a release that may not change it.
@@ -98,7 +110,7 @@ fn need_under_compose(tables: &Tables, service: &Service, follows_failure: bool)
     }
 }
 
-/// A scheduled job runs only by its schedule.
+/// Makes the release replace the service's tasks, unless it is a scheduled job, which runs only by its schedule.
 fn force(spec: &mut ServiceSpec) {
     if !spec.labels.contains_key(SCHEDULE) {
         spec.task.force_update = spec.task.force_update.wrapping_add(1);
@@ -112,10 +124,11 @@ fn is_left_failed(tables: &Tables, stack: &str) -> bool {
         revision.origin != RevisionOrigin::Direct && revision.state != RevisionState::Reverted
     };
     let revisions = tables.stack_revisions(stack);
-    revisions
-        .iter()
-        .rfind(is_in_effect)
-        .is_some_and(|last| (last.policy.is_atomic || last.policy.is_compose) && last.state == RevisionState::Failed)
+    let Some(last) = revisions.iter().rfind(is_in_effect) else {
+        return false;
+    };
+    let is_atomic_or_compose = last.policy.is_atomic || last.policy.is_compose;
+    is_atomic_or_compose && last.state == RevisionState::Failed
 }
 
 /// Returns whether the service has given up, or keeps exiting. One that is only slow to start must not be interrupted.

@@ -11,6 +11,7 @@ use super::cow_map::CowMap;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Alerts {
     records: CowMap<ProblemId, Arc<ProblemRecord>>,
+    /// The records of each problem key: first the open one, then the ended ones, latest first.
     records_by_key: CowMap<(String, Reverse<Timestamp>, ProblemId), ()>,
     channels: CowMap<AlertChannelId, Arc<AlertChannel>>,
     silences: CowMap<SilenceId, Arc<Silence>>,

@@ -20,9 +20,13 @@ pub(super) struct Homes {
 /// Two services can be joined only if they have a link in common.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Link {
+    /// Both mount the local volume with this name.
     Volume(String),
+    /// Both belong to this stack and mount host paths, which may overlap.
     PathsOfStack(String),
+    /// Each is the service with this name, or joins its namespaces.
     NamespacesOf(String),
+    /// Both have the same `shoal.home.group` in one stack.
     Named { stack: String, group: String },
 }
 
@@ -86,14 +90,14 @@ impl Tables {
             .homes
             .by_stack
             .iter_from((stack.to_owned(), HomeId::from_random(0)));
-        from.take_while(move |(key, ())| key.0 == stack)
-            .filter_map(|(key, ())| self.home(key.1))
+        from.take_while(move |((name, _), ())| name == stack)
+            .filter_map(|((_, id), ())| self.home(*id))
     }
 
     pub(crate) fn node_homes(&self, node: NodeId) -> impl Iterator<Item = &Arc<Home>> {
         let from = self.homes.by_node.iter_from((node, HomeId::from_random(0)));
-        from.take_while(move |(key, ())| key.0 == node)
-            .filter_map(|(key, ())| self.home(key.1))
+        from.take_while(move |((home_node, _), ())| *home_node == node)
+            .filter_map(|((_, id), ())| self.home(*id))
     }
 
     /// Returns whether any service has the label `shoal.home=true`.
@@ -103,31 +107,22 @@ impl Tables {
 
     /// Returns the services with a home that may be joined to this spec. One may be listed several times.
     pub(crate) fn linked_services(&self, spec: &ServiceSpec) -> Vec<&Arc<Service>> {
-        let mut services = Vec::new();
-        for link in links(spec) {
-            let from = self
-                .homes
-                .services_by_link
-                .iter_from((link.clone(), ServiceId::from_random(0)));
-            services.extend(
-                from.take_while(|(key, ())| key.0 == link)
-                    .filter_map(|(key, ())| self.service(key.1)),
-            );
-        }
-        services
+        links(spec)
+            .into_iter()
+            .flat_map(|link| self.services_with(link))
+            .collect()
+    }
+
+    fn services_with(&self, link: Link) -> impl Iterator<Item = &Arc<Service>> {
+        let first = (link.clone(), ServiceId::from_random(0));
+        let from = self.homes.services_by_link.iter_from(first);
+        from.take_while(move |((other, _), ())| *other == link)
+            .filter_map(|((_, id), ())| self.service(*id))
     }
 
     /// Returns the services that join namespaces of the service with this name, which may not exist.
     pub(crate) fn namespace_joiners(&self, owner: &str) -> Vec<&Arc<Service>> {
-        let link = Link::NamespacesOf(fold_case(owner));
-        let from = self
-            .homes
-            .services_by_link
-            .iter_from((link.clone(), ServiceId::from_random(0)));
-        let linked = from
-            .take_while(|(key, ())| key.0 == link)
-            .filter_map(|(key, ())| self.service(key.1));
-        linked
+        self.services_with(Link::NamespacesOf(fold_case(owner)))
             .filter(|service| !service.spec.name.eq_ignore_ascii_case(owner))
             .collect()
     }

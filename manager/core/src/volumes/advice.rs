@@ -133,8 +133,11 @@ pub(crate) fn volume_list(tables: &Tables, records: &[Arc<VolumeRecord>]) -> Vec
     let describe = |record: &Arc<VolumeRecord>| format!("{} of {}", record.name, user_name(tables, record));
     let all: BTreeSet<String> = records.iter().map(describe).collect();
     let omitted = all.len().saturating_sub(LOSSES_MAX);
-    let more = (omitted > 0).then(|| format!("and {omitted} more"));
-    all.into_iter().take(LOSSES_MAX).chain(more).collect()
+    let mut list: Vec<String> = all.into_iter().take(LOSSES_MAX).collect();
+    if omitted > 0 {
+        list.push(format!("and {omitted} more"));
+    }
+    list
 }
 
 /// Warns about a new service that looks like a database, and would start empty if its node failed.
@@ -210,21 +213,17 @@ pub(crate) fn path_list(tables: &Tables, nodes: &BTreeSet<NodeId>) -> Vec<String
         }
         let mut copies = Vec::new();
         for record in backup_records_of(tables, &spec.name, 1) {
-            copies.extend(
-                record
-                    .standby
-                    .iter()
-                    .filter(|it| !nodes.contains(&it.copy.node))
-                    .map(|it| &it.point),
-            );
+            if let Some(standby) = &record.standby
+                && !nodes.contains(&standby.copy.node)
+            {
+                copies.push(&standby.point);
+            }
             copies.extend(&record.backup);
         }
         let has_copy = |path: &str| copies.iter().any(|point| has_path(point.trees.iter(), path));
-        all.extend(
-            data_paths(&spec.task)
-                .filter(|path| !has_copy(path))
-                .map(|path| format!("{path} of {}", spec.name)),
-        );
+        for path in data_paths(&spec.task).filter(|path| !has_copy(path)) {
+            all.insert(format!("{path} of {}", spec.name));
+        }
     }
     all.into_iter().take(LOSSES_MAX).collect()
 }

@@ -17,23 +17,16 @@ pub(crate) fn keep_volumes(current: &ServiceSpec, earlier: &mut ServiceSpec) {
     // Only the nodes know an image's `VOLUME`s. The versions of one image rarely differ in them.
     let is_same_image = repository(current) == repository(earlier);
     let mounts = &mut earlier.task.container.mounts;
-    for mount in current
-        .task
-        .container
-        .mounts
-        .iter()
-        .filter(|mount| mount.replaces_anonymous())
-    {
-        match mounts
-            .iter_mut()
-            .find(|own| Path::new(&own.target) == Path::new(&mount.target))
-        {
+    let current_mounts = current.task.container.mounts.iter();
+    for mount in current_mounts.filter(|mount| mount.replaces_anonymous()) {
+        let target = Path::new(&mount.target);
+        match mounts.iter_mut().find(|own| Path::new(&own.target) == target) {
             Some(own) if is_anonymous(own) => own.kind = mount.kind.clone(),
             None if is_same_image => mounts.push(mount.clone()),
             Some(_) | None => {}
         }
     }
-    // Its order was chosen for tasks that share no data.
+    // The earlier spec's order of updates was chosen for tasks that share no data.
     if has_anonymous_volume(&earlier.task) {
         earlier.update.order = UpdateOrder::StopFirst;
         earlier.rollback.order = UpdateOrder::StopFirst;

@@ -77,16 +77,19 @@ impl<'a> BackedUpSlot<'a> {
     /// Leaves out the members that the labels may not act on, and the copies that another record makes.
     fn join_group(&mut self, own: &ServiceSpec, number: u64) {
         let tables = self.tables;
-        let members = std::mem::take(&mut self.slots.members).into_iter();
-        (self.slots.members, self.foreign) = members.partition(|name| {
-            tables
-                .service_named(name)
-                .is_some_and(|member| may_back_up(own, &member.spec))
-        });
+        for name in std::mem::take(&mut self.slots.members) {
+            let member = tables.service_named(&name);
+            if member.is_some_and(|member| may_back_up(own, &member.spec)) {
+                self.slots.members.push(name);
+            } else {
+                self.foreign.push(name);
+            }
+        }
         self.slots
             .next
             .retain(|next| !self.foreign.contains(&next.service_name));
         self.tasks = member_tasks(tables, &self.slots.members, &[]);
+        // Of the members that ask for the same standby copy, the first by name makes it.
         let makes_same_copy = |other: &ServiceSpec| {
             let keys = [STANDBY, FAILOVER_AFTER, STANDBY_MAX_AGE, SNAPSHOT_MAX_FREEZE];
             other.name < own.name
@@ -208,21 +211,26 @@ impl<'a> BackedUpSlot<'a> {
                     .any(|volume| self.is_used_by_other(volume))
             };
             match mount.device {
-                Some(path) if mount.is_writable => trees.insert(Tree::Directory {
-                    name,
-                    path: path.clone(),
-                }),
-                None if mount.is_writable || !is_shared() => trees.insert(Tree::Volume(name)),
-                Some(_) | None => false,
-            };
+                Some(path) if mount.is_writable => {
+                    let path = path.clone();
+                    trees.insert(Tree::Directory { name, path });
+                }
+                None if mount.is_writable || !is_shared() => {
+                    trees.insert(Tree::Volume(name));
+                }
+                Some(_) | None => {}
+            }
         }
     }
 
+    /// Adds the bind mounts that the task's service lists for its snapshots. `owner` goes into their names, and is
+    /// empty for the record's own slot.
     fn add_binds(&self, next: &Task, owner: &str, trees: &mut BTreeSet<Tree>) {
         let Some(labels) = self.tables.service(next.service).map(|service| &service.spec.labels) else {
             return;
         };
-        // Only for a deployer's job does the node check that a deployer's path is no symlink.
+        // An administrator's job leaves out a deployer's paths, because the node checks them for symlinks only in a
+        // deployer's job.
         if labels.contains_key(CONFINED) && !self.labels.is_some_and(|own| own.contains_key(CONFINED)) {
             return;
         }
@@ -231,12 +239,7 @@ impl<'a> BackedUpSlot<'a> {
             let Some(source) = binds.iter().find_map(|listed| bind_source(mount, listed)) else {
                 continue;
             };
-            let name = mount
-                .target
-                .trim_matches('/')
-                .replace('%', "%25")
-                .replace('-', "%2D")
-                .replace('/', "-");
+            let name = escape_target(&mount.target);
             let path = volume_name(next, &NodeDescription::default(), source);
             if owner.is_empty() || !has_path(trees.iter(), &path) {
                 trees.insert(Tree::Directory {
@@ -260,11 +263,9 @@ impl<'a> BackedUpSlot<'a> {
             return Ok(());
         };
         let present = self.trees_on(home);
-        match self
-            .trees()
-            .iter()
-            .find(|tree| standby.point.trees.contains(tree) && !present.contains(tree))
-        {
+        let trees = self.trees();
+        let is_lost = |tree: &Tree| standby.point.trees.contains(tree) && !present.contains(tree);
+        match trees.iter().find(|tree| is_lost(tree)) {
             Some(tree) => Err(format!(
                 "node {} no longer has volume {}",
                 node_name(self.tables, home),
@@ -283,8 +284,10 @@ impl<'a> BackedUpSlot<'a> {
 /// Returns whether one member's labels may act on another. Those of a deployer reach only what the stack's deployers have
 /// deployed.
 pub(crate) fn may_back_up(labelled: &ServiceSpec, member: &ServiceSpec) -> bool {
-    !labelled.labels.contains_key(CONFINED)
-        || (member.labels.contains_key(CONFINED) && member.stack() == labelled.stack())
+    if !labelled.labels.contains_key(CONFINED) {
+        return true;
+    }
+    member.labels.contains_key(CONFINED) && member.stack() == labelled.stack()
 }
 
 /// Returns the value of the label with which a member makes the service's group fail over automatically. All tasks of the
@@ -302,7 +305,7 @@ pub(crate) fn group_lease<'a>(tables: &'a Tables, service: &str) -> Option<&'a S
         .find_map(|spec| spec.labels.get(FAILOVER_AFTER))
 }
 
-/// Like [`group_lease`], for a task on a node. One that is too old would ignore the lease.
+/// Like [`group_lease`], for a task on a node. A node that is too old would ignore the lease, so its tasks get none.
 pub(crate) fn task_lease<'a>(tables: &'a Tables, task: &Task, node: NodeId) -> Option<&'a String> {
     let has_home = tables.service(task.service)?.spec.has_home();
     if has_home && tables.node(node)?.description.format_version >= FormatVersion::V9 {
@@ -340,6 +343,15 @@ pub(crate) fn has_path<'a>(mut trees: impl Iterator<Item = &'a Tree>, wanted: &s
 
 /// Begins the name of a tree that is a bind mount, and not a volume.
 const BIND_PREFIX: &str = "bind:";
+
+/// Turns the target of a bind mount into a name without slashes. Different targets get different names.
+fn escape_target(target: &str) -> String {
+    target
+        .trim_matches('/')
+        .replace('%', "%25")
+        .replace('-', "%2D")
+        .replace('/', "-")
+}
 
 fn is_bind(tree: &Tree) -> bool {
     tree.name().starts_with(BIND_PREFIX)

@@ -1,4 +1,6 @@
 //! Finds the nodes that have a group's data, and says how to resolve it if they are several.
+//!
+//! The data consists of *parts*, such as a volume or a host path. Each part has a copy on one or more nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,6 +26,7 @@ pub(crate) struct Evidence<'a> {
     parts: BTreeMap<String, Part>,
 }
 
+/// One volume or host path of the group.
 #[derive(Debug)]
 struct Part {
     kind: Kind,
@@ -31,6 +34,14 @@ struct Part {
     copies: BTreeMap<NodeId, Vec<String>>,
 }
 
+impl Part {
+    /// Returns whether members have written to copies on several nodes, so that none of them has all data.
+    fn is_split(&self) -> bool {
+        self.kind == Kind::Used && self.copies.len() > 1
+    }
+}
+
+/// How the copies of a part restrict the choice of a home.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     /// The members have written each copy, so none may be passed over.
@@ -57,6 +68,7 @@ impl<'a> Evidence<'a> {
         Ok(evidence)
     }
 
+    /// Adds a copy of a part, with the commands that give it up.
     fn add(&mut self, part: String, kind: Kind, node: NodeId, commands: impl IntoIterator<Item = String>) {
         let part = self.parts.entry(part).or_insert(Part {
             kind,
@@ -76,50 +88,55 @@ impl<'a> Evidence<'a> {
             .named_volume_records(name)
             .filter(|record| record.is_current)
             .collect();
-        let written = || current.iter().filter(|record| record.is_written);
-        for record in written().filter(|record| group.uses(record)) {
+
+        // The copies that members have written.
+        for record in current.iter().filter(|record| record.is_written && group.uses(record)) {
             let user = record
                 .user
                 .as_ref()
                 .and_then(|user| tables.service_named(&user.service_name));
-            let commands = user.map(|user| stop_command(user)).into_iter();
-            self.add(
-                part.clone(),
-                Kind::Used,
-                record.node,
-                commands.chain([advice::forget_command(tables, record)]),
-            );
+            let stop = user.map(|user| stop_command(user));
+            let forget = advice::forget_command(tables, record);
+            self.add(part.clone(), Kind::Used, record.node, stop.into_iter().chain([forget]));
         }
         let has_left = tables
             .named_volume_records(name)
             .any(|record| group.uses(record) && !record.is_current);
-        if self.parts.contains_key(&part) || (has_left && !current.iter().any(|record| group.uses(record))) {
+        let has_given_up = has_left && !current.iter().any(|record| group.uses(record));
+        if self.parts.contains_key(&part) || has_given_up {
             return Ok(());
         }
-        let forget = |record: &Arc<VolumeRecord>| [advice::forget_command(tables, record)];
-        // A copy that the group reads is not given up for one that appears later.
+
+        // The copies that the slots of other services have written. A copy that the group reads at its home counts too, so
+        // that it is not given up for one that appears later.
         let is_at_home = |record: &VolumeRecord| group.home().is_some_and(|home| home.node == record.node);
-        let is_read = |record: &VolumeRecord| group.uses(record) && is_at_home(record);
-        for record in current
-            .iter()
-            .filter(|it| (it.is_written && has_numbered_slot(it)) || is_read(it))
-        {
-            self.add(part.clone(), Kind::Unused, record.node, forget(record));
+        for record in &current {
+            let is_written_by_slot = record.is_written && has_numbered_slot(record);
+            let is_read_at_home = || group.uses(record) && is_at_home(record);
+            if is_written_by_slot || is_read_at_home() {
+                self.add(
+                    part.clone(),
+                    Kind::Unused,
+                    record.node,
+                    [advice::forget_command(tables, record)],
+                );
+            }
         }
         if self.parts.contains_key(&part) {
             return Ok(());
         }
+
+        // The copies that no slot has written, including those that only their nodes know of.
         if let Some(node) = reports.and_then(|reports| reports.missing(tables)) {
             return Err(node);
         }
-        let remove = |node| [format!("shoal volume rm {name} (on {})", host_name(tables, node))];
-        for record in written() {
-            let commands = if tables.node(record.node).is_some() {
-                remove(record.node)
-            } else {
-                forget(record)
-            };
-            self.add(part.clone(), Kind::Unused, record.node, commands);
+        for record in current.iter().filter(|record| record.is_written) {
+            self.add(
+                part.clone(),
+                Kind::Unused,
+                record.node,
+                [discard_command(tables, name, record)],
+            );
         }
         let reported = reports.into_iter().flat_map(|reports| reports.copies(name));
         for (node, storage) in reported.filter(|(node, _)| tables.copy_records(*node, name).next().is_none()) {
@@ -128,17 +145,20 @@ impl<'a> Evidence<'a> {
             } else {
                 Kind::Unused
             };
-            self.add(part.clone(), kind, node, remove(node));
+            self.add(part.clone(), kind, node, [remove_command(tables, name, node)]);
         }
-        if !self.parts.contains_key(&part) {
-            for record in current.iter().filter(|record| has_numbered_slot(record)) {
-                let commands = if tables.node(record.node).is_some() {
-                    remove(record.node)
-                } else {
-                    forget(record)
-                };
-                self.add(part.clone(), Kind::Unused, record.node, commands);
-            }
+        if self.parts.contains_key(&part) {
+            return Ok(());
+        }
+
+        // The copies that have only been read.
+        for record in current.iter().filter(|record| has_numbered_slot(record)) {
+            self.add(
+                part.clone(),
+                Kind::Unused,
+                record.node,
+                [discard_command(tables, name, record)],
+            );
         }
         Ok(())
     }
@@ -181,7 +201,7 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// Returns whether the record has a path that the spec mounts.
+    /// Adds the paths in a home's record that the spec mounts. Returns whether there are any.
     fn add_home(&mut self, spec: &ServiceSpec, home: &Home) -> bool {
         let tables = self.tables;
         let paths: Vec<_> = home.all_paths().filter(|(_, path)| mounts_path(spec, path)).collect();
@@ -224,9 +244,11 @@ impl<'a> Evidence<'a> {
                 continue;
             };
             // A service that has the label and no record may have been told to give this node up.
-            let is_usable =
-                (accepts_tasks(node) || is_awaited(node)) && satisfies_all(&spec.task.placement.constraints, node);
-            if task.slot == 0 || (service.spec.has_home() && (task.service_labels.contains_key(HOME) || !is_usable)) {
+            let is_available = accepts_tasks(node) || is_awaited(node);
+            let is_usable = is_available && satisfies_all(&spec.task.placement.constraints, node);
+            let ran_with_home = task.service_labels.contains_key(HOME);
+            let is_outdated = service.spec.has_home() && (ran_with_home || !is_usable);
+            if task.slot == 0 || is_outdated {
                 continue;
             }
             for path in data_paths(&task.spec).filter(|path| mounts_path(spec, path)) {
@@ -257,8 +279,9 @@ impl<'a> Evidence<'a> {
 
     /// Returns whether the group finds all of its data on the node.
     pub(crate) fn allows(&self, node: NodeId) -> bool {
-        let has = |part: &Part| part.copies.contains_key(&node) && (part.kind != Kind::Used || part.copies.len() == 1);
-        self.parts.values().all(has)
+        self.parts
+            .values()
+            .all(|part| part.copies.contains_key(&node) && !part.is_split())
     }
 
     /// Returns the nodes that have all of the data.
@@ -287,16 +310,14 @@ impl<'a> Evidence<'a> {
 
     /// Says how to get the data onto one node. Separate copies come first, because no move can merge them.
     pub(crate) fn remedy(&self) -> String {
-        let is_split = |part: &&Part| part.kind == Kind::Used && part.copies.len() > 1;
-        let split: Vec<&Part> = self.parts.values().filter(is_split).collect();
-        let give_up = if split.is_empty() {
-            self.give_up()
+        let split: Vec<&Part> = self.parts.values().filter(|part| part.is_split()).collect();
+        if split.is_empty() {
+            let give_up = self.give_up();
+            format!("to move a service with its volumes: shoal service move SERVICE NODE; {give_up}")
         } else {
-            self.give_up_parts(split.iter().copied())
-        };
-        let shared = format!("if every node has the same files, set the label {HOME}=false");
-        let moved = "to move a service with its volumes: shoal service move SERVICE NODE".to_owned();
-        format!("{}; {give_up}", if split.is_empty() { moved } else { shared })
+            let give_up = self.give_up_parts(split.into_iter());
+            format!("if every node has the same files, set the label {HOME}=false; {give_up}")
+        }
     }
 
     /// Lists, for each node, the commands that give up its data.
@@ -325,6 +346,19 @@ impl<'a> Evidence<'a> {
 
 fn mounts_path(spec: &ServiceSpec, path: &str) -> bool {
     host_paths(&spec.task).any(|own| overlap(own.source, path))
+}
+
+/// Returns the command that gives up a copy that no service needs. The copy of a removed node can only be forgotten.
+fn discard_command(tables: &Tables, volume: &str, record: &VolumeRecord) -> String {
+    if tables.node(record.node).is_some() {
+        remove_command(tables, volume, record.node)
+    } else {
+        advice::forget_command(tables, record)
+    }
+}
+
+fn remove_command(tables: &Tables, volume: &str, node: NodeId) -> String {
+    format!("shoal volume rm {volume} (on {})", host_name(tables, node))
 }
 
 /// Returns the command that ends a service's tasks until the next release.

@@ -36,7 +36,10 @@ impl<'a> Group<'a> {
     /// Returns the group of the service with this name, or `None` if it has no home.
     pub(crate) fn of(tables: &'a Tables, service: &str) -> Option<Self> {
         let spec = planned_spec(tables, tables.service_named(service)?);
-        (spec.has_home() && !spec.is_one_off()).then(|| Self::around(tables, spec))
+        if !spec.has_home() || spec.is_one_off() {
+            return None;
+        }
+        Some(Self::around(tables, spec))
     }
 
     /// Returns the group that a service has with this spec.
@@ -197,19 +200,22 @@ impl<'a> Group<'a> {
             home.retain_paths(&|node, path| is_other(node, path) || writes(path));
             homes.push(home);
         }
-        homes.retain(|home| {
-            let known = tables.home_of(&home.service);
-            known.is_none_or(|known| {
-                **known
-                    != Home {
-                        id: known.id,
-                        meta: known.meta,
-                        ..home.clone()
-                    }
-            })
-        });
+        homes.retain(|home| !is_stored(tables, home));
         homes.into_iter().map(|home| Step::SetHome(Box::new(home))).collect()
     }
+}
+
+/// Returns whether the service's stored record already says the same, apart from its ID and its metadata.
+fn is_stored(tables: &Tables, home: &Home) -> bool {
+    let Some(stored) = tables.home_of(&home.service) else {
+        return false;
+    };
+    let comparable = Home {
+        id: stored.id,
+        meta: stored.meta,
+        ..home.clone()
+    };
+    **stored == comparable
 }
 
 /// Returns a record with the spec's host paths on the node. Other `earlier` paths stay where they are, because a rollback
@@ -240,6 +246,7 @@ fn new_home(tables: &Tables, spec: &ServiceSpec, node: NodeId, earlier: Option<&
     home
 }
 
+/// Returns whether two services must run on the same node.
 fn are_joined(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let joins = |guest: &ServiceSpec, owner: &ServiceSpec| {
         namespace_owners(&guest.task).any(|name| name.eq_ignore_ascii_case(&owner.name))
@@ -250,8 +257,9 @@ fn are_joined(one: &ServiceSpec, other: &ServiceSpec) -> bool {
         host_paths(&other.task).any(|path| (own.is_writable || path.is_writable) && overlap(own.source, path.source))
     });
     let share_name = named_group(one).is_some() && named_group(one) == named_group(other);
-    let share_stack = one.stack() == other.stack();
-    share_volume || (share_stack && (share_path || share_name)) || joins(one, other) || joins(other, one)
+    // Host paths and group names join services only within a stack.
+    let share_in_stack = one.stack() == other.stack() && (share_path || share_name);
+    share_volume || share_in_stack || joins(one, other) || joins(other, one)
 }
 
 /// Returns whether tasks with these specs write to the same volume or host path if they run on one node.
@@ -269,7 +277,10 @@ pub(crate) fn awaited_spec<'a>(tables: &'a Tables, stack: Option<&str>, service:
         .filter(|revision| revision.state == RevisionState::Applying)?;
     let entry = tables.entry_named(revision.id, service)?;
     let is_due = matches!(entry.stage, EntryStage::Waiting | EntryStage::Hook { .. });
-    entry.after.as_deref().filter(|spec| is_due && spec.has_home())
+    if !is_due {
+        return None;
+    }
+    entry.after.as_deref().filter(|spec| spec.has_home())
 }
 
 fn awaited_specs<'a>(tables: &'a Tables, stack: Option<&str>) -> Vec<&'a ServiceSpec> {
@@ -292,6 +303,7 @@ pub(crate) fn is_pruned(tables: &Tables, spec: &ServiceSpec) -> bool {
         .is_some_and(|entry| entry.after.is_none())
 }
 
+/// Returns the spec with a home that a release is about to give the service, or else its stored spec.
 fn planned_spec<'a>(tables: &'a Tables, service: &'a Service) -> &'a ServiceSpec {
     awaited_spec(tables, service.spec.stack(), &service.spec.name).unwrap_or(&service.spec)
 }

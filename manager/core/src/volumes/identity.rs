@@ -45,6 +45,7 @@ pub(super) fn compare(tables: &Tables, node: &Node, report: &VolumeReport, recor
     }
 }
 
+/// Returns whether the record may take the identity that its node reports.
 fn can_learn(tables: &Tables, record: &VolumeRecord) -> bool {
     // The node examines the volume when it creates the container, so its report may be out of date until then.
     let is_preparing = || tasks_on_copy(tables, record).any(|task| task.status.state < TaskState::Ready);

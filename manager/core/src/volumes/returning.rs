@@ -13,7 +13,7 @@ use super::anonymous;
 use crate::store::mounts::data_paths;
 
 /// A host directory that the earlier spec mounts in place of one that the service writes to now.
-struct Switch<'a> {
+struct DirectoryChange<'a> {
     current: &'a str,
     earlier: &'a str,
 }
@@ -21,9 +21,9 @@ struct Switch<'a> {
 /// Adapts the `earlier` spec, to which a service returns.
 pub(crate) fn keep_data(current: &ServiceSpec, earlier: &mut ServiceSpec) {
     anonymous::keep_volumes(current, earlier);
-    let had_data: BTreeSet<String> = switches(current, earlier)
+    let had_data: BTreeSet<String> = directory_changes(current, earlier)
         .iter()
-        .map(|it| it.earlier.to_owned())
+        .map(|change| change.earlier.to_owned())
         .collect();
     for mount in &mut earlier.task.container.mounts {
         if let MountKind::Bind { source, options } = &mut mount.kind
@@ -38,32 +38,33 @@ pub(crate) fn keep_data(current: &ServiceSpec, earlier: &mut ServiceSpec) {
 pub(crate) fn rollback_warnings(current: &ServiceSpec, earlier: &ServiceSpec) -> Vec<String> {
     let name = &current.name;
     let stack = current.stack().unwrap_or_default();
-    let describe = |Switch { current, earlier }| {
+    let describe = |DirectoryChange { current, earlier }| {
         format!(
             "WARNING: this rollback gives {name} the directory {earlier} again, which lacks what it has written to \
              {current}; to return to that one, run `shoal stack rollback {stack}` once more"
         )
     };
-    switches(current, earlier).into_iter().map(describe).collect()
+    directory_changes(current, earlier).into_iter().map(describe).collect()
 }
 
-/// Without a home, each node has its own directories, and may well have to create them.
-fn switches<'a>(current: &'a ServiceSpec, earlier: &'a ServiceSpec) -> Vec<Switch<'a>> {
-    let mut switches = Vec::new();
+/// Returns the directories that the two specs mount at the same target, if they differ. An earlier spec without a home
+/// gives none, because each node then has its own directories, and may well have to create them.
+fn directory_changes<'a>(current: &'a ServiceSpec, earlier: &'a ServiceSpec) -> Vec<DirectoryChange<'a>> {
+    let mut directory_changes = Vec::new();
     if !earlier.has_home() {
-        return switches;
+        return directory_changes;
     }
     for (target, written) in data_mounts(current) {
         for (earlier_target, source) in data_mounts(earlier) {
             if earlier_target == target && Path::new(source) != Path::new(written) {
-                switches.push(Switch {
+                directory_changes.push(DirectoryChange {
                     current: written,
                     earlier: source,
                 });
             }
         }
     }
-    switches
+    directory_changes
 }
 
 /// Returns the target and the source of each bind mount in which the tasks may keep data.

@@ -23,30 +23,20 @@ impl SlotSet {
     /// Returns the slot of the task, with those of the members that have the same home.
     pub(crate) fn around(tables: &Tables, next: Task) -> Self {
         let members = members(tables, &next.service_name);
-        let mut set = Self {
-            members,
-            next: Vec::new(),
-        };
-        for name in &set.members {
+        let mut tasks = Vec::new();
+        for name in &members {
             let service = tables
                 .service_named(name)
                 .map_or(ServiceId::from_random(0), |service| service.id);
-            let users = tables
-                .service_volume_records(name)
-                .filter_map(|record| record.user.as_ref());
-            let mut slots: BTreeSet<u64> = users.map(|user| user.slot).chain([1]).collect();
-            slots.extend(
-                tables
-                    .service_tasks(service)
-                    .filter(|task| is_live(task))
-                    .map(|task| task.slot),
-            );
-            slots.retain(|slot| *slot > 0 && (*name != next.service_name || *slot != next.slot));
-            set.next
-                .extend(slots.into_iter().map(|slot| next_task(tables, service, name, slot)));
+            for slot in numbered_slots(tables, service, name) {
+                let is_asked_for = *name == next.service_name && slot == next.slot;
+                if !is_asked_for {
+                    tasks.push(next_task(tables, service, name, slot));
+                }
+            }
         }
-        set.next.insert(0, next);
-        set
+        tasks.insert(0, next);
+        Self { members, next: tasks }
     }
 
     pub(crate) fn is_group(&self) -> bool {
@@ -59,21 +49,33 @@ impl SlotSet {
 
     /// Returns whether the task fills one of the slots, or is a one-off task of a member.
     pub(crate) fn has_task(&self, task: &Task) -> bool {
-        self.has_member(&task.service_name, task.slot)
-            || self
-                .next
-                .first()
-                .is_some_and(|next| (next.service, next.slot) == (task.service, task.slot))
+        let is_in_own_slot = self
+            .next
+            .first()
+            .is_some_and(|next| next.service == task.service && next.slot == task.slot);
+        is_in_own_slot || self.has_member(&task.service_name, task.slot)
     }
 
     /// Returns whether the record's user is one of the slots.
     pub(crate) fn has_user(&self, record: &VolumeRecord) -> bool {
-        record
-            .user
-            .as_ref()
-            .is_some_and(|user| self.has_member(&user.service_name, user.slot))
-            || self.next.first().is_some_and(|next| records::is_user(record, next))
+        let user = record.user.as_ref();
+        let is_of_member = user.is_some_and(|user| self.has_member(&user.service_name, user.slot));
+        is_of_member || self.next.first().is_some_and(|next| records::is_user(record, next))
     }
+}
+
+/// Returns a member's first slot, and the others that have a volume or a live task.
+fn numbered_slots(tables: &Tables, service: ServiceId, name: &str) -> BTreeSet<u64> {
+    let mut slots = BTreeSet::from([1]);
+    let users = tables
+        .service_volume_records(name)
+        .filter_map(|record| record.user.as_ref());
+    slots.extend(users.map(|user| user.slot));
+    let live = tables.service_tasks(service).filter(|task| is_live(task));
+    slots.extend(live.map(|task| task.slot));
+    // The tasks of a global service have slot 0.
+    slots.remove(&0);
+    slots
 }
 
 /// Returns the members of a service's group, without those that a merge has left on another home. The removed services of
@@ -117,12 +119,9 @@ pub(crate) fn member_tasks<'a>(tables: &'a Tables, members: &[String], nodes: &[
         let service = tables.service_named(name).map(|service| service.id);
         let on_nodes = nodes.iter().flat_map(|node| tables.node_tasks(*node));
         tasks.extend(on_nodes.filter(|task| task.service_name == *name && Some(task.service) != service));
-        tasks.extend(
-            service
-                .into_iter()
-                .flat_map(|id| tables.service_slots(id))
-                .flat_map(|(_, tasks)| tasks),
-        );
+        if let Some(id) = service {
+            tasks.extend(tables.service_slots(id).flat_map(|(_, tasks)| tasks));
+        }
     }
     tasks.retain(|task| task.slot > 0);
     tasks

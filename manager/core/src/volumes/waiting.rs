@@ -46,7 +46,8 @@ pub(crate) fn may_leave_data(service: &Service) -> bool {
         || !local_mounts(&service.spec.task).any(|mount| mount.is_writable)
 }
 
-/// Admission refuses an invalid value, but an earlier release stored any label of the swarm.
+/// Returns the value of the label, if it is valid. Admission refuses an invalid value, but an earlier release stored
+/// any label of the swarm.
 pub(super) fn setting(labels: &Labels) -> Option<WaitForVolumes> {
     WaitForVolumes::from_labels(labels).unwrap_or_default()
 }

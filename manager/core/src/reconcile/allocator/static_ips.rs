@@ -11,13 +11,22 @@ use super::overlays;
 use super::pool::{Pools, chosen_ips};
 use crate::store::Tables;
 
+/// Returns the address that the spec chooses on this network, if any.
 pub(crate) fn chosen_ip(spec: &ServiceSpec, network: &Network) -> Option<IpAddr> {
     chosen_ips(spec).find(|address| has_configured_subnet(network, *address))
 }
 
-/// A subnet from the swarm's pools may differ when the network is created again.
+/// Returns whether the address is in a subnet that the user has set. One from the swarm's pools does not count, because
+/// it may differ when the network is created again.
 fn has_configured_subnet(network: &Network, address: IpAddr) -> bool {
     network.spec.ipam.iter().any(|config| config.subnet.contains(address))
+}
+
+/// Returns whether the address is in the subnet, and is neither its first nor its last.
+fn is_host_address(subnet: Cidr, address: IpAddr) -> bool {
+    let (first, last) = subnet.bounds();
+    let is_at = |bits| subnet.address_from_bits(bits) == Some(address);
+    subnet.contains(address) && !is_at(first) && !is_at(last)
 }
 
 /// Fails unless the service has, or can get, each address that it chooses.
@@ -38,14 +47,7 @@ pub(crate) fn check_virtual_ips(tables: &Tables, spec: &ServiceSpec) -> Result<(
         if chosen_ip(spec, network) != Some(address) {
             return invalid("choose one address on each network");
         }
-        let is_host = |subnet: Cidr| {
-            let (lowest, highest) = subnet.bounds();
-            subnet.contains(address)
-                && [lowest, highest]
-                    .iter()
-                    .all(|bits| subnet.address_from_bits(*bits) != Some(address))
-        };
-        if !network.subnets().any(is_host) {
+        if !network.subnets().any(|subnet| is_host_address(subnet, address)) {
             return invalid("use an address in the subnet other than its first and last");
         }
         let mut others = tables

@@ -41,17 +41,7 @@ pub(crate) fn started(tables: &Tables, service: &Service) -> Readiness {
             }
         }
     }
-    let wanted = match service.mode() {
-        ServiceMode::Replicated { replicas } => replicas,
-        ServiceMode::ReplicatedJob {
-            max_concurrent,
-            total_completions,
-        } => max_concurrent.min(total_completions),
-        ServiceMode::Global | ServiceMode::GlobalJob => tables
-            .nodes()
-            .filter(|node| takes_tasks(tables, service, node.id))
-            .count() as u64,
-    };
+    let wanted = wanted_slots(tables, service);
     if count >= wanted {
         return Readiness::Ready;
     }
@@ -61,7 +51,23 @@ pub(crate) fn started(tables: &Tables, service: &Service) -> Readiness {
     }
 }
 
-/// Judges a task that has ended. A container whose program could not be executed has an exit code too.
+/// Returns how many slots must have started a container.
+fn wanted_slots(tables: &Tables, service: &Service) -> u64 {
+    match service.mode() {
+        ServiceMode::Replicated { replicas } => replicas,
+        ServiceMode::ReplicatedJob {
+            max_concurrent,
+            total_completions,
+        } => max_concurrent.min(total_completions),
+        ServiceMode::Global | ServiceMode::GlobalJob => tables
+            .nodes()
+            .filter(|node| takes_tasks(tables, service, node.id))
+            .count() as u64,
+    }
+}
+
+/// Returns whether a task that has ended had started completely. The exit code does not tell, because a container whose
+/// program could not be executed has one too.
 fn has_completed_start(task: &Task) -> bool {
     let error = &task.status.error;
     let has_run_program = was_started(task) && (error.is_empty() || error.starts_with(EXITED));
@@ -89,8 +95,8 @@ pub(crate) fn is_unmonitored(tables: &Tables, service: &Service) -> bool {
     spec.task.container.labels.contains_key(COMPOSE_CONTAINER) || last_compose_release(tables, spec).is_some()
 }
 
-/// A task is `Starting` from before its container starts until that is healthy. Compose also waits for `post_start`, and
-/// the agent reports a reason only after that.
+/// Returns whether the task's container has started. A task is `Starting` from before its container starts until that
+/// is healthy. Compose also waits for `post_start`, and the agent reports a reason only after that.
 pub(crate) fn has_running_container(task: &Task) -> bool {
     let has_post_start = task.has_compose_life_cycle() && task.spec.container.labels.contains_key(POST_START);
     match task.status.state {
@@ -110,7 +116,8 @@ fn healthy(tables: &Tables, service: &Service, since: Timestamp) -> Readiness {
         // The replacement of a task that exited before the release gets its chance.
         let is_replaced = slot.live().any(|task| task.id != ended.id);
         let has_recovered = slot.live().any(|task| task.status.state == TaskState::Running);
-        if has_recovered || (is_replaced && ended.meta.updated_at < since) {
+        let gets_chance = is_replaced && ended.meta.updated_at < since;
+        if has_recovered || gets_chance {
             continue;
         }
         if ended.status.state == TaskState::Complete {
@@ -130,7 +137,8 @@ fn failed(task: &Task, reason: &str) -> Readiness {
     Readiness::Failed(cause)
 }
 
-/// Such a service starts no task now, or has a canary that judges itself.
+/// Returns whether Compose's rules do not apply, because the service starts no task now, or has a canary that judges
+/// itself.
 fn is_judged_as_usual(service: &Service) -> bool {
     service.spec.is_stopped()
         || service.is_held
@@ -162,7 +170,7 @@ impl<'a> SlotTasks<'a> {
     /// Returns the up-to-date tasks that should run.
     fn live(&self) -> impl Iterator<Item = &'a Task> {
         let counts = |task: &&Task| is_live(task) && !is_lost(self.tables, task) && self.is_up_to_date(task);
-        self.tasks.iter().map(|task| &***task).filter(counts)
+        self.tasks.iter().copied().map(Arc::as_ref).filter(counts)
     }
 
     /// Returns the last task that has ended, if it was up to date and was not told to stop.
@@ -172,7 +180,8 @@ impl<'a> SlotTasks<'a> {
         let last = self
             .tasks
             .iter()
-            .map(|task| &***task)
+            .copied()
+            .map(Arc::as_ref)
             .rfind(|task| !is_replacement(task))?;
         (exited_on_its_own(last) && self.is_up_to_date(last)).then_some(last)
     }

@@ -16,14 +16,14 @@ use crate::volumes::groups::write_same_data;
 /// The tasks that still write data although their service has been removed or has other mounts now.
 pub(super) struct FormerWriters<'a> {
     tables: &'a Tables,
-    /// They are found only if a task with data needs a node.
+    /// The search is put off until a task with data needs a node.
     versions: OnceCell<Vec<FormerVersion<'a>>>,
 }
 
 /// The former writers with one spec.
 struct FormerVersion<'a> {
     spec: &'a TaskSpec,
-    /// `None` if it has been removed.
+    /// `None` if the service has been removed.
     service: Option<&'a Arc<Service>>,
     tasks: Vec<&'a Arc<Task>>,
 }

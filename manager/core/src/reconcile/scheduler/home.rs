@@ -26,6 +26,7 @@ pub(crate) enum Occasion {
     Release,
     /// A task needs a node. Only this makes a group leave its data.
     Task,
+    /// Something else has changed, such as a spec or a volume record.
     Change,
 }
 
@@ -73,13 +74,14 @@ pub(crate) fn choose_home(
         needs.locate(&evidence)?
     } else if let Some(home) = group
         .homes()
-        .find(|home| evidence.allows(home.node) && needs.suit(home.node))
+        .find(|home| evidence.allows(home.node) && needs.is_matched_by(home.node))
     {
         home.node
     } else {
         return Ok(group.set_home(needs.best_node(&|node| evidence.allows(node))?));
     };
     let node = tables.node(id);
+    // The group gives up its data only if its policy allows that, and the node is removed or cannot run it.
     let leaves = match node {
         Some(node) => group.may_leave() && !is_awaited(node) && needs.obstacle(node, is_lasting).is_some(),
         None => group.policy() != WaitForVolumes::Always,
@@ -102,7 +104,7 @@ pub(crate) fn can_host(group: &Group<'_>, node: &Node) -> bool {
     Needs::new(group).obstacle(node, |_| true).is_none()
 }
 
-/// The specs rule the node out, whatever else runs on it.
+/// Returns whether the specs rule the node out, whatever else runs on it.
 fn is_mismatch(reason: &FilterReason<'_>) -> bool {
     matches!(
         reason,
@@ -133,7 +135,8 @@ impl<'a, 'g> Needs<'a, 'g> {
         }
     }
 
-    fn suit(&self, node: NodeId) -> bool {
+    /// Returns whether the node exists, and no member's spec rules it out.
+    fn is_matched_by(&self, node: NodeId) -> bool {
         self.group
             .tables
             .node(node)
@@ -143,9 +146,12 @@ impl<'a, 'g> Needs<'a, 'g> {
     /// Like `obstacle` for [`is_mismatch`], without the cost of the node's load.
     fn mismatch(&self, node: &Node) -> Option<String> {
         let empty = Candidate::new(self.group.tables, node, None);
-        self.tasks
-            .iter()
-            .find_map(|(_, task)| Some(describe(task, node, &rejections(task, &empty).find(is_mismatch)?)))
+        for (_, task) in &self.tasks {
+            if let Some(reason) = rejections(task, &empty).find(is_mismatch) {
+                return Some(describe(task, node, &reason));
+            }
+        }
+        None
     }
 
     /// Describes the first rejection that counts, when the node gets one task of each member.
@@ -188,8 +194,8 @@ impl<'a, 'g> Needs<'a, 'g> {
         if let Some(home) = self.group.homes().find(|home| nodes.contains(&home.node)) {
             return Ok(home.node);
         }
-        if nodes.iter().any(|node| self.suit(*node)) {
-            nodes.retain(|node| self.suit(*node));
+        if nodes.iter().any(|node| self.is_matched_by(*node)) {
+            nodes.retain(|node| self.is_matched_by(*node));
         }
         let remedy = match nodes[..] {
             [node] => return Ok(node),
@@ -207,43 +213,44 @@ impl<'a, 'g> Needs<'a, 'g> {
         )))
     }
 
-    /// Refuses a release whose tasks could never start on the node that has their data.
+    /// Refuses a release whose tasks could never start on the node that has their data. `node` is `None` if that has
+    /// been removed.
     fn check_release(&self, evidence: &Evidence<'_>, node: Option<&Node>) -> Result<(), NoHome> {
-        let problem = match node.map(|node| self.mismatch(node)) {
-            Some(None) => return Ok(()),
-            Some(Some(mismatch)) => format!(", but {mismatch}; {}", evidence.remedy()),
-            None => {
-                let at_once = self.group.home().map(|home| give_up_home(self.group.tables, home));
-                let give_up = at_once.unwrap_or_else(|| evidence.give_up());
-                format!("; if the host still has the data, join it again first; {give_up}")
-            }
+        let problem = if let Some(node) = node {
+            let Some(mismatch) = self.mismatch(node) else {
+                return Ok(());
+            };
+            format!(", but {mismatch}; {}", evidence.remedy())
+        } else {
+            let give_up = match self.group.home() {
+                Some(home) => give_up_home(self.group.tables, home),
+                None => evidence.give_up(),
+            };
+            format!("; if the host still has the data, join it again first; {give_up}")
         };
         Err(NoHome::Conflict(format!("{}{problem}", evidence.locations())))
     }
 
+    /// Returns the nodes that the labels ask for, then the members' homes, and then the nodes that have their tasks.
+    fn preferred_nodes(&self) -> Vec<NodeId> {
+        let Group { tables, members } = self.group;
+        let mut preferred = Vec::new();
+        for label in [HOME_PATHS_ON, HOME_PREFER] {
+            let values = members.iter().filter_map(|spec| spec.labels.get(label));
+            preferred.extend(values.filter_map(|value| value.parse::<NodeId>().ok()));
+        }
+        let homes = members.iter().filter_map(|spec| tables.home_of(&spec.name));
+        preferred.extend(homes.map(|home| home.node));
+        for service in self.group.services() {
+            preferred.extend(tables.nodes_with(service.id).map(|(node, _)| node));
+        }
+        preferred
+    }
+
     /// Returns a node that has room for every member: the preferred one, one that they have used, or the least loaded.
     fn best_node(&self, is_allowed: &dyn Fn(NodeId) -> bool) -> Result<NodeId, NoHome> {
-        let Group { tables, members } = self.group;
-        let mut preferred: Vec<NodeId> = Vec::new();
-        for label in [HOME_PATHS_ON, HOME_PREFER] {
-            preferred.extend(
-                members
-                    .iter()
-                    .filter_map(|spec| spec.labels.get(label)?.parse::<NodeId>().ok()),
-            );
-        }
-        preferred.extend(
-            members
-                .iter()
-                .filter_map(|spec| tables.home_of(&spec.name))
-                .map(|home| home.node),
-        );
-        preferred.extend(
-            self.group
-                .services()
-                .flat_map(|service| tables.nodes_with(service.id))
-                .map(|(node, _)| node),
-        );
+        let tables = self.group.tables;
+        let preferred = self.preferred_nodes();
         let mut ranked = Vec::new();
         for (id, node, load) in tables.loaded_nodes().filter(|(id, ..)| is_allowed(*id)) {
             let preference = preferred.iter().position(|other| *other == id).unwrap_or(usize::MAX);
