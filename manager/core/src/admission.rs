@@ -65,6 +65,13 @@ impl Problems {
         self.0.push(problem.into());
     }
 
+    /// Adds the error of a check, if it has failed.
+    fn add_error<T>(&mut self, result: Result<T, impl Into<String>>) {
+        if let Err(problem) = result {
+            self.add(problem);
+        }
+    }
+
     pub(crate) fn add_if(&mut self, condition: bool, problem: impl FnOnce() -> String) {
         if condition {
             self.0.push(problem());

@@ -12,25 +12,29 @@ use shoal_syntax::access::{Allowance, Allowances};
 
 use crate::store::{PendingState, Tables};
 
+/// Returns whether an administrator has allowed the stack this value: exactly, in a range of ports, or by a wildcard
+/// host.
 pub(crate) fn is_allowed(tables: &Tables, stack: &str, kind: Allowance, value: &str) -> bool {
     let Some(allowed) = tables.policy_of(stack).and_then(|policy| policy.allowed.get(&kind)) else {
         return false;
     };
-    allowed.contains(value)
-        || match kind {
-            Allowance::Port => value.parse().is_ok_and(|port| {
-                allowed
-                    .iter()
-                    .filter_map(|text| ports(text))
-                    .any(|range| range.contains(&port))
-            }),
-            Allowance::Host => {
-                let mut domains = allowed.iter().filter_map(|host| host.strip_prefix('*'));
-                // The catch-all allows only itself.
-                domains.any(|domain| !domain.is_empty() && value.ends_with(domain))
-            }
-            _ => false,
+    if allowed.contains(value) {
+        return true;
+    }
+    match kind {
+        Allowance::Port => value.parse().is_ok_and(|port| {
+            allowed
+                .iter()
+                .filter_map(|text| ports(text))
+                .any(|range| range.contains(&port))
+        }),
+        Allowance::Host => {
+            let mut domains = allowed.iter().filter_map(|host| host.strip_prefix('*'));
+            // The catch-all allows only itself.
+            domains.any(|domain| !domain.is_empty() && value.ends_with(domain))
         }
+        _ => false,
+    }
 }
 
 /// Returns whether the stack's deployers may mount a plain local volume of this name. Its node checks its label too.
@@ -44,50 +48,57 @@ fn ports(text: &str) -> Option<RangeInclusive<u16>> {
     Some(first.parse().ok()?..=last.parse().ok()?).filter(|range| !range.is_empty())
 }
 
+/// Validates the allowances that an administrator gives a stack.
 pub(crate) fn check_allowances(tables: &Tables, allowances: &Allowances) -> Result<(), String> {
-    for (kind, value) in allowances
-        .iter()
-        .flat_map(|(kind, values)| values.iter().map(move |value| (*kind, value)))
-    {
-        let is_name = |name: &str| {
-            !name.is_empty()
-                && name
-                    .bytes()
-                    .all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte))
-        };
-        let (is_valid, example) = match kind {
-            Allowance::Port => (ports(value).is_some(), "a port or a range, such as 8000-8099"),
-            Allowance::Host if value == Route::CATCH_ALL => continue,
-            Allowance::Host => (
-                is_name(value.trim_start_matches("*."))
-                    && !value.contains(|it: char| it.is_uppercase() || ":/".contains(it)),
-                "a name in lower case, such as shop.example.com or *.example.com",
-            ),
-            Allowance::Api => (value == "read-only", "read-only"),
-            Allowance::Bind => (
-                value.starts_with('/') && !value.contains("{{") && !value.contains("/.."),
-                "an absolute path, optionally with :ro",
-            ),
-            Allowance::Capability => (
-                is_name(value) && *value == capability(value),
-                "a name such as NET_ADMIN",
-            ),
-            Allowance::Alias | Allowance::Backup => (!value.is_empty(), "the value that the stack file has"),
-            Allowance::Config
-            | Allowance::ForwardAuth
-            | Allowance::LogDriver
-            | Allowance::Network
-            | Allowance::Resource
-            | Allowance::Secret
-            | Allowance::Sysctl
-            | Allowance::Ulimit
-            | Allowance::Volume => (is_name(value), "one name"),
-        };
-        if !is_valid || value.contains(char::is_control) {
-            return Err(format!("invalid allowance {kind}={value:?}: use {example}"));
+    for (kind, values) in allowances {
+        for value in values {
+            check_value(*kind, value)?;
         }
     }
-    // A task could replace the inner path with a symlink to anywhere.
+    check_no_nested_paths(tables, allowances)
+}
+
+fn check_value(kind: Allowance, value: &str) -> Result<(), String> {
+    let is_name = |name: &str| {
+        !name.is_empty()
+            && name
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte))
+    };
+    let (is_valid, example) = match kind {
+        Allowance::Port => (ports(value).is_some(), "a port or a range, such as 8000-8099"),
+        Allowance::Host if value == Route::CATCH_ALL => return Ok(()),
+        Allowance::Host => (
+            is_name(value.trim_start_matches("*."))
+                && !value.contains(|character: char| character.is_uppercase() || ":/".contains(character)),
+            "a name in lower case, such as shop.example.com or *.example.com",
+        ),
+        Allowance::Api => (value == "read-only", "read-only"),
+        Allowance::Bind => (
+            value.starts_with('/') && !value.contains("{{") && !value.contains("/.."),
+            "an absolute path, optionally with :ro",
+        ),
+        Allowance::Capability => (is_name(value) && value == capability(value), "a name such as NET_ADMIN"),
+        Allowance::Alias | Allowance::Backup => (!value.is_empty(), "the value that the stack file has"),
+        Allowance::Config
+        | Allowance::ForwardAuth
+        | Allowance::LogDriver
+        | Allowance::Network
+        | Allowance::Resource
+        | Allowance::Secret
+        | Allowance::Sysctl
+        | Allowance::Ulimit
+        | Allowance::Volume => (is_name(value), "one name"),
+    };
+    if !is_valid || value.contains(char::is_control) {
+        return Err(format!("invalid allowance {kind}={value:?}: use {example}"));
+    }
+    Ok(())
+}
+
+/// Refuses a writable path that contains another mounted or allowed path. A task could replace the inner path with a
+/// symlink to anywhere.
+fn check_no_nested_paths(tables: &Tables, allowances: &Allowances) -> Result<(), String> {
     let contains = |outer: &str, inner: &str| {
         Path::new(inner.trim_end_matches(":ro"))
             .ancestors()
@@ -101,7 +112,7 @@ pub(crate) fn check_allowances(tables: &Tables, allowances: &Allowances) -> Resu
         let mut paths = mounts.filter_map(|mount| match &mount.kind {
             MountKind::Bind { source, .. } => Some(source),
             MountKind::Volume { options, .. } => options.driver_options.get("device"),
-            _ => None,
+            MountKind::Cluster { .. } | MountKind::Image { .. } | MountKind::Tmpfs { .. } => None,
         });
         if let Some(inner) = paths.find(|path| contains(own, path)) {
             return Err(format!(
@@ -113,7 +124,7 @@ pub(crate) fn check_allowances(tables: &Tables, allowances: &Allowances) -> Resu
             .map(|policy| &policy.allowed)
             .chain([allowances]);
         if let Some(other) = all
-            .filter_map(|it| it.get(&Allowance::Bind))
+            .filter_map(|allowed| allowed.get(&Allowance::Bind))
             .flatten()
             .find(|other| contains(own, other) || contains(other, own))
         {

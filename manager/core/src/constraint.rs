@@ -64,8 +64,10 @@ impl<'a> Constraint<'a> {
             (None, Some(at)) => (at, Operator::NotEquals),
             (None, None) => return Err(ConstraintError::Operator(text.to_owned())),
         };
-        let (key, value) = (&text[..at], &text[at + 2..]);
-        let (key, value) = (key.trim(), value.trim());
+        let key = &text[..at];
+        let value = &text[at + 2..];
+        let key = key.trim();
+        let value = value.trim();
         if !is_key(key) {
             return Err(ConstraintError::Key {
                 text: text.to_owned(),
@@ -130,7 +132,8 @@ impl<'a> Constraint<'a> {
 
     /// Returns the command that makes the node satisfy the constraint, or `None` if no command can.
     fn fix_command(&self, node: &Node) -> Option<String> {
-        let (key, name) = (self.key_after(NODE_LABELS)?, display_name(node));
+        let key = self.key_after(NODE_LABELS)?;
+        let name = display_name(node);
         let quoted = |text: String| {
             if text.contains(char::is_whitespace) {
                 format!("'{text}'")

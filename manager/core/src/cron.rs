@@ -66,7 +66,9 @@ impl Schedule {
             return String::new();
         };
         let local = self.zone.to_datetime(at);
-        let (date, hour, minute) = (local.date(), local.hour(), local.minute());
+        let date = local.date();
+        let hour = local.hour();
+        let minute = local.minute();
         format!("{date} {hour:02}:{minute:02} {}", self.zone_name)
     }
 

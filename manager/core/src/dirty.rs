@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use shoal_proto::model::{BackupRecord, Node, NodeId, Service, ServiceId, Task, TaskState, VolumeId, VolumeRecord};
+use shoal_proto::model::{
+    BackupRecord, Cluster, Move, Node, NodeId, Service, ServiceId, StackRevision, Task, TaskState, VolumeId,
+    VolumeRecord,
+};
 
 use crate::limits::SWEEP_WORK;
 use crate::predicates::exited_on_its_own;
@@ -87,27 +90,15 @@ impl Dirty {
             Change::Task(task) => self.mark_task(task, tables),
             Change::Node(node) => self.mark_node(node, tables),
             Change::Service(service) => self.mark_service(service, tables),
-            Change::Network(_) => (self.allocate, self.allocate_all) = (true, true),
+            Change::Network(_) => {
+                self.allocate = true;
+                self.allocate_all = true;
+            }
             Change::Volume(volume) => {
                 self.volumes.extend(volume.id(|volume| volume.id));
                 self.schedule = true;
             }
-            Change::Move(object) => {
-                self.services
-                    .extend(object.id(|it| it.subject.slot()).flatten().map(|(service, _)| service));
-                for member in object
-                    .before
-                    .iter()
-                    .chain(&object.after)
-                    .take(1)
-                    .flat_map(|it| it.subject.members())
-                {
-                    self.mark_named(member, tables);
-                }
-                self.volume_nodes
-                    .extend(object.id(|it| [it.source, it.target]).into_iter().flatten());
-                (self.moves, self.schedule) = (true, true);
-            }
+            Change::Move(difference) => self.mark_move(difference, tables),
             Change::VolumeRecord(record) => {
                 // A drain keeps a task running only while its record says that the data is there.
                 let user = record.id(|record| record.user.clone()).flatten();
@@ -122,35 +113,8 @@ impl Dirty {
                 }
                 self.schedule = true;
             }
-            Change::StackRevision(revision) => {
-                // The services that a release left waiting go on by themselves.
-                if let Some(before) = revision.before.as_ref().filter(|it| it.state.is_active()) {
-                    self.homes
-                        .extend(tables.stack_homes(&before.stack).map(|home| home.service.clone()));
-                    self.services.extend(
-                        tables
-                            .services()
-                            .filter(|service| service.is_held)
-                            .map(|service| service.id),
-                    );
-                }
-            }
-            Change::BackupRecord(object) => {
-                let placement = |it: &Option<Arc<BackupRecord>>| {
-                    it.as_ref().map(|it| {
-                        (
-                            it.home,
-                            it.lost_at,
-                            it.standby.is_some(),
-                            it.switch.as_ref().map(|it| it.stage),
-                        )
-                    })
-                };
-                self.schedule |= placement(&object.before) != placement(&object.after);
-                let jobs = object.before.iter().flat_map(|it| &it.jobs);
-                self.volume_nodes
-                    .extend(jobs.filter(|job| job.work.renames_trees()).map(|job| job.node));
-            }
+            Change::StackRevision(revision) => self.mark_revision(revision, tables),
+            Change::BackupRecord(record) => self.mark_backup_record(record),
             // No reconciler is triggered by these.
             Change::SecretOrConfig(_)
             | Change::RevisionEntry(_)
@@ -161,21 +125,60 @@ impl Dirty {
             | Change::FloatingAddress(_)
             | Change::User(_)
             | Change::StackPolicy(_) => {}
-            Change::Cluster(cluster) => {
-                self.rebalance = true;
-                // The swarm's labels set whether tasks wait for their volumes.
-                let with_volumes = tables
-                    .services()
-                    .filter(|service| has_local_volumes(&service.spec.task));
-                self.services.extend(with_volumes.map(|service| service.id));
-                self.mark_faults(tables.volume_records());
-                self.schedule = true;
-                let limit = |it: &shoal_proto::model::Cluster| it.spec.task_history_retention_limit;
-                if cluster.before.as_deref().map(limit) != cluster.after.as_deref().map(limit) {
-                    self.slots
-                        .extend(tables.services().flat_map(|service| tables.slots_of(service.id)));
-                }
+            Change::Cluster(cluster) => self.mark_cluster(cluster, tables),
+        }
+    }
+
+    fn mark_move(&mut self, difference: &Difference<Move>, tables: &Tables) {
+        if let Some(latest) = difference.after.as_ref().or(difference.before.as_ref()) {
+            self.services.extend(latest.subject.slot().map(|(service, _)| service));
+            self.volume_nodes.extend([latest.source, latest.target]);
+        }
+        if let Some(earliest) = difference.before.as_ref().or(difference.after.as_ref()) {
+            for member in earliest.subject.members() {
+                self.mark_named(member, tables);
             }
+        }
+        self.moves = true;
+        self.schedule = true;
+    }
+
+    /// The services that a release left waiting go on by themselves.
+    fn mark_revision(&mut self, difference: &Difference<StackRevision>, tables: &Tables) {
+        if let Some(before) = &difference.before
+            && before.state.is_active()
+        {
+            let homes = tables.stack_homes(&before.stack);
+            self.homes.extend(homes.map(|home| home.service.clone()));
+            let held = tables.services().filter(|service| service.is_held);
+            self.services.extend(held.map(|service| service.id));
+        }
+    }
+
+    fn mark_backup_record(&mut self, difference: &Difference<BackupRecord>) {
+        let placement = |record: &BackupRecord| {
+            let stage = record.switch.as_ref().map(|switch| switch.stage);
+            (record.home, record.lost_at, record.standby.is_some(), stage)
+        };
+        self.schedule |= difference.before.as_deref().map(placement) != difference.after.as_deref().map(placement);
+        let jobs = difference.before.iter().flat_map(|record| &record.jobs);
+        let renaming = jobs.filter(|job| job.work.renames_trees());
+        self.volume_nodes.extend(renaming.map(|job| job.node));
+    }
+
+    fn mark_cluster(&mut self, difference: &Difference<Cluster>, tables: &Tables) {
+        self.rebalance = true;
+        // The swarm's labels set whether tasks wait for their volumes.
+        let with_volumes = tables
+            .services()
+            .filter(|service| has_local_volumes(&service.spec.task));
+        self.services.extend(with_volumes.map(|service| service.id));
+        self.mark_faults(tables.volume_records());
+        self.schedule = true;
+        let limit = |cluster: &Cluster| cluster.spec.task_history_retention_limit;
+        if difference.before.as_deref().map(limit) != difference.after.as_deref().map(limit) {
+            self.slots
+                .extend(tables.services().flat_map(|service| tables.slots_of(service.id)));
         }
     }
 
@@ -197,7 +200,9 @@ impl Dirty {
                 .map(|service| &service.spec)
         };
         let has_home = versions().any(|spec| spec.has_home() || tables.home_of(&spec.name).is_some());
-        if !has_home || difference.before.as_ref().map(|it| &it.spec) == difference.after.as_ref().map(|it| &it.spec) {
+        let before = difference.before.as_ref().map(|service| &service.spec);
+        let after = difference.after.as_ref().map(|service| &service.spec);
+        if !has_home || before == after {
             return;
         }
         for spec in versions() {
@@ -217,7 +222,8 @@ impl Dirty {
     }
 
     fn mark_task(&mut self, difference: &Difference<Task>, tables: &Tables) {
-        let (before, after) = (difference.before.as_deref(), difference.after.as_deref());
+        let before = difference.before.as_deref();
+        let after = difference.after.as_deref();
         let Some(task) = after.or(before) else { return };
         if let (Some(before), Some(after)) = (before, after)
             && before.desired == after.desired
@@ -234,7 +240,8 @@ impl Dirty {
             // Under Compose, it goes on once the container has started.
             let progress = |task: &Task| (task.status.pid.is_some(), task.status.runs_unready());
             let has_started = progress(before) < progress(after);
-            if (error_changed || has_started)
+            let has_news = error_changed || has_started;
+            if has_news
                 && tables
                     .service(task.service)
                     .is_some_and(|service| service.is_updating())
@@ -306,7 +313,8 @@ impl Dirty {
         };
         self.services.insert(id);
         self.mark_groups(difference, tables);
-        let is_updating = |service: &Option<Arc<Service>>| service.as_ref().is_some_and(|it| it.is_updating());
+        let is_updating =
+            |service: &Option<Arc<Service>>| service.as_ref().is_some_and(|service| service.is_updating());
         if is_updating(&difference.before) && !is_updating(&difference.after) {
             // The update kept these tasks beyond the history limit.
             let counted = tables
@@ -314,7 +322,9 @@ impl Dirty {
                 .filter(|task| exited_on_its_own(task) || task.node.is_none());
             self.slots.extend(counted.map(|task| (id, Slot::of(task))));
         }
-        if let Some(service) = difference.after.as_ref().filter(|it| has_local_volumes(&it.spec.task)) {
+        if let Some(service) = &difference.after
+            && has_local_volumes(&service.spec.task)
+        {
             self.volume_upgrade = true;
             self.mark_faults(tables.service_volume_records(&service.spec.name));
         }
@@ -354,7 +364,8 @@ impl Sweep {
                         dirty
                             .homes
                             .extend(spec.filter(|spec| spec.has_home()).map(|spec| spec.name.clone()));
-                        (dirty.allocate, dirty.schedule) = (true, true);
+                        dirty.allocate = true;
+                        dirty.schedule = true;
                         Self::Slots((service, Slot::FIRST))
                     }
                     None => {
@@ -365,9 +376,10 @@ impl Sweep {
                 },
                 Self::Slots(first) => {
                     let mut slots = tables.slots_from(*first);
-                    dirty
-                        .slots
-                        .extend(slots.by_ref().take(SWEEP_WORK).inspect(|_| work += 1));
+                    for slot in slots.by_ref().take(SWEEP_WORK) {
+                        dirty.slots.insert(slot);
+                        work += 1;
+                    }
                     slots.next().map_or(Self::Services(Some(first.0)), Self::Slots)
                 }
                 Self::Nodes(last) => match tables.node_after(*last) {

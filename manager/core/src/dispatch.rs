@@ -215,7 +215,7 @@ impl Dispatcher {
             Change::Volume(volume) => self.on_volume_change(volume),
             Change::BackupRecord(object) => self.on_backup_record_change(object, tables),
             Change::Move(object) => {
-                for node in object.id(|it| [it.source, it.target]).into_iter().flatten() {
+                for node in object.id(|object| [object.source, object.target]).into_iter().flatten() {
                     self.mark_stale(node, |stale| stale.moves = true);
                 }
             }
@@ -361,12 +361,17 @@ impl Dispatcher {
         let [before, after] = versions.map(|service| {
             let routed = service.filter(|service| service.spec.labels.contains_key(ROUTE));
             // An option can decide whether a route's port is checked.
-            let route = routed.map(|it| (Vec::from_iter(RouteSpec::labels(&it.spec.labels)), update_state(it)));
+            let route = routed.map(|service| {
+                (
+                    Vec::from_iter(RouteSpec::labels(&service.spec.labels)),
+                    update_state(service),
+                )
+            });
             // A service with a home shares the standby copy of its group.
             (
                 service.is_some_and(assignments::needs_task_samples),
                 route,
-                service.is_some_and(|it| it.spec.has_home()),
+                service.is_some_and(|service| service.spec.has_home()),
             )
         });
         if before != after {
@@ -519,7 +524,7 @@ impl Dispatcher {
                     sessions
                         .get_mut(&node)
                         .into_iter()
-                        .flat_map(|it| it.flush(&mut flush, node)),
+                        .flat_map(|session| session.flush(&mut flush, node)),
                 );
             }
         } else {

@@ -97,7 +97,7 @@ pub(crate) struct LeaderState {
     releases_due: Timestamp,
     /// The releases that advance before their next poll, because something that they wait for has changed.
     woken_releases: BTreeSet<RevisionId>,
-    backup_record: crate::backups::controller::Controller,
+    backups: crate::backups::controller::Controller,
     traffic: crate::traffic::controller::Controller,
     floating: crate::floating::controller::Controller,
     problems: crate::problems::controller::Controller,
@@ -202,7 +202,7 @@ impl LeaderState {
             full_pass_at: now + FULL_PASS_PERIOD,
             releases_due: now,
             woken_releases: BTreeSet::new(),
-            backup_record: Default::default(),
+            backups: Default::default(),
             closed_sessions: Vec::new(),
             batching_since: None,
         };

@@ -19,7 +19,7 @@ pub(crate) fn find_service<'a>(tables: &'a Tables, reference: &str) -> Result<&'
         None => by_prefix(
             "service",
             reference,
-            tables.services().map(|it| (it.id.to_string(), it)),
+            tables.services().map(|service| (service.id.to_string(), service)),
         ),
     }
 }
@@ -32,7 +32,7 @@ pub(crate) fn find_network<'a>(tables: &'a Tables, reference: &str) -> Result<&'
         None => by_prefix(
             "network",
             reference,
-            tables.networks().map(|it| (it.id.to_string(), it)),
+            tables.networks().map(|network| (network.id.to_string(), network)),
         ),
     }
 }
@@ -52,7 +52,11 @@ pub(crate) fn find_secret_or_config<'a>(
         Some(object) => Ok(object),
         None => {
             let all = tables.secrets_and_configs().filter(|object| object.kind == kind);
-            by_prefix(&kind.to_string(), reference, all.map(|it| (it.id.to_string(), it)))
+            by_prefix(
+                &kind.to_string(),
+                reference,
+                all.map(|object| (object.id.to_string(), object)),
+            )
         }
     }
 }
@@ -99,7 +103,11 @@ pub(crate) fn find_node_strictly<'a>(tables: &'a Tables, reference: &str) -> Res
     let named: Vec<_> = tables.nodes().filter(|node| has_name(node, reference)).collect();
     match named.as_slice() {
         [node] => Ok(node),
-        [] => by_prefix("node", reference, tables.nodes().map(|it| (it.id.to_string(), it))),
+        [] => by_prefix(
+            "node",
+            reference,
+            tables.nodes().map(|node| (node.id.to_string(), node)),
+        ),
         several => Err(ambiguous("node", reference, several.len())),
     }
 }
@@ -110,14 +118,21 @@ pub(crate) fn find_task<'a>(tables: &'a Tables, reference: &str) -> Result<&'a A
     }
     match tables.tasks().find(|task| task.name() == reference) {
         Some(task) => Ok(task),
-        None => by_prefix("task", reference, tables.tasks().map(|it| (it.id.to_string(), it))),
+        None => by_prefix(
+            "task",
+            reference,
+            tables.tasks().map(|task| (task.id.to_string(), task)),
+        ),
     }
 }
 
 /// Like `find_task`, but also accepts `service.slot`. That selects the slot's live task, or else its newest one.
 pub(crate) fn find_task_in_slot<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Task>, ControlError> {
     let found = find_task(tables, reference);
-    let Some((service, slot)) = reference.rsplit_once('.').filter(|_| found.is_err()) else {
+    if found.is_ok() {
+        return found;
+    }
+    let Some((service, slot)) = reference.rsplit_once('.') else {
         return found;
     };
     let Some(service) = tables.service_named(service) else {
@@ -151,10 +166,15 @@ pub(crate) fn find_move<'a>(tables: &'a Tables, reference: &str) -> Result<&'a A
         .max_by_key(|object| object.meta.created_at)
     {
         Some(object) => Ok(object),
-        None => by_prefix("move", reference, tables.moves().map(|it| (it.id.to_string(), it))),
+        None => by_prefix(
+            "move",
+            reference,
+            tables.moves().map(|object| (object.id.to_string(), object)),
+        ),
     }
 }
 
+/// Finds the only object whose ID begins with `reference`. `all` has each object with its ID, and `kind` is for errors.
 pub(crate) fn by_prefix<'a, T>(
     kind: &str,
     reference: &str,

@@ -294,8 +294,8 @@ impl fmt::Display for Step {
             Step::Schedule { service, cron_state } => write_schedule(out, *service, cron_state),
             Step::SetIngressAddress {
                 node,
-                address: Some(it),
-            } => write!(out, "set-ingress-address {node} {it}"),
+                address: Some(address),
+            } => write!(out, "set-ingress-address {node} {address}"),
             Step::SetIngressAddress { node, address: None } => write!(out, "release-ingress-address {node}"),
             Step::AllocateAttachment {
                 node,
@@ -366,8 +366,8 @@ fn write_schedule(out: &mut fmt::Formatter<'_>, service: ServiceId, cron_state: 
         None => write!(out, "; {} running", Seconds(run.due)),
         Some(end) => write!(out, "; {} {:?}", Seconds(run.due), end.outcome),
     })?;
-    let skipped = cron_state.last_skipped.iter();
-    skipped
-        .into_iter()
-        .try_for_each(|it| write!(out, "; skipped {}: {}", Seconds(it.due), it.reason))
+    if let Some(skipped) = &cron_state.last_skipped {
+        write!(out, "; skipped {}: {}", Seconds(skipped.due), skipped.reason)?;
+    }
+    Ok(())
 }

@@ -227,7 +227,8 @@ pub(crate) fn is_current_by(
     task: &Task,
 ) -> bool {
     // In a group, a task may have its lease from another member. `homes` replaces it when that ends.
-    let has_right_lease = task.is_leased() == service.spec.is_leased() || (task.is_leased() && service.spec.has_home());
+    let may_have_group_lease = || task.is_leased() && service.spec.has_home();
+    let has_right_lease = task.is_leased() == service.spec.is_leased() || may_have_group_lease();
     if task.is_at_most_one() != service.spec.is_at_most_one() || !has_right_lease {
         // Whether a task runs under a lease is fixed for its lifetime.
         return false;

@@ -65,7 +65,8 @@ pub(crate) type ReconcileFn<F> = fn(&mut F, ServiceId, usize) -> Result<bool, <F
 /// stays dirty.
 pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -> Result<(), F::Stop> {
     reconcile_volume_records(target, dirty)?;
-    let (mut changed, mut unfinished) = (BTreeSet::new(), BTreeSet::new());
+    let mut changed = BTreeSet::new();
+    let mut unfinished = BTreeSet::new();
     while let Some(service) = dirty.take_service() {
         changed.insert(service);
         if !target.reconcile_throttled(service, orchestrate)? {
@@ -133,10 +134,8 @@ pub(crate) fn replace_lost<F: ReconcileTarget>(target: &mut F, services: BTreeSe
                 .filter(|task| task.has_cluster_volumes())
                 .count()
         };
-        let (before, plan) = (
-            waiting(target),
-            scheduler::decide(target.tables(), target.cache(), target.now()),
-        );
+        let before = waiting(target);
+        let plan = scheduler::decide(target.tables(), target.cache(), target.now());
         target.perform(plan)?;
         if waiting(target) == before {
             return Ok(());

@@ -7,7 +7,7 @@
 //! The code uses these terms:
 //!
 //! - A *copy* is a volume on one node. It has a *record* for each slot that uses it, and that slot is the record's
-//! *user*.
+//!   *user*.
 //! - A copy is *left behind* if its user was started on another node without it.
 //! - A *group* is a set of services that share data, and its *home* is the one node on which they run.
 

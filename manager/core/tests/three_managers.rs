@@ -73,7 +73,8 @@ impl Managers {
 
     /// Adds a manager and returns its Raft ID.
     fn join(&mut self, number: u64) -> u64 {
-        let (node, role) = (node(number), Role::Manager);
+        let node = node(number);
+        let role = Role::Manager;
         self.send(1, |id| Input::AdmitNode {
             id,
             node,

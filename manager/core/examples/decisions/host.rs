@@ -105,7 +105,8 @@ impl TimedPlane {
     /// Reports one task as failed, and returns how long the leader takes to handle the report.
     pub(crate) fn fail_task(&mut self, number: usize) -> Duration {
         let task = self.plane.tables().tasks().nth(number * 7).unwrap().clone();
-        let (node, session) = (task.node.unwrap(), SessionId(number as u64 + 1));
+        let node = task.node.unwrap();
+        let session = SessionId(number as u64 + 1);
         let description = Box::new(self.plane.tables().node(node).unwrap().description.clone());
         let observed_address = [10, 0, 0, 1].into();
         self.call(vec![Input::SessionOpened {

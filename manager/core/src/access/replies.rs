@@ -66,29 +66,39 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
         ControlReply::Service(view) => redact_service(rights, &mut view.service),
         ControlReply::Services(views) => {
             views.retain(|view| sees(&view.service.spec.labels));
-            views
-                .iter_mut()
-                .for_each(|view| redact_service(rights, &mut view.service));
+            for view in views {
+                redact_service(rights, &mut view.service);
+            }
         }
         ControlReply::Task(task) if is_redacted(rights, task) => redact_spec(Arc::make_mut(&mut task.spec)),
         ControlReply::Tasks(tasks) => {
             tasks.retain(|task| sees(&task.service_labels));
-            tasks
-                .iter_mut()
-                .filter(|task| is_redacted(rights, task))
-                .for_each(|task| redact_spec(Arc::make_mut(&mut Arc::make_mut(task).spec)));
+            for task in tasks.iter_mut().filter(|task| is_redacted(rights, task)) {
+                let task = Arc::make_mut(task);
+                redact_spec(Arc::make_mut(&mut task.spec));
+            }
         }
         ControlReply::Networks(networks) => networks.retain(|network| may_see_network(tables, rights, network)),
         ControlReply::SecretOrConfig(object) => redact_content(rights, object),
         ControlReply::SecretsOrConfigs(objects) => {
             objects.retain(|object| may_see_secret_or_config(tables, rights, object));
-            objects.iter_mut().for_each(|object| redact_content(rights, object));
+            for object in objects {
+                redact_content(rights, object);
+            }
         }
         ControlReply::Volumes(volumes) => {
-            volumes.retain(|it| may_see(tables, rights, Allowance::Volume, &it.spec.name, &it.spec.labels));
-            volumes
-                .iter_mut()
-                .for_each(|volume| hide_options(&mut volume.spec.options));
+            volumes.retain(|volume| {
+                may_see(
+                    tables,
+                    rights,
+                    Allowance::Volume,
+                    &volume.spec.name,
+                    &volume.spec.labels,
+                )
+            });
+            for volume in volumes {
+                hide_options(&mut volume.spec.options);
+            }
         }
         ControlReply::VolumeRecords(views) => views.retain(|view| {
             rights.has(
@@ -101,18 +111,21 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
                 .subject
                 .slot()
                 .and_then(|(id, _)| tables.service(id))
-                .is_some_and(|it| sees(&it.spec.labels))
+                .is_some_and(|service| sees(&service.spec.labels))
         }),
         ControlReply::BackupRecords(views) => views.retain(|view| sees_named(&view.object.service)),
         ControlReply::Alerts { channels, silences } => {
             channels.clear();
-            silences.retain(|it| rights.has(Right::View, (!it.scope.stack.is_empty()).then_some(&it.scope.stack)));
+            silences.retain(|silence| {
+                let stack = Some(silence.scope.stack.as_str()).filter(|stack| !stack.is_empty());
+                rights.has(Right::View, stack)
+            });
         }
         // A service that does not exist is the one in the request.
         ControlReply::Planned(forecast) => forecast.services.retain(|service| {
             tables
                 .service_named(&service.name)
-                .is_none_or(|it| sees(&it.spec.labels))
+                .is_none_or(|stored| sees(&stored.spec.labels))
         }),
         // `problems` filters its list itself, before it folds it.
         ControlReply::Problems(_) => {}
@@ -181,22 +194,22 @@ fn redact_cluster(cluster: &mut Cluster) {
     if let Some(command) = spec.labels.get_mut(FLOATING_COMMAND) {
         HIDDEN.clone_into(command);
     }
-    spec.log_driver
-        .iter_mut()
-        .for_each(|driver| hide_options(&mut driver.options));
+    if let Some(driver) = &mut spec.log_driver {
+        hide_options(&mut driver.options);
+    }
 }
 
 /// An operator needs the whole spec, because clients scale by sending it back.
 fn redact_service(rights: &Rights, service: &mut Service) {
-    service
+    if service
         .previous_spec
-        .take_if(|previous| !rights.has(Right::View, previous.stack()));
-    for spec in service
-        .previous_spec
-        .as_deref_mut()
-        .into_iter()
-        .chain([&mut service.spec])
+        .as_ref()
+        .is_some_and(|previous| !rights.has(Right::View, previous.stack()))
     {
+        service.previous_spec = None;
+    }
+    let previous = service.previous_spec.as_deref_mut();
+    for spec in previous.into_iter().chain([&mut service.spec]) {
         if !rights.has(Right::Logs, spec.stack()) {
             redact_spec(&mut spec.task);
         }
@@ -206,9 +219,9 @@ fn redact_service(rights: &Rights, service: &mut Service) {
 fn redact_spec(spec: &mut TaskSpec) {
     hide_values(&mut spec.container.env);
     spec.container.pull_credentials = None;
-    spec.log_driver
-        .iter_mut()
-        .for_each(|driver| hide_options(&mut driver.options));
+    if let Some(driver) = &mut spec.log_driver {
+        hide_options(&mut driver.options);
+    }
     for mount in &mut spec.container.mounts {
         if let MountKind::Volume { options, .. } = &mut mount.kind {
             hide_options(&mut options.driver_options);
@@ -219,14 +232,14 @@ fn redact_spec(spec: &mut TaskSpec) {
 fn redact_content(rights: &Rights, object: &mut SecretOrConfig) {
     if !rights.has(Right::Logs, stack_of(&object.spec.labels)) {
         object.spec.data = Default::default();
-        object
-            .spec
-            .driver
-            .iter_mut()
-            .for_each(|driver| hide_options(&mut driver.options));
+        if let Some(driver) = &mut object.spec.driver {
+            hide_options(&mut driver.options);
+        }
     }
 }
 
 fn hide_options(options: &mut Labels) {
-    options.values_mut().for_each(|value| HIDDEN.clone_into(value));
+    for value in options.values_mut() {
+        HIDDEN.clone_into(value);
+    }
 }

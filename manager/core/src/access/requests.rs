@@ -23,6 +23,7 @@ use crate::rotation::rollback_spec;
 use crate::store::Tables;
 use crate::volumes::groups::Group;
 
+/// The rights of a task that has been given access to the API.
 static OF_TASKS: LazyLock<Rights> = LazyLock::new(|| Rights::of(UserRole::Viewer, WHOLE_SWARM));
 
 type Checked = Result<(), ControlError>;
@@ -85,6 +86,7 @@ fn forbidden(text: String) -> ControlError {
     ControlError::new(ControlErrorKind::Forbidden, truncate_middle(text))
 }
 
+/// Checks the requests of one user. Each method is named after what it checks, and fails with the refusal.
 struct Check<'a> {
     tables: &'a Tables,
     name: &'a str,
@@ -115,7 +117,7 @@ impl Check<'_> {
             | Request::ListAlerts
             | Request::GetFloating
             | Request::ListBackupRecords { reference: None } => {
-                self.unless(self.rights.has_anywhere(Right::View), Right::View, "any stack", "")
+                self.require(self.rights.has_anywhere(Right::View), Right::View, "any stack", "")
             }
             Request::UpdateCluster { .. }
             | Request::UpdateNode { .. }
@@ -169,7 +171,7 @@ impl Check<'_> {
             Request::CreateNetwork { spec } => self.allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| {
                 list.network(spec)
             }),
-            Request::GetNetwork { reference } => self.unless(
+            Request::GetNetwork { reference } => self.require(
                 may_see_network(tables, self.rights, find_network(tables, reference)?),
                 Right::View,
                 "network",
@@ -194,9 +196,8 @@ impl Check<'_> {
                 let stored = &find_secret_or_config(tables, *kind, reference)?.spec;
                 self.object(Right::Deploy, kind.as_str(), reference, &stored.labels)?;
                 self.allowed(self.deployed_stack(reference, &stored.labels)?, |list| {
-                    [stored, spec]
-                        .into_iter()
-                        .for_each(|spec| list.secret_or_config(*kind, spec))
+                    list.secret_or_config(*kind, stored);
+                    list.secret_or_config(*kind, spec);
                 })
             }
             Request::RemoveSecretOrConfig { kind, reference } => self.object(
@@ -207,7 +208,7 @@ impl Check<'_> {
             ),
             Request::GetSecretOrConfig { kind, reference } => {
                 let object = find_secret_or_config(tables, *kind, reference)?;
-                self.unless(
+                self.require(
                     may_see_secret_or_config(tables, self.rights, object),
                     Right::View,
                     kind.as_str(),
@@ -240,7 +241,8 @@ impl Check<'_> {
         }
     }
 
-    fn unless(&self, is_allowed: bool, right: Right, kind: &str, name: &str) -> Checked {
+    /// Refuses the request unless it `is_allowed`. The other arguments say which right is missing, and for what.
+    fn require(&self, is_allowed: bool, right: Right, kind: &str, name: &str) -> Checked {
         if is_allowed {
             Ok(())
         } else {
@@ -252,11 +254,11 @@ impl Check<'_> {
     }
 
     fn swarm(&self, right: Right) -> Checked {
-        self.unless(self.rights.has(right, None), right, "the whole swarm", "")
+        self.require(self.rights.has(right, None), right, "the whole swarm", "")
     }
 
     fn stack(&self, right: Right, stack: &str) -> Checked {
-        self.unless(self.rights.has(right, Some(stack)), right, "stack", stack)
+        self.require(self.rights.has(right, Some(stack)), right, "stack", stack)
     }
 
     /// Only administrators can change objects outside a stack.
@@ -267,7 +269,7 @@ impl Check<'_> {
         } else {
             right
         };
-        self.unless(self.rights.has(right, stack), right, kind, name)
+        self.require(self.rights.has(right, stack), right, kind, name)
     }
 
     fn service(&self, right: Right, service: &Service) -> Checked {
@@ -276,9 +278,9 @@ impl Check<'_> {
 
     fn task(&self, right: Right, task: &Task) -> Checked {
         // A task keeps its labels when an administrator moves its service to another stack.
-        self.tables
-            .service(task.service)
-            .map_or(Ok(()), |service| self.service(right, service))?;
+        if let Some(service) = self.tables.service(task.service) {
+            self.service(right, service)?;
+        }
         self.object(right, "service", &task.service_name, &task.service_labels)
     }
 
@@ -336,7 +338,7 @@ impl Check<'_> {
     fn update(&self, current: &Service, spec: &mut ServiceSpec, rollback: Rollback) -> Checked {
         // This comes first, so that the refusal does not tell a viewer whether it has guessed the spec.
         self.service(Right::Operate, current)?;
-        self.unless(
+        self.require(
             !current.spec.is_one_off(),
             Right::Administer,
             "the one-off job",
@@ -373,7 +375,7 @@ impl Check<'_> {
                     .and_then(|paused| paused.stack.as_deref()),
             );
         }
-        self.unless(
+        self.require(
             stacks.into_iter().all(|stack| self.rights.has(Right::Operate, stack)),
             Right::Operate,
             "host",
@@ -424,10 +426,12 @@ impl Check<'_> {
         }) = target
         {
             self.allowed(stack, |list| {
-                networks.iter().for_each(|spec| list.network(spec));
-                secrets_and_configs
-                    .iter()
-                    .for_each(|(kind, spec)| list.secret_or_config(*kind, spec));
+                for spec in networks.iter() {
+                    list.network(spec);
+                }
+                for (kind, spec) in secrets_and_configs.iter() {
+                    list.secret_or_config(*kind, spec);
+                }
             })?;
             for (spec, _) in services {
                 spec.labels.insert(STACK_LABEL.to_owned(), stack.clone());
@@ -501,14 +505,14 @@ impl Check<'_> {
             AlertRequest::AddSilence { scope, .. } => {
                 let record = self.tables.newest_problem_record(&scope.problem);
                 scope.stack = record
-                    .and_then(|it| it.problem.subject.stack.clone())
+                    .and_then(|record| record.problem.subject.stack.clone())
                     .unwrap_or_default();
-                self.unless(operates(&scope.stack), Right::Operate, "the whole swarm", "")
+                self.require(operates(&scope.stack), Right::Operate, "the whole swarm", "")
                     .map_err(|error| forbidden(format!("{error}; limit the silence with --stack or --service")))
             }
             AlertRequest::RemoveSilence { reference } => {
                 let stack = &find_silence(self.tables, reference)?.scope.stack;
-                self.unless(operates(stack), Right::Operate, "silence", reference)
+                self.require(operates(stack), Right::Operate, "silence", reference)
             }
             AlertRequest::AddChannel(_)
             | AlertRequest::RemoveChannel { .. }

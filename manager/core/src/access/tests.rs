@@ -120,7 +120,7 @@ impl Swarm {
     fn allow(&mut self, text: &str) -> Result<ControlReply, ControlError> {
         let allowances = text
             .split(' ')
-            .filter_map(|it| it.split_once('='))
+            .filter_map(|entry| entry.split_once('='))
             .map(|(kind, value)| (kind.parse().unwrap(), [value.to_owned()].into()))
             .collect();
         self.apply(ControlRequest::Access {
@@ -180,7 +180,7 @@ impl Swarm {
         let spec = ServiceSpec {
             name: name.to_owned(),
             labels: in_stack(stack),
-            ..web(|it| volume(it, source, "", ""))
+            ..web(|spec| volume(spec, source, "", ""))
         };
         self.apply(ControlRequest::CreateService { spec: Box::new(spec) })
             .unwrap();
@@ -356,56 +356,56 @@ fn sign_in(spec: &mut ServiceSpec, service: &str) {
 /// Each has allowances that must not be enough, and those that are. Nothing allows it if the latter are empty.
 #[rustfmt::skip]
 const DANGEROUS: &[(Edit, &str, &str)] = &[
-    (|it| bind(it, "/etc", true), "bind=/et", "bind=/etc:ro"),
-    (|it| bind(it, "/etc", false), "bind=/etc:ro", "bind=/etc"),
-    (|it| bind(it, "/etc:ro", false), "bind=/etc:ro", ""),
-    (|it| bind(it, "/srv/link", false), "bind=/srv", ""),
-    (|it| bind(it, "/srv/../etc", true), "bind=/srv", ""),
-    (|it| bind(it, "/var/run/docker.sock", true), "api=read-only", ""),
-    (|it| volume(it, "shop_data", "", "o=bind"), "", ""),
-    (|it| volume(it, "", "local", "device=/dev/sda"), "", ""),
-    (|it| volume(it, "shop_data", "plugin", ""), "", ""),
-    (|it| volume(it, "bank_data", "", ""), "volume=bank", "volume=bank_data"),
-    (|it| volume(it, "shop_eu_data", "", ""), "", "volume=shop_eu_data"),
-    (|it| volume(it, "shop_{{.Node.Hostname}}_data", "", ""), "", ""),
-    (|it| volume(it, "shop_{{index .Service.Labels \"x\"}}", "", ""), "", ""),
-    (|it| mount(it, MountKind::Cluster { source: "shop_disk".into() }, false), "", "volume=shop_disk"),
-    (|it| it.task.container.capability_add.push("CAP_SYS_ADMIN".into()), "capability=NET_RAW", ""),
-    (|it| it.task.container.capability_add.push("net_raw".into()), "", "capability=NET_RAW"),
-    (|it| it.task.container.privileges.seccomp_unconfined = true, "", ""),
-    (|it| it.task.container.privileges.seccomp_profile = Some("{}".into()), "", ""),
-    (|it| it.task.container.privileges.apparmor_unconfined = true, "", ""),
-    (|it| it.task.container.oom_score_adj = -1, "", ""),
-    (|it| it.task.container.ulimits.push(Ulimit { name: "rtprio".into(), soft: 9, hard: 9 }), "", "ulimit=rtprio"),
-    (|it| label(&mut it.task.container.sysctls, "net.core.somaxconn=9"), "", "sysctl=net.core.somaxconn"),
-    (|it| label(&mut it.task.container.labels, "shoal.privileged= true"), "", ""),
-    (|it| label(&mut it.task.container.labels, r#"shoal.post-start=[{"command":["a"],"privileged":true}]"#), "", ""),
-    (|it| label(&mut it.task.container.labels, r#"shoal.pre-stop=[{"command":["a"],"privileged":true}]"#), "", ""),
-    (|it| label(&mut it.task.container.labels, "shoal.devices=/dev/sda"), "", ""),
-    (|it| label(&mut it.task.container.labels, "shoal.api=read-only"), "", "api=read-only"),
-    (|it| label(&mut it.task.container.labels, "com.docker.stack.namespace=bank"), "", ""),
-    (|it| it.task.resources.generic.extend([("gpu".into(), 1)]), "", "resource=gpu"),
-    (|it| it.task.log_driver = Some(LogDriver { name: "syslog".into(), ..Default::default() }), "", "log-driver=syslog"),
-    (|it| attach(it, "host"), "network=bank_net", ""),
-    (|it| attach(it, NetworkId::from_random(1)), "", ""),
-    (|it| attach(it, NetworkId::from_random(2)), "", "network=bank_net"),
-    (|it| { attach(it, "bank_net"); it.task.container.hostname = Some("db".into()) }, "network=bank_net", "alias=db"),
-    (|it| refer(it, SecretOrConfigKind::Secret, 1), "config=bank_key", "secret=bank_key"),
-    (|it| refer(it, SecretOrConfigKind::Config, 2), "secret=bank_key", "config=bank_key"),
-    (|it| publish(it, 22), "port=23-99", "port=20-22"),
-    (|it| label(&mut it.labels, "shoal.route=A.bank.com:80"), "host=*.ank.com", "host=*.bank.com"),
-    (|it| label(&mut it.labels, "shoal.route.certificate=bank_key"), "", "secret=bank_key"),
-    (|it| label(&mut it.labels, "shoal.route.basic-auth=bank_key"), "", "secret=bank_key"),
-    (|it| label(&mut it.labels, "shoal.route.basic-auth@/admin=bank_key"), "config=bank_key", "secret=bank_key"),
-    (|it| label(&mut it.labels, "shoal.route.certificate@a.com=bank_key"), "", "secret=bank_key"),
-    (|it| label(&mut it.labels, "shoal.route.error-page@a.com=bank_key"), "secret=bank_key", "config=bank_key"),
-    (|it| label(&mut it.labels, "shoal.route.task-ca=bank_key"), "", "config=bank_key"),
-    (|it| label(&mut it.labels, "shoal.route=http://*:80"), "host=*.com", "host=*"),
-    (|it| label(&mut it.labels, "shoal.route=bank.com:80"), "host=*", "host=bank.com"),
-    (|it| sign_in(it, "bank_web"), "host=a.com forward-auth=bank", "forward-auth=bank_web"),
-    (|it| label(&mut it.labels, "shoal.backup.secret=bank_key"), "", "secret=bank_key"),
-    (|it| label(&mut it.labels, "shoal.backup.to=/mnt/shop"), "backup=/mnt", "backup=/mnt/shop"),
-    (|it| label(&mut it.labels, "shoal.unclassified=1"), "", ""),
+    (|spec| bind(spec, "/etc", true), "bind=/et", "bind=/etc:ro"),
+    (|spec| bind(spec, "/etc", false), "bind=/etc:ro", "bind=/etc"),
+    (|spec| bind(spec, "/etc:ro", false), "bind=/etc:ro", ""),
+    (|spec| bind(spec, "/srv/link", false), "bind=/srv", ""),
+    (|spec| bind(spec, "/srv/../etc", true), "bind=/srv", ""),
+    (|spec| bind(spec, "/var/run/docker.sock", true), "api=read-only", ""),
+    (|spec| volume(spec, "shop_data", "", "o=bind"), "", ""),
+    (|spec| volume(spec, "", "local", "device=/dev/sda"), "", ""),
+    (|spec| volume(spec, "shop_data", "plugin", ""), "", ""),
+    (|spec| volume(spec, "bank_data", "", ""), "volume=bank", "volume=bank_data"),
+    (|spec| volume(spec, "shop_eu_data", "", ""), "", "volume=shop_eu_data"),
+    (|spec| volume(spec, "shop_{{.Node.Hostname}}_data", "", ""), "", ""),
+    (|spec| volume(spec, "shop_{{index .Service.Labels \"x\"}}", "", ""), "", ""),
+    (|spec| mount(spec, MountKind::Cluster { source: "shop_disk".into() }, false), "", "volume=shop_disk"),
+    (|spec| spec.task.container.capability_add.push("CAP_SYS_ADMIN".into()), "capability=NET_RAW", ""),
+    (|spec| spec.task.container.capability_add.push("net_raw".into()), "", "capability=NET_RAW"),
+    (|spec| spec.task.container.privileges.seccomp_unconfined = true, "", ""),
+    (|spec| spec.task.container.privileges.seccomp_profile = Some("{}".into()), "", ""),
+    (|spec| spec.task.container.privileges.apparmor_unconfined = true, "", ""),
+    (|spec| spec.task.container.oom_score_adj = -1, "", ""),
+    (|spec| spec.task.container.ulimits.push(Ulimit { name: "rtprio".into(), soft: 9, hard: 9 }), "", "ulimit=rtprio"),
+    (|spec| label(&mut spec.task.container.sysctls, "net.core.somaxconn=9"), "", "sysctl=net.core.somaxconn"),
+    (|spec| label(&mut spec.task.container.labels, "shoal.privileged= true"), "", ""),
+    (|spec| label(&mut spec.task.container.labels, r#"shoal.post-start=[{"command":["a"],"privileged":true}]"#), "", ""),
+    (|spec| label(&mut spec.task.container.labels, r#"shoal.pre-stop=[{"command":["a"],"privileged":true}]"#), "", ""),
+    (|spec| label(&mut spec.task.container.labels, "shoal.devices=/dev/sda"), "", ""),
+    (|spec| label(&mut spec.task.container.labels, "shoal.api=read-only"), "", "api=read-only"),
+    (|spec| label(&mut spec.task.container.labels, "com.docker.stack.namespace=bank"), "", ""),
+    (|spec| spec.task.resources.generic.extend([("gpu".into(), 1)]), "", "resource=gpu"),
+    (|spec| spec.task.log_driver = Some(LogDriver { name: "syslog".into(), ..Default::default() }), "", "log-driver=syslog"),
+    (|spec| attach(spec, "host"), "network=bank_net", ""),
+    (|spec| attach(spec, NetworkId::from_random(1)), "", ""),
+    (|spec| attach(spec, NetworkId::from_random(2)), "", "network=bank_net"),
+    (|spec| { attach(spec, "bank_net"); spec.task.container.hostname = Some("db".into()) }, "network=bank_net", "alias=db"),
+    (|spec| refer(spec, SecretOrConfigKind::Secret, 1), "config=bank_key", "secret=bank_key"),
+    (|spec| refer(spec, SecretOrConfigKind::Config, 2), "secret=bank_key", "config=bank_key"),
+    (|spec| publish(spec, 22), "port=23-99", "port=20-22"),
+    (|spec| label(&mut spec.labels, "shoal.route=A.bank.com:80"), "host=*.ank.com", "host=*.bank.com"),
+    (|spec| label(&mut spec.labels, "shoal.route.certificate=bank_key"), "", "secret=bank_key"),
+    (|spec| label(&mut spec.labels, "shoal.route.basic-auth=bank_key"), "", "secret=bank_key"),
+    (|spec| label(&mut spec.labels, "shoal.route.basic-auth@/admin=bank_key"), "config=bank_key", "secret=bank_key"),
+    (|spec| label(&mut spec.labels, "shoal.route.certificate@a.com=bank_key"), "", "secret=bank_key"),
+    (|spec| label(&mut spec.labels, "shoal.route.error-page@a.com=bank_key"), "secret=bank_key", "config=bank_key"),
+    (|spec| label(&mut spec.labels, "shoal.route.task-ca=bank_key"), "", "config=bank_key"),
+    (|spec| label(&mut spec.labels, "shoal.route=http://*:80"), "host=*.com", "host=*"),
+    (|spec| label(&mut spec.labels, "shoal.route=bank.com:80"), "host=*", "host=bank.com"),
+    (|spec| sign_in(spec, "bank_web"), "host=a.com forward-auth=bank", "forward-auth=bank_web"),
+    (|spec| label(&mut spec.labels, "shoal.backup.secret=bank_key"), "", "secret=bank_key"),
+    (|spec| label(&mut spec.labels, "shoal.backup.to=/mnt/shop"), "backup=/mnt", "backup=/mnt/shop"),
+    (|spec| label(&mut spec.labels, "shoal.unclassified=1"), "", ""),
 ];
 
 #[test]
@@ -444,7 +444,7 @@ fn a_new_service_cannot_become_the_sign_in_service_of_anothers_route() {
                 .extend(is_confined.then(|| (CONFINED.to_owned(), "true".to_owned())));
         });
         let create = ControlRequest::CreateService {
-            spec: Box::new(web(|it| it.name = "shop_gate".to_owned())),
+            spec: Box::new(web(|spec| spec.name = "shop_gate".to_owned())),
         };
         assert_eq!(
             swarm.check("deployer", create.clone()).is_none(),
@@ -491,17 +491,19 @@ fn a_stacks_own_volumes_need_no_allowance_and_the_leader_confines_them() {
         "{{ .Service.Name }}-data",
     ] {
         assert!(
-            !swarm.accepts(&web(|it| volume(it, source, "", ""))).contains(&false),
+            !swarm
+                .accepts(&web(|spec| volume(spec, source, "", "")))
+                .contains(&false),
             "{source}"
         );
     }
     let forged = swarm.update(
-        web(|it| label(&mut it.labels, "shoal.confined=true,shop_root")),
+        web(|spec| label(&mut spec.labels, "shoal.confined=true,shop_root")),
         Rollback::No,
     );
     assert_eq!(
         swarm.check("deployer", forged),
-        Some(swarm.update(web(|it| label(&mut it.labels, "shoal.confined=true")), Rollback::No))
+        Some(swarm.update(web(|spec| label(&mut spec.labels, "shoal.confined=true")), Rollback::No))
     );
 }
 
@@ -557,18 +559,18 @@ fn nothing_leaves_its_stack_or_takes_anothers_name() {
         ..Default::default()
     };
     let requests = [
-        network(|it| it.name = "bank_net".to_owned()),
-        network(|it| it.ingress = true),
-        network(|it| it.labels = in_stack("bank")),
-        network(|it| {
-            it.per_host = Some(PerHost {
+        network(|spec| spec.name = "bank_net".to_owned()),
+        network(|spec| spec.ingress = true),
+        network(|spec| spec.labels = in_stack("bank")),
+        network(|spec| {
+            spec.per_host = Some(PerHost {
                 driver: LocalDriver::Macvlan,
                 configuration: String::new(),
             })
         }),
-        network(|it| {
+        network(|spec| {
             label(
-                &mut it.driver_options,
+                &mut spec.driver_options,
                 "com.docker.network.driver.overlay.vxlanid_list=4097",
             )
         }),
@@ -581,9 +583,9 @@ fn nothing_leaves_its_stack_or_takes_anothers_name() {
                 options: Labels::new(),
             }),
         ),
-        service(|it| it.labels.clear()),
-        service(|it| it.labels = in_stack("bank")),
-        service(|it| it.name = "shop_EU_db".to_owned()),
+        service(|spec| spec.labels.clear()),
+        service(|spec| spec.labels = in_stack("bank")),
+        service(|spec| spec.name = "shop_EU_db".to_owned()),
         [
             ControlRequest::RunTask {
                 reference: "shop_web".to_owned(),
@@ -605,26 +607,26 @@ fn nothing_leaves_its_stack_or_takes_anothers_name() {
 fn an_operator_only_scales_and_restarts_even_a_privileged_service() {
     let mut swarm = Swarm::new();
     let privileged = |edit: Edit| {
-        web(|it| {
-            bind(it, "/", false);
-            edit(it)
+        web(|spec| {
+            bind(spec, "/", false);
+            edit(spec)
         })
     };
     swarm
         .0
         .change(swarm.service(), |service| service.spec = privileged(|_| ()));
     let cases: [(Edit, bool); 5] = [
-        (|it| it.mode = ServiceMode::Replicated { replicas: 9 }, true),
+        (|spec| spec.mode = ServiceMode::Replicated { replicas: 9 }, true),
         (
-            |it| it.labels.extend([("shoal.stopped".to_owned(), "true".to_owned())]),
+            |spec| spec.labels.extend([("shoal.stopped".to_owned(), "true".to_owned())]),
             true,
         ),
         (
-            |it| it.labels.extend([("shoal.rebalance".to_owned(), "true".to_owned())]),
+            |spec| spec.labels.extend([("shoal.rebalance".to_owned(), "true".to_owned())]),
             false,
         ),
-        (|it| it.task.force_update = 1, true),
-        (|it| it.task.container.args.push("sh".to_owned()), false),
+        (|spec| spec.task.force_update = 1, true),
+        (|spec| spec.task.container.args.push("sh".to_owned()), false),
     ];
     for (edit, is_allowed) in cases {
         let accepted = ["viewer", "operator", "deployer"].map(|user| {
@@ -746,9 +748,9 @@ fn a_new_oidc_rule_must_name_an_owner_and_an_existing_one_is_reported() {
 #[test]
 fn a_task_of_an_earlier_spec_keeps_its_data_from_a_deployer_until_it_ends() {
     let mut swarm = Swarm::new();
-    let old = swarm.run(web(|it| bind(it, "/etc", false)));
+    let old = swarm.run(web(|spec| bind(spec, "/etc", false)));
     swarm
-        .apply(swarm.update(web(|it| label(&mut it.labels, "shoal.confined=true")), Rollback::No))
+        .apply(swarm.update(web(|spec| label(&mut spec.labels, "shoal.confined=true")), Rollback::No))
         .unwrap();
     let reference = || "shop_web".to_owned();
     let requests = [
@@ -815,14 +817,14 @@ fn a_deployers_labels_reach_only_tasks_that_it_could_enter() {
         )
         .is_ok()
     };
-    let confined: Edit = |it| label(&mut it.labels, "shoal.confined=true");
-    assert!(!reaches(|it| bind(it, "/etc", false), confined));
-    assert!(reaches(|it| it.task.container.image.push('0'), confined));
-    assert!(reaches(|it| bind(it, "/etc", false), |_| ()));
+    let confined: Edit = |spec| label(&mut spec.labels, "shoal.confined=true");
+    assert!(!reaches(|spec| bind(spec, "/etc", false), confined));
+    assert!(reaches(|spec| spec.task.container.image.push('0'), confined));
+    assert!(reaches(|spec| bind(spec, "/etc", false), |_| ()));
     // An administrator has added the mount to a deployer's service.
-    let extended: Edit = |it| {
-        bind(it, "/etc", false);
-        label(&mut it.labels, "shoal.confined=true");
+    let extended: Edit = |spec| {
+        bind(spec, "/etc", false);
+        label(&mut spec.labels, "shoal.confined=true");
     };
     assert!(reaches(extended, extended));
 }
@@ -836,7 +838,7 @@ fn a_volume_and_its_services_name_stay_with_the_stack_that_used_them() {
     let may_create = |swarm: &Swarm, name: &str, source: &str| {
         let spec = ServiceSpec {
             name: name.to_owned(),
-            ..web(|it| volume(it, source, "", ""))
+            ..web(|spec| volume(spec, source, "", ""))
         };
         swarm
             .check("deployer", ControlRequest::CreateService { spec: Box::new(spec) })
@@ -989,8 +991,8 @@ fn a_deployer_joins_only_the_namespaces_of_what_it_could_deploy() {
     ] {
         assert!(!may_join(&swarm, namespaces), "{namespaces}");
     }
-    swarm.run(web(|it| {
-        label(&mut it.task.container.labels, "shoal.namespaces=pid=host")
+    swarm.run(web(|spec| {
+        label(&mut spec.task.container.labels, "shoal.namespaces=pid=host")
     }));
     assert!(!may_join(&swarm, "ipc=service:shop_web"));
     // The administrator's task still runs.
@@ -1014,7 +1016,7 @@ fn a_service_that_a_deployer_has_joined_does_not_return_with_more_rights() {
         ControlRequest::CreateService { spec: Box::new(spec) }
     };
     swarm
-        .apply(swarm.update(web(|it| label(&mut it.labels, "shoal.home=true")), Rollback::No))
+        .apply(swarm.update(web(|spec| label(&mut spec.labels, "shoal.home=true")), Rollback::No))
         .unwrap();
     swarm.apply(create("shop_db", "ipc=service:shop_web")).unwrap();
     let confined = swarm

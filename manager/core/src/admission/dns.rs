@@ -13,13 +13,9 @@ use crate::store::Tables;
 
 pub(super) fn check_dns_settings(tables: &Tables, labels: &Labels) -> Result<(), ControlError> {
     let mut problems = Problems::default();
-    if let Err(problem) = check_lists(labels) {
-        problems.add(problem);
-    }
+    problems.add_error(check_lists(labels));
     for (name, credential) in Credential::all(labels) {
-        if let Err(problem) = swarm_secret(tables, name).and_then(|secret| credential.check(&secret.spec)) {
-            problems.add(problem);
-        }
+        problems.add_error(swarm_secret(tables, name).and_then(|secret| credential.check(&secret.spec)));
     }
     problems.into_result()
 }

@@ -24,9 +24,7 @@ pub(crate) fn check_node_update(node: &Node, spec: &NodeSpec, members: &MembersV
     });
     // An earlier release stored any value.
     if spec.labels.get(PUBLIC_ADDRESS) != node.spec.labels.get(PUBLIC_ADDRESS) {
-        problems
-            .0
-            .extend(stated_addresses(&spec.labels).err().map(String::from));
+        problems.add_error(stated_addresses(&spec.labels));
     }
     problems.into_result()?;
     let demoted = node.spec.role == Role::Manager && spec.role == Role::Worker;

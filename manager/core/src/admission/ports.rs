@@ -90,7 +90,8 @@ pub(super) fn check_conflicts(tables: &Tables, own: Option<ServiceId>, spec: &En
             PublishMode::Ingress => "an ingress port",
             PublishMode::Host => "a host-published port",
         };
-        let (name, id) = (&service.spec.name, service.id);
+        let name = &service.spec.name;
+        let id = service.id;
         problems.add(format!(
             "port '{port}' is already in use by service '{name}' ({id}) as {port_kind}"
         ));

@@ -70,9 +70,7 @@ pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &S
     check_named_objects(tables, spec, &routes, problems);
     check_wildcards(tables, existing, &routes, problems);
     if !routes.suits_older_nodes() {
-        problems
-            .0
-            .extend(check_serving_nodes(tables, "these route options").err());
+        problems.add_error(check_serving_nodes(tables, "these route options"));
     }
     check_hosts(tables, spec, &routes, problems);
 }
@@ -230,9 +228,7 @@ pub(super) fn check_proxy_settings(tables: &Tables, labels: &Labels) -> Result<(
             }
         }
     }
-    problems
-        .0
-        .extend(label::check_known(labels, ACME_PREFIX).err().map(String::from));
+    problems.add_error(label::check_known(labels, ACME_PREFIX));
     for (key, value) in labels {
         let is_word = value.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',');
         let is_valid = match key.as_str() {

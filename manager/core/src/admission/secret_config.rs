@@ -67,7 +67,8 @@ pub(crate) fn check_secret_or_config_change(
     object: &SecretOrConfig,
     spec: &SecretOrConfigSpec,
 ) -> Result<SecretOrConfigChange, ControlError> {
-    let (kind, stored) = (object.kind, &object.spec);
+    let kind = object.kind;
+    let stored = &object.spec;
     let mut problems = Problems::default();
     if spec.name != stored.name {
         let text = format!(
@@ -79,14 +80,10 @@ pub(crate) fn check_secret_or_config_change(
     let has_other_data = !spec.data.is_empty() && spec.data != stored.data;
     if let Some(credential) = swarm_use(tables, object) {
         let data = if has_other_data { &spec.data } else { &stored.data };
-        problems.0.extend(
-            credential
-                .check(&SecretOrConfigSpec {
-                    data: data.clone(),
-                    ..spec.clone()
-                })
-                .err(),
-        );
+        problems.add_error(credential.check(&SecretOrConfigSpec {
+            data: data.clone(),
+            ..spec.clone()
+        }));
     }
     if has_other_data || spec.template != stored.template || spec.driver != stored.driver {
         check_new_content(tables, object, spec, &mut problems);
@@ -123,7 +120,8 @@ pub(crate) fn is_unused_old_version(tables: &Tables, object: &SecretOrConfig) ->
 /// Checks that no service, volume or task uses the secret or config.
 pub(crate) fn check_secret_or_config_removal(tables: &Tables, object: &SecretOrConfig) -> Result<(), ControlError> {
     let reject = |text| Err(ControlError::new(ControlErrorKind::Invalid, text));
-    let (kind, name) = (object.kind, &object.spec.name);
+    let kind = object.kind;
+    let name = &object.spec.name;
     let refers = |spec: &TaskSpec| {
         spec.container
             .secrets_and_configs
@@ -372,7 +370,7 @@ mod tests {
                 ..SecretOrConfigSpec::default()
             };
             check_secret_or_config(&Tables::default(), SecretOrConfigKind::Secret, &spec)
-                .map_or_else(|it| it.message, |()| String::new())
+                .map_or_else(|error| error.message, |()| String::new())
         };
         for name in ["vault", "ghcr.io/some/vault:1.2", "a_b-c"] {
             assert_eq!(rejection(name, b""), "", "{name}");

@@ -64,7 +64,8 @@ fn check_existence(
 }
 
 fn check_target(reference: &SecretOrConfigRef, problems: &mut Problems) {
-    let (kind, name) = (reference.kind, &reference.name);
+    let kind = reference.kind;
+    let name = &reference.name;
     let SecretOrConfigTarget::File(file) = &reference.target else {
         problems.add_if(kind == SecretOrConfigKind::Secret, || {
             format!("malformed secret reference '{name}': a secret needs a File target")
@@ -91,7 +92,8 @@ fn check_target_conflicts(container: &ContainerSpec, problems: &mut Problems) {
     let mut taken: BTreeMap<String, &SecretOrConfigRef> = BTreeMap::new();
     for reference in &container.secrets_and_configs {
         let Some(path) = reference.path() else { continue };
-        let (kind, name) = (reference.kind, &reference.name);
+        let kind = reference.kind;
+        let name = &reference.name;
         if let Some(other) = taken.get(&path) {
             problems.add(format!(
                 "{} references '{}' and '{name}' have a conflicting target: '{path}'; give each a target of its own",

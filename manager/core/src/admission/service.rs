@@ -39,7 +39,7 @@ pub(crate) fn check_service(
         spec.mode.is_global() && spec.labels.get(HOME).is_some_and(|value| value == "true"),
         || format!("label {HOME}=true keeps a service on one node, but a global service runs on all: remove the label"),
     );
-    problems.0.extend(check_watched_tag(spec).err().map(String::from));
+    problems.add_error(check_watched_tag(spec));
     check_update("update", &spec.update, &mut problems);
     check_update("rollback", &spec.rollback, &mut problems);
     check_endpoint(&spec.endpoint, &mut problems);
@@ -158,7 +158,8 @@ fn check_update(kind: &str, config: &UpdateConfig, problems: &mut Problems) {
 fn check_networks(tables: &Tables, spec: &ServiceSpec, problems: &mut Problems) {
     let ingress_ports = spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress);
     let mut seen = BTreeSet::new();
-    let (mut local_networks, mut overlays) = (0, 0);
+    let mut local_networks = 0;
+    let mut overlays = 0;
     for attachment in &spec.task.networks {
         let target = attachment.target.as_str();
         let network = tables.resolve_network(target);

@@ -47,7 +47,7 @@ fn all_problems(tables: &Tables, existing: Option<&Service>, spec: &ServiceSpec)
 fn own_problems(spec: &ServiceSpec) -> Vec<String> {
     let mut problems = Problems::default();
     for row in label::SERVICE_LABELS {
-        problems.0.extend(row.check_value(&spec.labels).err().map(String::from));
+        problems.add_error(row.check_value(&spec.labels));
     }
     for label in [PRIVILEGED, DEVICES, SHM_SIZE] {
         problems.add_if(spec.labels.contains_key(label), || {

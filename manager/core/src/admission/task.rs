@@ -23,7 +23,9 @@ pub(super) fn check_task(spec: &TaskSpec, problems: &mut Problems) {
         }
     }
     if let Some(Err(errors)) = spec.log_driver.as_ref().map(LogConfig::parse) {
-        errors.into_iter().for_each(|problem| problems.add(problem));
+        for problem in errors {
+            problems.add(problem);
+        }
     }
 }
 
@@ -71,7 +73,9 @@ fn check_container(container: &ContainerSpec, problems: &mut Problems) {
         }
     }
     for ulimit in &container.ulimits {
-        let (soft, hard) = (ulimit.soft, ulimit.hard);
+        let soft = ulimit.soft;
+        let hard = ulimit.hard;
+        // A negative limit means none.
         let above = hard >= 0 && (soft > hard || soft < 0);
         problems.add_if(above, || {
             format!(
@@ -113,7 +117,8 @@ fn check_health(check: &HealthCheck, problems: &mut Problems) {
 }
 
 fn check_resources(resources: &Resources, problems: &mut Problems) {
-    let (limits, reservations) = (&resources.limits, &resources.reservations);
+    let limits = &resources.limits;
+    let reservations = &resources.reservations;
     for (field, nano_cpus) in [("limit", limits.nano_cpus), ("reservation", reservations.nano_cpus)] {
         problems.add_if(nano_cpus != 0 && nano_cpus < NANO_CPUS_MIN, || {
             #[expect(clippy::cast_precision_loss, reason = "the value is only displayed")]

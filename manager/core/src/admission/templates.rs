@@ -7,7 +7,8 @@ use super::Problems;
 use crate::limits::HOSTNAME_LENGTH;
 
 pub(super) fn check_templates(spec: &ServiceSpec, problems: &mut Problems) {
-    let (task, mut budget) = (sample(spec), Budget::for_spec());
+    let task = sample(spec);
+    let mut budget = Budget::for_spec();
     let mut check = |field: &str, text: &str| {
         let expanded = Template::parse(text, Scope::Spec).and_then(|template| template.expand(&task, &mut budget));
         if let Err(error) = expanded {
@@ -15,22 +16,24 @@ pub(super) fn check_templates(spec: &ServiceSpec, problems: &mut Problems) {
         }
     };
     let container = &spec.task.container;
-    container.hostname.iter().for_each(|text| check("Hostname", text));
-    container.env.iter().for_each(|text| check("Env", text));
+    if let Some(text) = &container.hostname {
+        check("Hostname", text);
+    }
+    for text in &container.env {
+        check("Env", text);
+    }
     for mount in &container.mounts {
         check("Mounts.Target", &mount.target);
         match &mount.kind {
             MountKind::Bind { source, .. } | MountKind::Cluster { source } => check("Mounts.Source", source),
             MountKind::Volume { source, options } => {
                 check("Mounts.Source", source);
-                options
-                    .labels
-                    .values()
-                    .for_each(|text| check("Mounts.VolumeOptions.Labels", text));
-                options
-                    .driver_options
-                    .values()
-                    .for_each(|text| check("Mounts.VolumeOptions.DriverConfig", text));
+                for text in options.labels.values() {
+                    check("Mounts.VolumeOptions.Labels", text);
+                }
+                for text in options.driver_options.values() {
+                    check("Mounts.VolumeOptions.DriverConfig", text);
+                }
             }
             MountKind::Tmpfs { .. } | MountKind::Image { .. } => {}
         }

@@ -69,12 +69,12 @@ fn runs_alone(spec: &ServiceSpec) -> Option<&'static str> {
 /// Returns the options that a task must be set up for.
 fn task_settings(options: &RouteSpec) -> (bool, bool, Option<&String>, Option<&TaskTls>) {
     let middleware = options.middleware.as_deref();
-    let prefix = middleware.and_then(|it| it.replace_prefix.as_ref());
+    let prefix = middleware.and_then(|middleware| middleware.replace_prefix.as_ref());
     (
         options.h2c,
         options.strip_prefix,
         prefix,
-        middleware.and_then(|it| it.task_tls.as_ref()),
+        middleware.and_then(|middleware| middleware.task_tls.as_ref()),
     )
 }
 

@@ -16,21 +16,22 @@ pub(crate) fn check_volume(tables: &Tables, spec: &VolumeSpec) -> Result<(), Con
             .all(|char| char.is_ascii_alphanumeric() || "_.-".contains(char));
         is_plain && (1..=VOLUME_NAME_LENGTH).contains(&text.len())
     };
-    let group = Some(("group", &spec.group)).filter(|_| !spec.group.is_empty());
-    for (field, text) in group
-        .into_iter()
-        .chain([("name", &spec.name)])
-        .filter(|(_, text)| !is_name(text))
-    {
-        problems.add(format!(
-            "{field} '{text}' is invalid: use 1 to {VOLUME_NAME_LENGTH} letters, digits, '_', '.' and '-'"
-        ));
+    let mut check_name = |field: &str, text: &str| {
+        problems.add_if(!is_name(text), || {
+            format!("{field} '{text}' is invalid: use 1 to {VOLUME_NAME_LENGTH} letters, digits, '_', '.' and '-'")
+        });
+    };
+    if !spec.group.is_empty() {
+        check_name("group", &spec.group);
     }
+    check_name("name", &spec.name);
     problems.add_if(matches!(spec.driver.as_str(), "" | "local"), || {
         "driver must be specified: use a managed CSI plugin, or one passed to the daemons with --csi-plugin".to_owned()
     });
-    let (required, limit) = (spec.required_bytes, spec.limit_bytes);
-    problems.add_if(required < 0 || (limit != 0 && limit < required), || {
+    let required = spec.required_bytes;
+    let limit = spec.limit_bytes;
+    let exceeds_limit = limit != 0 && limit < required;
+    problems.add_if(required < 0 || exceeds_limit, || {
         format!(
             "a capacity of {required} to {limit} bytes is invalid: the required size must be between 0 and the limit"
         )
@@ -76,7 +77,8 @@ pub(crate) fn check_volume_removal(tables: &Tables, volume: &Volume) -> Result<(
     let Some(task) = volume.users.keys().find_map(|task| tables.task(*task)) else {
         return Ok(());
     };
-    let (name, task) = (&volume.spec.name, task.name());
+    let name = &volume.spec.name;
+    let task = task.name();
     let text = format!(
         "volume {name} is still in use by task {task}: remove its service, or run volume update --availability drain {name}"
     );

@@ -222,7 +222,7 @@ impl Swarm {
         let attempts: Vec<_> = self
             .attempts
             .iter()
-            .filter(|(_, it)| it.channel.spec.name == name)
+            .filter(|(_, message)| message.channel.spec.name == name)
             .collect();
         attempts
             .windows(2)
@@ -289,7 +289,7 @@ fn a_cause_is_one_message_for_those_who_get_it() {
         &caused("db", "bank", &host),
         &quorum,
     ]
-    .map(|it| swarm.start(it));
+    .map(|problem| swarm.start(problem));
     assert_eq!(swarm.run(1), ["ops +host(db, route, web)", "team +web(route)"]);
     swarm.planner = planner(2);
     assert_eq!(swarm.run(600), [""; 0]);
@@ -298,13 +298,11 @@ fn a_cause_is_one_message_for_those_who_get_it() {
     ids[1..].iter().for_each(|id| swarm.end(*id));
     swarm.pending.remove(crate::ObjectKey::ProblemRecord(ids[0]));
     assert_eq!(swarm.run(600), ["team -web(route)"]);
-    assert!(
-        !swarm
-            .pending
-            .tables()
-            .problem_records()
-            .any(|it| is_due(swarm.pending.tables(), it, Timestamp(0)))
-    );
+    assert!(!swarm.pending.tables().problem_records().any(|record| is_due(
+        swarm.pending.tables(),
+        record,
+        Timestamp(0)
+    )));
 }
 
 #[test]
@@ -350,7 +348,7 @@ fn many_problems_are_one_capped_message_except_for_programs() {
     let (_, message) = swarm
         .attempts
         .iter()
-        .find(|(_, it)| it.channel.spec.name == "ops")
+        .find(|(_, message)| message.channel.spec.name == "ops")
         .unwrap();
     assert!(message.subject().starts_with("Critical: disk (and 30 more)"));
     assert!(message.text(4000, str::to_owned).contains("\nand 21 more"));
@@ -651,7 +649,7 @@ fn users_silence_and_see_only_their_stacks_and_no_client_reports() {
             .pending
             .tables()
             .silences()
-            .find(|it| it.scope.stack == stack)
+            .find(|silence| silence.scope.stack == stack)
             .unwrap()
             .id;
         AlertRequest::RemoveSilence {
@@ -718,5 +716,8 @@ fn users_silence_and_see_only_their_stacks_and_no_client_reports() {
         panic!("unexpected reply")
     };
     assert_eq!(channels, []);
-    assert_eq!(silences.iter().map(|it| &it.scope.stack).collect::<Vec<_>>(), ["shop"]);
+    assert_eq!(
+        silences.iter().map(|silence| &silence.scope.stack).collect::<Vec<_>>(),
+        ["shop"]
+    );
 }

@@ -74,7 +74,12 @@ impl<'a> AllowList<'a> {
             let is_plain = value
                 .bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte));
-            let quoted = || format!("'{}'", value.replace(|it: char| it == '\'' || it.is_control(), "?"));
+            let quoted = || {
+                format!(
+                    "'{}'",
+                    value.replace(|character: char| character == '\'' || character.is_control(), "?")
+                )
+            };
             add(
                 &mut self.missing,
                 format!("{kind}={}", if is_plain { value.to_owned() } else { quoted() }),
@@ -480,7 +485,7 @@ let ContainerSpec {
                 let mut stored = self
                     .tables
                     .stack_services(self.stack)
-                    .flat_map(|it| &it.spec.task.container.mounts);
+                    .flat_map(|service| &service.spec.task.container.mounts);
                 if !is_plain && !stored.any(|known| known.kind == *kind) {
                     self.refuse_if(
                         true,

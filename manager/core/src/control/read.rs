@@ -160,7 +160,9 @@ impl Reader<'_> {
             ControlRequest::GetSecretOrConfig { kind, reference } => ControlReply::SecretOrConfig(Box::new(
                 secrets::redacted(find_secret_or_config(tables, *kind, reference)?),
             )),
-            ControlRequest::ListVolumes => ControlReply::Volumes(tables.volumes().map(|it| (**it).clone()).collect()),
+            ControlRequest::ListVolumes => {
+                ControlReply::Volumes(tables.volumes().map(|volume| (**volume).clone()).collect())
+            }
             ControlRequest::ListVolumeOperations => {
                 ControlReply::VolumeOperations(volumes::controller_operations(tables))
             }
@@ -199,7 +201,8 @@ impl Reader<'_> {
     }
 
     fn service(&self, service: &Service) -> ServiceView {
-        let (status, schedule) = (status(self.tables, service), schedule_status(service));
+        let status = status(self.tables, service);
+        let schedule = schedule_status(service);
         ServiceView {
             service: self.traffic.with_evidence(service),
             status,
@@ -212,9 +215,12 @@ impl Reader<'_> {
         let services = filter
             .services
             .iter()
-            .map(|it| find_service(tables, it).map(|service| service.id));
+            .map(|reference| find_service(tables, reference).map(|service| service.id));
         let services: BTreeSet<ServiceId> = services.collect::<Result<_, _>>()?;
-        let nodes = filter.nodes.iter().map(|it| find_node(tables, it).map(|node| node.id));
+        let nodes = filter
+            .nodes
+            .iter()
+            .map(|reference| find_node(tables, reference).map(|node| node.id));
         let nodes: BTreeSet<NodeId> = nodes.collect::<Result<_, _>>()?;
         let up_to_date = |task: &Task| {
             tables

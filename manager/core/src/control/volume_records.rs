@@ -192,7 +192,7 @@ fn find_copy(tables: &Tables, name: &str, reference: &str) -> Result<NodeId, Con
     let nodes: BTreeSet<NodeId> = tables
         .named_volume_records(name)
         .filter(is_named)
-        .map(|it| it.node)
+        .map(|other| other.node)
         .collect();
     let error = |kind, text: String| Err(ControlError::new(kind, truncate_middle(text)));
     match Vec::from_iter(nodes).as_slice() {

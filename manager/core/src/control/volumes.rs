@@ -20,10 +20,8 @@ pub(super) fn create(
     check_volume(pending_state.tables(), &spec)?;
     let name = spec.name.clone();
     pending_state.put(Volume::new(random.id(), spec));
-    Ok(ControlReply::Volume(Box::new(Volume::clone(find_volume(
-        pending_state.tables(),
-        &name,
-    )?))))
+    let stored = find_volume(pending_state.tables(), &name)?;
+    Ok(ControlReply::Volume(Box::new(Volume::clone(stored))))
 }
 
 pub(super) fn update(
@@ -45,7 +43,8 @@ pub(super) fn remove(
 ) -> Result<ControlReply, ControlError> {
     let volume = find_volume(pending_state.tables(), reference)?;
     check_volume_removal(pending_state.tables(), volume)?;
-    let (id, was_rejected) = (volume.id, !volume.may_exist && !volume.error.is_empty());
+    let id = volume.id;
+    let was_rejected = !volume.may_exist && !volume.error.is_empty();
     if force || was_rejected {
         pending_state.remove(ObjectKey::Volume(id));
     } else {
@@ -65,18 +64,18 @@ pub(super) fn report(pending_state: &mut PendingState, id: VolumeId, outcome: Vo
     match outcome {
         VolumeOutcome::Created(info) => volume.info = Some(info),
         VolumeOutcome::Published { node, context } => {
-            if let Some(it) = volume
-                .publications
-                .get_mut(&node)
-                .filter(|it| it.state == PublicationState::PendingPublish)
+            if let Some(publication) = volume.publications.get_mut(&node)
+                && publication.state == PublicationState::PendingPublish
             {
-                (it.state, it.context) = (PublicationState::Published, context);
+                publication.state = PublicationState::Published;
+                publication.context = context;
             }
         }
         VolumeOutcome::Unpublished { node } => {
-            volume
-                .publications
-                .retain(|published_node, it| (*published_node, it.state) != (node, PublicationState::PendingUnpublish));
+            let state = volume.publications.get(&node).map(|publication| publication.state);
+            if state == Some(PublicationState::PendingUnpublish) {
+                volume.publications.remove(&node);
+            }
         }
         VolumeOutcome::Failed(reason) => volume.error = truncate_middle(reason),
         VolumeOutcome::Rejected(reason) if volume.may_exist || !volume.removed => {

@@ -66,14 +66,16 @@ impl Expression {
 
     /// Returns the first matching minute at or after `from`.
     pub(super) fn first_from(&self, from: DateTime) -> Option<DateTime> {
-        let (mut date, mut time) = (from.date(), (from.hour(), from.minute()));
+        let mut date = from.date();
+        let mut time = (from.hour(), from.minute());
         for _ in 0..SCHEDULE_DAYS_MAX {
             if self.has_day(date)
                 && let Some((hour, minute)) = self.time_from(time)
             {
                 return Some(date.at(hour, minute, 0, 0));
             }
-            (date, time) = (date.tomorrow().ok()?, (0, 0));
+            date = date.tomorrow().ok()?;
+            time = (0, 0);
         }
         None
     }

@@ -11,18 +11,23 @@ pub(crate) fn schedule_status(service: &Service) -> Option<CronStatus> {
     let state = service.cron_state.as_ref()?;
     let schedule = Schedule::from_labels(&service.spec.labels).ok().flatten()?;
     let is_known = state.processed_until > Timestamp::default();
-    let next = schedule.after(state.processed_until).filter(|_| is_known);
+    let next = if is_known {
+        schedule.after(state.processed_until)
+    } else {
+        None
+    };
     let mut parts = vec![next.map_or_else(
         || "no next run".to_owned(),
         |at| format!("next run {}", schedule.format_local(at)),
     )];
     let last = state.runs.last();
     parts.extend(last.map(|run| describe_run(&schedule, run)));
-    let skipped = state
-        .last_skipped
-        .as_ref()
-        .filter(|it| last.is_none_or(|last| last.due < it.due));
-    parts.extend(skipped.map(|it| format!("run of {} skipped: {}", schedule.format_local(it.due), it.reason)));
+    if let Some(skipped) = &state.last_skipped
+        && last.is_none_or(|last| last.due < skipped.due)
+    {
+        let due = schedule.format_local(skipped.due);
+        parts.push(format!("run of {due} skipped: {}", skipped.reason));
+    }
     Some(CronStatus {
         next,
         message: parts.join("; "),

@@ -110,7 +110,8 @@ impl Discovery {
                 if let Some(record) = &record
                     && before.is_some_and(|before| before.ports == record.ports)
                 {
-                    let (name, backends) = (record.name.clone(), record.backends.clone());
+                    let name = record.name.clone();
+                    let backends = record.backends.clone();
                     changes.without_ports.insert(
                         id,
                         Arc::new(ServiceEndpoints {

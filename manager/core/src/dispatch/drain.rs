@@ -57,7 +57,8 @@ impl Drains {
 
     /// Handles a task change. Returns the task and its node if that worker's drain state is now stale.
     pub(super) fn on_task_change(&mut self, task: &Difference<Task>, index: u64) -> Option<(TaskId, NodeId)> {
-        let (before, after) = (task.before.as_deref(), task.after.as_deref());
+        let before = task.before.as_deref();
+        let after = task.after.as_deref();
         if let Some(after) = after
             && is_draining(after)
         {

@@ -48,7 +48,7 @@ fn move_assignment(tables: &Tables, object: &Move, node: NodeId) -> MoveAssignme
         phase,
         source_address: tables
             .node(source)
-            .and_then(|it| it.description.peer_address.clone())
+            .and_then(|node| node.description.peer_address.clone())
             .unwrap_or_default(),
         task: task.map(|task| Box::new(assignment(tables, task))),
         other_tasks,

@@ -40,7 +40,7 @@ pub(super) struct Routes {
 impl Routes {
     pub(super) fn on_change(&mut self, change: &Change) {
         if let Change::Certificate(certificate) = change
-            && let Some(CertificateSubject::Host(host)) = certificate.id(|it| it.subject.clone())
+            && let Some(CertificateSubject::Host(host)) = certificate.id(|certificate| certificate.subject.clone())
             // Other hosts may share a wildcard.
             && !host.starts_with('*')
         {
@@ -133,7 +133,8 @@ impl Routes {
             .table
             .settings()
             .is_some_and(|settings| tables.node(node).is_some_and(|node| is_selected(settings, node)));
-        match (std::mem::replace(has_table, serves), serves) {
+        let served = std::mem::replace(has_table, serves);
+        match (served, serves) {
             (true, true) => self.changes.clone(),
             (false, true) => RouteTable::default().difference(&self.table),
             (true, false) => self
@@ -181,7 +182,7 @@ fn original_ports(tables: &Tables, task: &Task) -> BTreeMap<u16, u16> {
         let known = task
             .original_routes()
             .into_iter()
-            .find(|it| it.host == route.host && it.path == route.path)?;
+            .find(|known| known.host == route.host && known.path == route.path)?;
         ports.is_open(known.port).then_some((route.port, known.port))
     };
     routes
@@ -202,12 +203,11 @@ fn settings_record(tables: &Tables) -> ProxySettings {
 
 /// Returns a record with the options and what they name. The proxy fails closed if any of that is missing.
 fn options_record(tables: &Tables, service: &ServiceSpec, routes: &ServiceRoutes) -> ServiceRecord {
-    let mut record = routes.record(
-        routes
-            .routes
-            .iter()
-            .any(|route| tables.host_pause(&route.host).is_some()),
-    );
+    let is_paused = routes
+        .routes
+        .iter()
+        .any(|route| tables.host_pause(&route.host).is_some());
+    let mut record = routes.record(is_paused);
     if !record.overrides.is_empty() {
         // A trusted address can state the one client that an older proxy allows, so that also needs a user, and has none.
         Arc::make_mut(&mut record.spec).basic_auth = Some(String::new());
@@ -223,21 +223,24 @@ fn options_record(tables: &Tables, service: &ServiceSpec, routes: &ServiceRoutes
             Content::Users if record.overrides.is_empty() => {
                 record.users = text::decode_lossy(data).into_bytes().into()
             }
-            Content::Users => drop(
-                record
-                    .secrets
-                    .insert(name.to_owned(), text::decode_lossy(data).into_bytes().into()),
-            ),
+            Content::Users => {
+                let users = text::decode_lossy(data).into_bytes();
+                record.secrets.insert(name.to_owned(), users.into());
+            }
             // Admission has not seen a config that took over the name later.
             Content::ErrorPage | Content::Roots if data.len() > ROUTE_SECRET_BYTES => {}
-            Content::ErrorPage => drop(record.configs.insert(name.to_owned(), text::decode_lossy(data))),
-            Content::Roots => drop(record.configs.insert(name.to_owned(), text::pem(data))),
+            Content::ErrorPage => {
+                record.configs.insert(name.to_owned(), text::decode_lossy(data));
+            }
+            Content::Roots => {
+                record.configs.insert(name.to_owned(), text::pem(data));
+            }
         }
     }
     for auth in routes.forward_auths() {
-        record
-            .auth_services
-            .extend(sign_in_service(tables, service, auth).map(|found| (auth.service.clone(), found.id)));
+        if let Ok(found) = sign_in_service(tables, service, auth) {
+            record.auth_services.insert(auth.service.clone(), found.id);
+        }
     }
     record
 }
@@ -279,7 +282,10 @@ fn host_record(tables: &Tables, host: &str) -> Option<HostRecord> {
     if let CertificateSource::Secret(secret) = source {
         let secret: &SecretOrConfig = secret?;
         // Admission refuses a certificate for other hosts, but an earlier release stored any.
-        supplied = fitting_version(tables, secret, host).or(issued.is_none().then_some(secret));
+        supplied = fitting_version(tables, secret, host);
+        if supplied.is_none() && issued.is_none() {
+            supplied = Some(secret);
+        }
     }
     let pem = match (supplied, issued) {
         (Some(secret), _) => text::pem(secret.spec.data.reveal()),
@@ -290,9 +296,11 @@ fn host_record(tables: &Tables, host: &str) -> Option<HostRecord> {
         pem: pem.into_bytes().into(),
         ..HostRecord::default()
     };
+    let may_be_challenged =
+        stored.is_none_or(|stored| stored.issued.is_none() || stored.order.is_some() || stored.refusals > 0);
     if let CertificateSource::Acme(Some(acme)) = source
         && !has_provider(tables, host)
-        && stored.is_none_or(|stored| stored.issued.is_none() || stored.order.is_some() || stored.refusals > 0)
+        && may_be_challenged
     {
         record.thumbprint = acme.account(tables).map(|account| account.public.clone());
     }

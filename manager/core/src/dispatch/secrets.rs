@@ -123,7 +123,9 @@ fn needed(task: &Task) -> impl Iterator<Item = SecretOrConfigId> {
 }
 
 fn assignment(object: &SecretOrConfig) -> Arc<SecretOrConfigAssignment> {
-    let (kind, data, template) = (object.kind, object.spec.data.clone(), object.spec.template);
+    let kind = object.kind;
+    let data = object.spec.data.clone();
+    let template = object.spec.template;
     Arc::new(SecretOrConfigAssignment {
         kind,
         data,

@@ -86,7 +86,8 @@ impl PlanRun {
 
     /// Builds the forecast.
     pub(crate) fn finish(mut self) -> Forecast {
-        let (duration, now) = (self.sandbox.elapsed(), self.sandbox.now());
+        let duration = self.sandbox.elapsed();
+        let now = self.sandbox.now();
         let touched = self.sandbox.touched().clone();
         let after: Vec<ServiceSnapshot> = touched
             .keys()
@@ -195,26 +196,30 @@ fn find_nodes<'a>(
 fn evacuation_warnings(tables: &Tables, what_if: &WhatIf) -> Result<Vec<String>, ControlError> {
     let nodes = find_nodes(tables, what_if.drain.iter().chain(&what_if.lose))?;
     let volumes = volume_list(tables, &records::service_data_on(tables, &nodes)).join(", ");
-    let data = (!volumes.is_empty()).then(|| {
-        format!(
+    let mut warnings = Vec::new();
+    if !volumes.is_empty() {
+        warnings.push(format!(
             "the data in these volumes stays behind on its host: {volumes}; to keep it, move it while the host is up: \
              shoal node update --availability drain --move-volumes NODE"
-        )
-    });
+        ));
+    }
     let paths = path_list(tables, &nodes).join(", ");
-    let paths =
-        (!paths.is_empty()).then(|| format!("these host paths stay on their host, and no move copies them: {paths}"));
+    if !paths.is_empty() {
+        warnings.push(format!(
+            "these host paths stay on their host, and no move copies them: {paths}"
+        ));
+    }
     let runs_on_nodes = |service: &Service| nodes.iter().any(|node| tables.active_on(service.id, *node) > 0);
-    let paused = tables
+    for service in tables
         .services()
         .filter(|service| is_paused(service) && runs_on_nodes(service))
-        .map(|service| {
-            let name = &service.spec.name;
-            format!(
-                "the update of {name} is paused, and tasks that move get the version that failed: roll it back first"
-            )
-        });
-    Ok(data.into_iter().chain(paths).chain(paused).collect())
+    {
+        let name = &service.spec.name;
+        warnings.push(format!(
+            "the update of {name} is paused, and tasks that move get the version that failed: roll it back first"
+        ));
+    }
+    Ok(warnings)
 }
 
 /// Applies the change with the same validation as a real request. Returns notes for the user.
@@ -276,7 +281,9 @@ fn apply(sandbox: &mut Sandbox, what_if: &WhatIf, members: &MembersView) -> Resu
             "the managers lose their quorum: {lost_voters} of {} lost, {reachable} still reachable; none of the following happens until enough return", counted(voters, "voter")
         ));
     }
-    lost.iter().for_each(|node| sandbox.lose(*node));
+    for node in lost {
+        sandbox.lose(node);
+    }
     Ok(notes)
 }
 
@@ -294,7 +301,9 @@ fn apply_spec(sandbox: &mut Sandbox, spec: &ServiceSpec, members: &MembersView) 
             if credentials.is_none() {
                 credentials.clone_from(&existing.spec.task.container.pull_credentials);
             }
-            let (service, version, rollback) = (existing.id, existing.meta.version, Rollback::No);
+            let service = existing.id;
+            let version = existing.meta.version;
+            let rollback = Rollback::No;
             let request = ControlRequest::UpdateService {
                 service,
                 version,
@@ -346,11 +355,14 @@ fn service_forecast(
 /// Returns the change for each affected slot, and the number of unchanged slots.
 fn changes(before: &ServiceSnapshot, after: &ServiceSnapshot) -> (Vec<TaskForecast>, u64) {
     let slots: BTreeSet<Slot> = before.slots.keys().chain(after.slots.keys()).copied().collect();
-    let (mut changed, mut unchanged) = (Vec::new(), 0);
+    let mut changed = Vec::new();
+    let mut unchanged = 0;
     for slot in slots {
-        let (was, is) = (before.slots.get(&slot), after.slots.get(&slot));
+        let was = before.slots.get(&slot);
+        let is = after.slots.get(&slot);
         let host = |slot_task: Option<&SlotTask>| slot_task.and_then(|slot_task| slot_task.host.clone());
-        let (from, to) = (host(was), host(is));
+        let from = host(was);
+        let to = host(is);
         let change = match (was, is, &from, &to) {
             (Some(was), Some(is), ..) if was.task == is.task && from == to => {
                 unchanged += u64::from(to.is_some());

@@ -107,7 +107,9 @@ impl ReconcileTarget for SandboxTarget<'_> {
 
     fn set_timer(&mut self, service: ServiceId, at: Option<Timestamp>) {
         match at {
-            None => drop(self.sandbox.timers.remove(&service)),
+            None => {
+                self.sandbox.timers.remove(&service);
+            }
             Some(at) => {
                 let timer = self.sandbox.timers.entry(service).or_insert(at);
                 *timer = (*timer).min(at);
@@ -183,7 +185,7 @@ impl Sandbox {
         let is_really_down = self
             .tables()
             .node(node)
-            .is_some_and(|it| it.status.state == NodeState::Down && !is_assumed_lost(it));
+            .is_some_and(|node| node.status.state == NodeState::Down && !is_assumed_lost(node));
         let message = if is_really_down { "lost" } else { ASSUMED_LOST };
         let step = Step::SetNodeState {
             node,
@@ -287,16 +289,16 @@ impl Sandbox {
         for change in self.pending_state.take_changes() {
             match &change {
                 Change::Task(task) => {
-                    let (before, after) = (task.before.as_deref(), task.after.as_deref());
+                    let before = task.before.as_deref();
+                    let after = task.after.as_deref();
                     let Some(changed_task) = after.or(before) else { continue };
                     let tables = self.pending_state.tables();
-                    let (was, is) = (
-                        before.is_some_and(|it| runs(tables, it)),
-                        after.is_some_and(|it| runs(tables, it)),
-                    );
-                    let (id, service) = (changed_task.id, changed_task.service);
+                    let ran = before.is_some_and(|task| runs(tables, task));
+                    let runs_now = after.is_some_and(|task| runs(tables, task));
+                    let id = changed_task.id;
+                    let service = changed_task.service;
                     let counts = self.count(service);
-                    counts.now = (counts.now + u64::from(is)).saturating_sub(u64::from(was));
+                    counts.now = (counts.now + u64::from(runs_now)).saturating_sub(u64::from(ran));
                     match after {
                         Some(_) => self.unsettled.insert(id),
                         None => self.unsettled.remove(&id),

@@ -56,7 +56,10 @@ struct Diagnosis {
 
 impl Diagnosis {
     fn new(stage: Stage, reason: impl Into<String>) -> Self {
-        let (is_final, remedy, until, filter_results) = (false, String::new(), None, Vec::new());
+        let is_final = false;
+        let remedy = String::new();
+        let until = None;
+        let filter_results = Vec::new();
         Self {
             stage,
             reason: reason.into(),
@@ -176,7 +179,8 @@ fn blocked_by_old_task(tables: &Tables, task: &Task) -> Option<(String, String)>
     let slot_tasks = tables.slot_tasks((task.service, Slot::of(task)));
     let mut others = slot_tasks.iter().filter(|other| other.id != task.id && is_live(other));
     let (holder, lacking) = others.find_map(|other| Some((other, capacity_conflict(tables, task, other)?)))?;
-    let (node, name) = (node_name(tables, holder.node?), &task.service_name);
+    let node = node_name(tables, holder.node?);
+    let name = &task.service_name;
     let conflict = format!(
         "task {} on {node} holds enough resources, but keeps running until this one runs",
         holder.id
@@ -244,7 +248,7 @@ fn starting(tables: &Tables, task: &Task) -> Diagnosis {
     let is_ready = task
         .node
         .and_then(|node| tables.node(node))
-        .is_some_and(|it| it.status.state == NodeState::Ready);
+        .is_some_and(|node| node.status.state == NodeState::Ready);
     if let Some(missing) = task
         .spec
         .container
@@ -252,7 +256,8 @@ fn starting(tables: &Tables, task: &Task) -> Diagnosis {
         .iter()
         .find(|reference| tables.secret_or_config(reference.id).is_none())
     {
-        let (kind, name) = (missing.kind, &missing.name);
+        let kind = missing.kind;
+        let name = &missing.name;
         let remedy = format!("update the service to use an existing {kind}: service update --{kind}-rm {name} ...");
         return Diagnosis::new(
             Stage::Start,
@@ -304,7 +309,7 @@ pub(super) fn crash_loop(task: &Task, slot: &[&Arc<Task>], now: Timestamp) -> Op
     let earlier = || slot.iter().rev().skip_while(|other| other.id != task.id).skip(1);
     let previous = earlier()
         .next()
-        .filter(|it| matches!(it.status.state, TaskState::Failed | TaskState::Complete))?;
+        .filter(|other| matches!(other.status.state, TaskState::Failed | TaskState::Complete))?;
     let has_crashed = |other: &&&Arc<Task>| {
         let status = &other.status;
         status.state == TaskState::Failed

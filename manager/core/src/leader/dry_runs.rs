@@ -90,7 +90,8 @@ impl LeaderState {
 
     pub(super) fn sandbox(&self) -> Sandbox {
         let tables = self.pending_state.tables();
-        let (random, cursor) = (self.random.clone(), self.cursor.clone());
+        let random = self.random.clone();
+        let cursor = self.cursor.clone();
         Sandbox::new(SandboxInit {
             tables,
             next: self.pending_state.index(),

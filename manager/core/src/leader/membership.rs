@@ -91,7 +91,8 @@ impl LeaderState {
                 self.reconcile_roles(raft_node, members)?;
                 break;
             };
-            let (id, node) = (change.id, change.node);
+            let id = change.id;
+            let node = change.node;
             let granted = match change.kind {
                 ConfChangeKind::Join {
                     address,

@@ -14,7 +14,7 @@ impl LeaderState {
     ) -> Option<Output> {
         let rejection = self.heartbeat(node, session);
         if rejection.is_none() {
-            self.backup_record.record(self.pending_state.tables(), node, reports);
+            self.backups.record(self.pending_state.tables(), node, reports);
         }
         rejection
     }

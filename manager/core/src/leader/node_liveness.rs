@@ -27,12 +27,15 @@ impl LeaderState {
         if rejection.is_some() || announced == Some(departure) || announced == Some(Departure::Shutdown) {
             return rejection;
         }
-        let (now, leased_until) = (self.now, self.leases.until(id));
+        let now = self.now;
+        let leased_until = self.leases.until(id);
         self.pending_state.change(id, |node| {
             let status = &mut node.status;
             status.departure = Some(departure);
             if departure == Departure::Shutdown {
-                (status.state, status.since, status.leased_until) = (NodeState::Down, now, leased_until);
+                status.state = NodeState::Down;
+                status.since = now;
+                status.leased_until = leased_until;
                 "host is shutting down".clone_into(&mut status.message);
             }
         });
@@ -95,7 +98,7 @@ impl LeaderState {
         self.is_host_silent(node, Duration::ZERO)
             && tables
                 .node(node)
-                .is_some_and(|it| it.manager.is_some() && !is_about_to_restart(&it.status))
+                .is_some_and(|node| node.manager.is_some() && !is_about_to_restart(&node.status))
             && self
                 .heartbeats
                 .is_unheard_for(node, heartbeat_timeout(tables.cluster().map(AsRef::as_ref)))

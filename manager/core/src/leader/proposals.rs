@@ -12,7 +12,9 @@ use crate::{Answer, ChangeSet, Output, RequestId, RestoreError};
 
 /// Describes a proposal that has not been committed yet.
 fn inflight(index: u64, prepared: Option<PreparedCommand>) -> ChangeSet {
-    let (changes, authors) = prepared.map(|it| (it.changes, it.command.authors)).unwrap_or_default();
+    let (changes, authors) = prepared
+        .map(|prepared| (prepared.changes, prepared.command.authors))
+        .unwrap_or_default();
     ChangeSet {
         index,
         resynced: false,

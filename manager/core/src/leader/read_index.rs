@@ -116,7 +116,7 @@ impl LeaderState {
             members,
             moves: &self.cache.moves,
             volumes: &self.cache.volumes,
-            data_jobs: &self.backup_record.reports,
+            data_jobs: &self.backups.reports,
             traffic: &self.traffic,
             now: self.now,
         };

@@ -72,7 +72,8 @@ impl ReconcileTarget for ReconcileCtx<'_> {
         service: ServiceId,
         reconcile: ReconcileFn<Self>,
     ) -> Result<bool, LeadershipLost> {
-        let (now, before) = (self.leader.now, self.leader.effort);
+        let now = self.leader.now;
+        let before = self.leader.effort;
         if let Some(end) = self.leader.throttle.paused_until(service, now) {
             self.set_timer(service, Some(end));
             return Ok(true);
@@ -89,7 +90,9 @@ impl ReconcileTarget for ReconcileCtx<'_> {
     fn set_timer(&mut self, service: ServiceId, at: Option<Timestamp>) {
         let timers = &mut self.leader.timers;
         match at {
-            None => drop(timers.remove(&service)),
+            None => {
+                timers.remove(&service);
+            }
             Some(at) => {
                 let timer = timers.entry(service).or_insert(at);
                 *timer = (*timer).min(at);
@@ -107,8 +110,7 @@ impl LeaderState {
         self.absorb_changes();
         self.traffic.advance(&mut self.pending_state, &mut self.random);
         let wall = self.wall_clock();
-        self.backup_record
-            .advance(&mut self.pending_state, &mut self.random, wall);
+        self.backups.advance(&mut self.pending_state, &mut self.random, wall);
         for _ in 0..PASS_ROUNDS {
             self.absorb_changes();
             self.advance_woken_releases();
@@ -160,12 +162,13 @@ impl LeaderState {
             .active_revisions()
             .map(|revision| revision.id)
             .collect();
-        let pauses = active.into_iter().map(|revision| {
+        let mut pauses = Vec::new();
+        for revision in active {
             // Each step gets its own log entry, as the request for a release does.
             self.prepare_command();
-            advance_release(&mut self.pending_state, &mut self.random, revision)
-        });
-        self.releases_due = pauses.min().map_or(self.now, |pause| self.now + pause);
+            pauses.push(advance_release(&mut self.pending_state, &mut self.random, revision));
+        }
+        self.releases_due = self.now + pauses.into_iter().min().unwrap_or_default();
     }
 
     fn advance_woken_releases(&mut self) {
@@ -200,24 +203,29 @@ impl LeaderState {
 
     /// Starts a full resync.
     pub(super) fn begin_sweep(&mut self) {
-        (self.dirty.allocate, self.dirty.schedule, self.dirty.liveness) = (true, true, true);
+        self.dirty.allocate = true;
+        self.dirty.schedule = true;
+        self.dirty.liveness = true;
         self.dirty.volume_upgrade = true;
-        (self.sweep, self.sweep_due) = (Sweep::Services(None), true);
+        self.sweep = Sweep::Services(None);
+        self.sweep_due = true;
     }
 
     /// Updates the caches and the dirty set from the latest changes.
     fn absorb_changes(&mut self) {
         for change in self.pending_state.take_changes() {
             match &change {
-                Change::Task(it) => self.cache.observe(it.before.as_deref(), it.after.as_deref(), self.now),
-                Change::Service(it) if it.after.is_none() => {
-                    if let Some(id) = it.id(|service| service.id) {
+                Change::Task(task) => self
+                    .cache
+                    .observe(task.before.as_deref(), task.after.as_deref(), self.now),
+                Change::Service(service) if service.after.is_none() => {
+                    if let Some(id) = service.id(|service| service.id) {
                         self.cache.forget_service(id);
                         self.timers.remove(&id);
                     }
                 }
-                Change::Node(it) if it.after.is_none() => {
-                    if let Some(id) = it.id(|node| node.id) {
+                Change::Node(node) if node.after.is_none() => {
+                    if let Some(id) = node.id(|node| node.id) {
                         self.heartbeats.forget(id);
                         self.cache.volumes.forget(id);
                     }
@@ -226,7 +234,7 @@ impl LeaderState {
             }
             self.woken_releases
                 .extend(release_to_wake(self.pending_state.tables(), &change));
-            self.backup_record.on_change(&change);
+            self.backups.on_change(&change);
             self.floating.on_change(&change);
             self.traffic.on_change(&change, self.pending_state.tables(), self.now);
             self.problems.on_change(&change, self.pending_state.tables(), self.now);

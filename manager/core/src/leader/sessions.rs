@@ -54,7 +54,8 @@ impl LeaderState {
         self.problems.on_report(node, None);
         self.traffic.on_session(self.now);
         self.distribution.open(node, session, &description);
-        let (now, format_version) = (self.now, description.format_version);
+        let now = self.now;
+        let format_version = description.format_version;
         self.pending_state.change(node, |node| {
             node.description = sanitize::description(*description);
             if node.status.state != NodeState::Ready {

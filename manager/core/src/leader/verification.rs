@@ -37,7 +37,9 @@ impl LeaderState {
         let number = self
             .dispatcher
             .verify(|node| hosts.as_ref().is_none_or(|hosts| hosts.contains(&node)));
-        let (deadline, found, traffic) = (self.now + VERIFICATION_MAX, BTreeMap::new(), BTreeMap::new());
+        let deadline = self.now + VERIFICATION_MAX;
+        let found = BTreeMap::new();
+        let traffic = BTreeMap::new();
         self.verifications.push(PendingVerification {
             id,
             number,

@@ -23,7 +23,8 @@ pub(crate) fn create_network(
         created_at: pending_state.now(),
         ..Meta::default()
     };
-    let (subnet, extra_subnets) = (subnets.next(), subnets.collect());
+    let subnet = subnets.next();
+    let extra_subnets = subnets.collect();
     if spec.ingress {
         // Addresses on the previous ingress network are invalid on the new one. Reconciliation releases them, but may
         // not have reached every node yet.

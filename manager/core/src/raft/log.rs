@@ -8,7 +8,24 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use crate::{LogEntry, RestoreError};
+use crate::{LogEntry, RestoreError, SnapshotRecord};
+
+/// Identifies a log entry.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct EntryId {
+    pub(super) index: u64,
+    pub(super) term: u64,
+}
+
+impl EntryId {
+    /// Returns the last entry that a snapshot covers.
+    pub(super) fn of_snapshot(snapshot: &SnapshotRecord) -> Self {
+        Self {
+            index: snapshot.index,
+            term: snapshot.term,
+        }
+    }
+}
 
 /// The entries after the last compaction, and the hard state.
 #[derive(Debug, Default)]
@@ -17,8 +34,8 @@ pub(super) struct MemoryLog {
     conf_state: ConfState,
     /// Consecutive entries. The first one follows `truncated`.
     entries: VecDeque<Entry>,
-    /// The index and term of the last compacted entry.
-    truncated: (u64, u64),
+    /// The last compacted entry.
+    truncated: EntryId,
     bytes: usize,
     /// A snapshot for followers that need compacted entries.
     snapshot: Option<Snapshot>,
@@ -28,7 +45,7 @@ pub(super) struct MemoryLog {
 
 impl MemoryLog {
     /// Creates a log whose entries up to `truncated` are covered by a snapshot.
-    pub(super) fn new(conf_state: ConfState, truncated: (u64, u64)) -> Self {
+    pub(super) fn new(conf_state: ConfState, truncated: EntryId) -> Self {
         Self {
             conf_state,
             truncated,
@@ -50,12 +67,12 @@ impl MemoryLog {
 
     /// Returns the index of the first entry in memory, or of the next one if there is none.
     pub(super) fn first(&self) -> u64 {
-        self.truncated.0 + 1
+        self.truncated.index + 1
     }
 
     /// Returns the index of the last entry, whether in memory or compacted.
     pub(super) fn last(&self) -> u64 {
-        self.truncated.0 + self.entries.len() as u64
+        self.truncated.index + self.entries.len() as u64
     }
 
     /// Returns the size of the entries in memory.
@@ -65,8 +82,8 @@ impl MemoryLog {
 
     /// Returns the term of an entry in memory, or of the last compacted entry.
     pub(super) fn term_of(&self, index: u64) -> Option<u64> {
-        if index == self.truncated.0 {
-            return Some(self.truncated.1);
+        if index == self.truncated.index {
+            return Some(self.truncated.term);
         }
         self.entry(index).map(|entry| entry.term)
     }
@@ -93,19 +110,25 @@ impl MemoryLog {
         let metadata = snapshot.get_metadata();
         self.entries.clear();
         self.bytes = 0;
-        self.truncated = (metadata.index, metadata.term);
+        self.truncated = EntryId {
+            index: metadata.index,
+            term: metadata.term,
+        };
         self.conf_state = metadata.get_conf_state().clone();
         self.snapshot = None;
     }
 
     /// Discards the entries up to and including `through`.
     pub(super) fn compact(&mut self, through: u64) {
-        while self.truncated.0 < through {
+        while self.truncated.index < through {
             let Some(removed) = self.entries.pop_front() else {
                 return;
             };
             self.bytes -= size(&removed);
-            self.truncated = (removed.index, removed.term);
+            self.truncated = EntryId {
+                index: removed.index,
+                term: removed.term,
+            };
         }
     }
 
@@ -160,7 +183,7 @@ impl Storage for MemoryLog {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        let missing = if index < self.truncated.0 {
+        let missing = if index < self.truncated.index {
             StorageError::Compacted
         } else {
             StorageError::Unavailable
@@ -178,7 +201,7 @@ impl Storage for MemoryLog {
 
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         // The snapshot must reach at least to the start of the entries in memory.
-        let min_index = request_index.max(self.truncated.0);
+        let min_index = request_index.max(self.truncated.index);
         match &self.snapshot {
             Some(snapshot) if snapshot.get_metadata().index >= min_index => Ok(snapshot.clone()),
             _ => {
@@ -219,7 +242,7 @@ mod tests {
 
     #[test]
     fn append_replaces_the_tail_and_compact_drops_the_head() {
-        let mut log = MemoryLog::new(ConfState::default(), (3, 1));
+        let mut log = MemoryLog::new(ConfState::default(), EntryId { index: 3, term: 1 });
         log.append(&[entry(4, 1), entry(5, 1), entry(6, 1)]);
         log.append(&[entry(5, 2)]);
         assert_eq!((log.first(), log.last(), log.term_of(5)), (4, 5, Some(2)));
@@ -233,7 +256,7 @@ mod tests {
 
     #[test]
     fn requests_a_snapshot_when_a_follower_needs_one() {
-        let mut log = MemoryLog::new(ConfState::default(), (9, 1));
+        let mut log = MemoryLog::new(ConfState::default(), EntryId { index: 9, term: 1 });
         assert!(log.snapshot(0, 2).is_err());
         assert!(log.is_snapshot_wanted());
         let mut snapshot = Snapshot::default();

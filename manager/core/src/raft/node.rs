@@ -8,7 +8,7 @@ use raft::eraftpb::{
 use raft::{RawNode, Ready, SnapshotStatus, StateRole};
 
 use super::effect::{Committed, Effect};
-use super::log::{MemoryLog, decode, log_entry};
+use super::log::{EntryId, MemoryLog, decode, log_entry};
 use super::membership::{MembershipChange, Role};
 use super::message_validation;
 use super::settings::settings;
@@ -74,13 +74,14 @@ impl RaftNode {
             })?,
             None => StoreSnapshot::default(),
         };
-        let covered = restored
-            .snapshot
-            .as_ref()
-            .map_or((0, 0), |record| (record.index, record.term));
+        let covered = restored.snapshot.as_ref().map(EntryId::of_snapshot).unwrap_or_default();
         let conf_state = ConfState::from((store_snapshot.voters.clone(), store_snapshot.learners.clone()));
         let mut log = MemoryLog::new(conf_state, covered);
-        for record in restored.entries.into_iter().filter(|record| record.index > covered.0) {
+        for record in restored
+            .entries
+            .into_iter()
+            .filter(|record| record.index > covered.index)
+        {
             if record.index != log.last() + 1 {
                 return Err(RestoreError::Gap {
                     expected: log.last() + 1,
@@ -96,10 +97,10 @@ impl RaftNode {
         // The commit index may become durable before or after the entries that it covers. Within these bounds it is
         // only a hint.
         hard_state.commit = hard_state.commit.clamp(log.first() - 1, log.last());
-        hard_state.term = hard_state.term.max(covered.1);
+        hard_state.term = hard_state.term.max(covered.term);
         log.set_hard_state(hard_state);
         Ok(RestoredNode {
-            raft_node: Self::with_log(config, log, covered.0, random)?,
+            raft_node: Self::with_log(config, log, covered.index, random)?,
             snapshot: store_snapshot,
         })
     }
@@ -111,7 +112,7 @@ impl RaftNode {
         random: Random,
     ) -> Result<(Self, Persist), RestoreError> {
         let conf_state = ConfState::from((vec![config.raft_id], Vec::new()));
-        let mut log = MemoryLog::new(conf_state, (snapshot.index, snapshot.term));
+        let mut log = MemoryLog::new(conf_state, EntryId::of_snapshot(snapshot));
         let hard_state = HardState {
             term: snapshot.term,
             commit: snapshot.index,
@@ -133,10 +134,7 @@ impl RaftNode {
     }
 
     fn with_log(config: &PlaneConfig, log: MemoryLog, covered: u64, mut random: Random) -> Result<Self, RestoreError> {
-        let bounds = (
-            config.election_ticks,
-            config.election_ticks + config.election_ticks / 2 + 1,
-        );
+        let bounds = config.election_ticks..config.election_ticks + config.election_ticks / 2 + 1;
         let raft_config = settings(config, covered);
         raft_config.validate()?;
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -190,7 +188,8 @@ impl RaftNode {
         }
         match message.get_msg_type() {
             MessageType::MsgSnapshot => {
-                let (index, data) = (message.get_snapshot().get_metadata().index, snapshot?);
+                let index = message.get_snapshot().get_metadata().index;
+                let data = snapshot?;
                 // An unreadable snapshot must not replace the log.
                 match StoreSnapshot::decode(&data) {
                     Ok(store_snapshot) => self.received = Some(store_snapshot),
@@ -269,11 +268,12 @@ impl RaftNode {
     /// Returns the entries after the applied index.
     pub(crate) fn unapplied(&self) -> Vec<Entry> {
         let log = &self.node.raft.raft_log;
-        let range = (self.applied + 1, log.last_index() + 1);
-        if range.0 >= range.1 {
+        let start = self.applied + 1;
+        let end = log.last_index() + 1;
+        if start >= end {
             return Vec::new();
         }
-        log.slice(range.0, range.1, None, raft::GetEntriesContext::empty(false))
+        log.slice(start, end, None, raft::GetEntriesContext::empty(false))
             .unwrap_or_default()
     }
 
@@ -342,7 +342,9 @@ impl RaftNode {
     pub(crate) fn is_snapshot_due(&self, interval: u64, keep: u64) -> bool {
         let new_entries = self.applied.saturating_sub(self.snapshot_index);
         let is_long = self.node.store().bytes() > LOG_BYTES.max(self.snapshot_bytes / LOG_SHARE);
-        !self.is_saving && (new_entries >= interval.max(1) || (is_long && new_entries > keep))
+        let would_free_memory = is_long && new_entries > keep;
+        let is_due = new_entries >= interval.max(1) || would_free_memory;
+        is_due && !self.is_saving
     }
 
     /// Starts saving a snapshot of the store at the applied index.
@@ -358,7 +360,8 @@ impl RaftNode {
 
     /// Records that a snapshot is saved, and compacts the log up to it except for `keep` entries.
     pub(crate) fn saved(&mut self, index: u64, bytes: usize, keep: u64) -> Option<Output> {
-        (self.is_saving, self.snapshot_bytes) = (false, bytes);
+        self.is_saving = false;
+        self.snapshot_bytes = bytes;
         if index <= self.snapshot_index {
             // A snapshot from the leader has replaced the log in the meantime.
             return None;
@@ -388,7 +391,7 @@ impl RaftNode {
             let waits = raft
                 .prs()
                 .get(id)
-                .is_some_and(|it| it.next_idx < first && it.pending_request_snapshot == 0);
+                .is_some_and(|progress| progress.next_idx < first && progress.pending_request_snapshot == 0);
             if waits && id != raft.id && raft.state == StateRole::Leader {
                 raft.send_append(id);
             }
@@ -424,7 +427,8 @@ impl RaftNode {
             }
         }
         self.received = None;
-        if self.snapshot_age >= SNAPSHOT_KEPT_TICKS && self.offered.take().is_some() {
+        if self.snapshot_age >= SNAPSHOT_KEPT_TICKS && self.offered.is_some() {
+            self.offered = None;
             self.node.mut_store().offer_snapshot(None);
         }
         if self.node.store().is_snapshot_wanted() {
@@ -469,7 +473,8 @@ impl RaftNode {
                 term: metadata.term,
                 bytes: snapshot.data.clone(),
             };
-            (self.applied, self.snapshot_index) = (record.index, record.index);
+            self.applied = record.index;
+            self.snapshot_index = record.index;
             let received = self
                 .received
                 .take()
@@ -522,10 +527,7 @@ impl RaftNode {
     /// rejection.
     fn change_membership(&mut self, entry: &Entry) {
         let applied = if entry.entry_type == EntryType::EntryConfChange {
-            message_validation::is_flat(&entry.data)
-                .then(|| ConfChange::parse_from_carllerche_bytes(&entry.data).ok())
-                .flatten()
-                .and_then(|change| self.node.apply_conf_change(&change).ok())
+            decode_conf_change(entry).and_then(|change| self.node.apply_conf_change(&change).ok())
         } else {
             // Shoal never proposes a V2 change. The only possible one is the empty change that leaves a joint
             // configuration.
@@ -537,6 +539,13 @@ impl RaftNode {
             self.node.mut_store().offer_snapshot(None);
         }
     }
+}
+
+fn decode_conf_change(entry: &Entry) -> Option<ConfChange> {
+    if !message_validation::is_flat(&entry.data) {
+        return None;
+    }
+    ConfChange::parse_from_carllerche_bytes(&entry.data).ok()
 }
 
 fn sorted(ids: &[u64]) -> Vec<u64> {

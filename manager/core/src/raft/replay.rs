@@ -53,7 +53,8 @@ impl Replay {
                 });
             }
             let entry = decode::<Entry>("log entry", &record.bytes)?;
-            (replay.last, replay.term) = (record.index, replay.term.max(record.term));
+            replay.last = record.index;
+            replay.term = replay.term.max(record.term);
             replay.entries.push(Committed::from_entry(entry));
         }
         Ok(replay)

@@ -13,6 +13,8 @@
 //! ticks. This module overwrites it just before each tick, and picks a new value whenever the clock was reset, so the
 //! raft-rs value is never used.
 
+use std::ops::Range;
+
 use raft::eraftpb::{Message, MessageType};
 use raft::{INVALID_ID, Raft, RawNode, StateRole, Storage};
 
@@ -23,7 +25,8 @@ use crate::random::Random;
 #[derive(Debug)]
 pub(super) struct ElectionTimeout {
     random: Random,
-    bounds: (usize, usize),
+    /// The range of the random timeouts, in ticks.
+    bounds: Range<usize>,
     /// The randomly chosen timeout.
     current: usize,
     elapsed: usize,
@@ -35,12 +38,12 @@ pub(super) struct ElectionTimeout {
 }
 
 impl ElectionTimeout {
-    /// Creates timeouts in the range `bounds.0..bounds.1`, in ticks.
-    pub(super) fn new(random: Random, bounds: (usize, usize)) -> Self {
+    /// Creates timeouts within `bounds`, in ticks.
+    pub(super) fn new(random: Random, bounds: Range<usize>) -> Self {
         let mut timeout = Self {
             random,
+            current: bounds.start,
             bounds,
-            current: bounds.0,
             elapsed: 0,
             term: 0,
             yields_until: 0,
@@ -56,8 +59,9 @@ impl ElectionTimeout {
         let was_pre_candidate = node.raft.state == StateRole::PreCandidate;
         node.tick();
         let is_ahead = std::mem::take(&mut self.is_ahead);
+        let repeats_pre_vote = was_pre_candidate && node.raft.election_elapsed <= PRE_VOTE_TICKS;
         let is_due = match node.raft.state {
-            StateRole::PreCandidate => is_ahead || (was_pre_candidate && node.raft.election_elapsed <= PRE_VOTE_TICKS),
+            StateRole::PreCandidate => is_ahead || repeats_pre_vote,
             StateRole::Follower => is_ahead && !has_recent_leader(&node.raft) && node.raft.promotable(),
             StateRole::Candidate | StateRole::Leader => false,
         };
@@ -92,7 +96,7 @@ impl ElectionTimeout {
             .staggered_timeout(raft)
             .unwrap_or(self.current)
             .max(self.yields_until);
-        raft.set_randomized_election_timeout(timeout.min(self.bounds.0 * ELECTION_TIMEOUT_SPREAD - 1));
+        raft.set_randomized_election_timeout(timeout.min(self.bounds.start * ELECTION_TIMEOUT_SPREAD - 1));
         // The value after this tick. A lower value before the next tick reveals a reset.
         self.elapsed = raft.election_elapsed + 1;
     }
@@ -106,12 +110,12 @@ impl ElectionTimeout {
             .iter()
             .filter(|id| *id < raft.id && *id != raft.leader_id)
             .count();
-        follows.then_some(self.bounds.0 + 1 + before * ELECTION_STAGGER_TICKS)
+        follows.then_some(self.bounds.start + 1 + before * ELECTION_STAGGER_TICKS)
     }
 
     fn randomize(&mut self) {
         self.yields_until = 0;
-        let (low, high) = self.bounds;
+        let Range { start: low, end: high } = self.bounds;
         self.current = low + usize::try_from(self.random.below((high - low) as u64)).unwrap_or(0);
     }
 }

@@ -53,7 +53,8 @@ impl ClockOffsets {
 /// Returns the median. Of two middle values, picks the one closer to the leader's clock.
 fn median(mut clocks: Vec<i64>) -> i64 {
     clocks.sort_unstable();
-    let (lower, upper) = (clocks.len().saturating_sub(1) / 2, clocks.len() / 2);
+    let lower = clocks.len().saturating_sub(1) / 2;
+    let upper = clocks.len() / 2;
     let both = [lower, upper]
         .into_iter()
         .filter_map(|index| clocks.get(index).copied());

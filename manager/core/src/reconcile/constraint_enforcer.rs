@@ -30,8 +30,8 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
     let mut free_generic = node.description.generic.clone();
     for task in tasks {
         let service = tables.service(task.service);
-        let constraints = service.map_or(&task.spec.placement.constraints, |it| {
-            &it.spec.task.placement.constraints
+        let constraints = service.map_or(&task.spec.placement.constraints, |service| {
+            &service.spec.task.placement.constraints
         });
         // If only the service's constraints changed, the rolling update replaces the task at its own pace.
         let satisfies_constraints =
@@ -63,7 +63,8 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
                 task: task.id,
                 state: TaskState::Shutdown,
             });
-            let (slot, run) = (Slot::of(task), task.job_iteration);
+            let slot = Slot::of(task);
+            let run = task.job_iteration;
             plan.push(Step::Create {
                 service: task.service,
                 slot,
@@ -101,6 +102,7 @@ fn is_bound(task: &Task) -> bool {
 }
 
 fn fits(wanted: ResourceReservations, free: ResourceReservations) -> bool {
-    (wanted.nano_cpus == 0 || wanted.nano_cpus <= free.nano_cpus)
-        && (wanted.memory_bytes == 0 || wanted.memory_bytes <= free.memory_bytes)
+    let has_cpu = wanted.nano_cpus == 0 || wanted.nano_cpus <= free.nano_cpus;
+    let has_memory = wanted.memory_bytes == 0 || wanted.memory_bytes <= free.memory_bytes;
+    has_cpu && has_memory
 }

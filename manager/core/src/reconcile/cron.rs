@@ -107,7 +107,8 @@ impl CronContext<'_> {
     }
 
     fn start_run(&mut self, due: Timestamp) {
-        let (now, runs) = (self.now, &mut self.state.runs);
+        let now = self.now;
+        let runs = &mut self.state.runs;
         if self.schedule.concurrency == Concurrency::Replace {
             let running = runs.iter_mut().filter(|run| run.end.is_none());
             running.for_each(|run| {

@@ -95,7 +95,9 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
         }
         Step::DeleteTask { task } => pending.remove(ObjectKey::Task(task)),
         Step::Publish { service, endpoint } => pending.change(service, |service| service.endpoint = *endpoint),
-        Step::SetUpdateStatus { service, status } => pending.change(service, |it| it.update_status = Some(status)),
+        Step::SetUpdateStatus { service, status } => {
+            pending.change(service, |service| service.update_status = Some(status))
+        }
         Step::RollBack { service, status } => roll_back(pending, service, status),
         Step::Schedule { service, cron_state } => store_cron_state(pending, service, *cron_state),
         Step::SetIngressAddress { node, address } => pending.change(node, |node| node.ingress_address = address),

@@ -1,8 +1,9 @@
 //! Reconciles a global service to one task on every eligible node.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use shoal_proto::model::{NodeState, Service, TaskState, UpdateState};
+use shoal_proto::model::{NodeState, Service, Task, TaskState, UpdateState};
 
 use super::replicated::remove_all;
 use super::restart_policy::is_finished;
@@ -32,49 +33,37 @@ pub fn decide(tables: &Tables, service: &Service) -> Plan {
         .peekable();
     for node in tables.nodes() {
         let slot = Slot::Node(node.id);
+        // Slots and nodes are both in ID order, so one pass finds the steady slot of each node.
         while steady.next_if(|steady| *steady < slot).is_some() {}
-        let (is_eligible, is_steady) = (would_be_eligible(service, node), steady.next_if_eq(&slot).is_some());
+        let is_eligible = would_be_eligible(service, node);
+        let is_steady = steady.next_if_eq(&slot).is_some();
         if is_steady && is_eligible && accepts_tasks(node) {
             continue;
         }
         let tasks = tables.slot_tasks((service.id, slot));
         let live = tasks.iter().filter(|task| is_live(task));
         if !is_eligible {
-            live.for_each(|task| {
-                plan.push(Step::SetDesired {
-                    task: task.id,
-                    state: TaskState::Shutdown,
-                })
-            });
+            shut_down(live, &mut plan);
             continue;
         }
         if matches!(node.status.state, NodeState::Down | NodeState::Disconnected) {
             // Running tasks are assumed to keep running. Tasks that have not reached the node are shut down.
             let waiting = live.filter(|task| is_lost(tables, task) && !is_presumed_running(tables, service, task));
-            waiting.for_each(|task| {
-                plan.push(Step::SetDesired {
-                    task: task.id,
-                    state: TaskState::Shutdown,
-                })
-            });
+            shut_down(waiting, &mut plan);
             continue;
         }
         if !accepts_tasks(node) {
             // A node that is paused or in maintenance keeps its tasks but gets no new ones.
             let waiting = live.filter(|task| task.status.state < TaskState::Assigned);
-            waiting.for_each(|task| {
-                plan.push(Step::SetDesired {
-                    task: task.id,
-                    state: TaskState::Shutdown,
-                })
-            });
+            shut_down(waiting, &mut plan);
             continue;
         }
         // A rollback gives one more attempt to a slot whose restart attempts are exhausted.
         let tries_again = rollback
             .zip(tasks.last())
             .is_some_and(|(rollback, last)| last.meta.created_at < rollback.started_at);
-        let occupied = live.count() > 0 || (is_finished(service, &tasks) && !tries_again);
+        let has_given_up = || is_finished(service, &tasks) && !tries_again;
+        let occupied = live.count() > 0 || has_given_up();
         // The join may still fail, and clients would then wait forever for this node's task.
         let is_joining = node.status.state == NodeState::Unknown && node.description.hostname.is_empty();
         if !occupied && !is_joining {
@@ -87,4 +76,13 @@ pub fn decide(tables: &Tables, service: &Service) -> Plan {
         }
     }
     plan
+}
+
+fn shut_down<'a>(tasks: impl Iterator<Item = &'a &'a Arc<Task>>, plan: &mut Plan) {
+    for task in tasks {
+        plan.push(Step::SetDesired {
+            task: task.id,
+            state: TaskState::Shutdown,
+        });
+    }
 }

@@ -31,7 +31,8 @@ pub fn decide_replicated(tables: &Tables, service: &Service, max_concurrent: u64
             .min(progress.missing(total));
         let free = (1..=total).filter(|number| !progress.taken.contains(number));
         for number in free.take(usize::try_from(to_start).unwrap_or(usize::MAX).min(PLAN_STEPS)) {
-            let (slot, run) = (Slot::Number(number), Some(run));
+            let slot = Slot::Number(number);
+            let run = Some(run);
             plan.push(Step::Create {
                 service: service.id,
                 slot,

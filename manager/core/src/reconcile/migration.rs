@@ -152,7 +152,8 @@ pub(super) fn should_migrate(tables: &Tables, service: &Service, task: &Task) ->
     };
     let is_running = task.status.state == TaskState::Running;
     let leaves = if node.spec.availability == Availability::Drain {
-        (is_running && may_start_first(service, &task.spec)) || is_pinned_by_data(tables, service, task)
+        let moves_start_first = is_running && may_start_first(service, &task.spec);
+        moves_start_first || is_pinned_by_data(tables, service, task)
     } else {
         is_running && is_in_maintenance(node) && leaves_before_reboot(tables, service, task)
     };
@@ -186,7 +187,8 @@ fn retain_leaving(tables: &Tables, tasks: &mut Vec<&Arc<Task>>) {
         let leaves = tables
             .service(task.service)
             .is_some_and(|service| leaves_before_reboot(tables, service, task));
-        !is_live(task) || (leaves && !stuck.contains(&task.service))
+        let can_migrate = leaves && !stuck.contains(&task.service);
+        !is_live(task) || can_migrate
     });
 }
 
@@ -276,5 +278,6 @@ fn migration_blocker(tables: &Tables, task: &Task) -> Option<String> {
 /// Returns whether the task is assigned, or is waiting to be scheduled without an error.
 fn is_progressing(task: &Task) -> bool {
     let is_placed = task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
-    is_placed || (task.status.state < TaskState::Assigned && task.status.error.is_empty())
+    let is_being_placed = task.status.state < TaskState::Assigned && task.status.error.is_empty();
+    is_placed || is_being_placed
 }

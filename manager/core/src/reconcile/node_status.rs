@@ -24,7 +24,8 @@ pub fn decide(
     now: Timestamp,
 ) -> Plan {
     let mut plan = Plan::default();
-    let (mut faults, mut clocks) = (reports.status_messages(tables, now), clocks.status_messages(tables));
+    let mut faults = reports.status_messages(tables, now);
+    let mut clocks = clocks.status_messages(tables);
     let subnets: Vec<(&Arc<Network>, Cidr)> = tables
         .networks()
         .flat_map(|network| network.subnets().map(move |subnet| (network, subnet)))
@@ -74,7 +75,8 @@ mod tests {
             node_record.status.state = NodeState::Ready;
             pending_state.put(node_record);
         }
-        let (mut reports, mut clocks) = (FaultReports::default(), ClockOffsets::default());
+        let mut reports = FaultReports::default();
+        let mut clocks = ClockOffsets::default();
         let faults = PathFaults {
             bad_checksum: [NodeId::from_random(1)].into(),
             ..PathFaults::default()

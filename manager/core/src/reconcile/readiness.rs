@@ -143,7 +143,7 @@ fn is_on_trial(tables: &Tables, task: &Task) -> bool {
         .is_some_and(|status| status.state == UpdateState::Updating);
     let is_released = tables
         .watching_release(&service.spec)
-        .is_some_and(|it| it.state != RevisionState::Reverting);
+        .is_some_and(|release| release.state != RevisionState::Reverting);
     let is_stable = service.canary.is_some() && !service.is_canary_slot(task.slot);
     (is_updating || is_released) && !is_stable && is_current(tables, service, task)
 }
@@ -167,7 +167,7 @@ pub(crate) fn has_unchecked_route(tables: &Tables, task: &Task) -> bool {
     let is_connected = task
         .node
         .and_then(|node| tables.node(node))
-        .is_some_and(|it| it.status.state == NodeState::Ready);
+        .is_some_and(|node| node.status.state == NodeState::Ready);
     is_connected && !checked.is_empty() && routes.any(|route| !checked.contains_key(&route.port))
 }
 

@@ -73,7 +73,8 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
     while !plan.is_full()
         && let Some(first) = waiting.next()
     {
-        let (service, version) = (first.service, first.spec_version);
+        let service = first.service;
+        let version = first.spec_version;
         let mut tasks = vec![first];
         while tasks.len() < PLAN_STEPS
             && let Some(next) = waiting.next_if(|next| (next.service, next.spec_version) == (service, version))

@@ -421,7 +421,7 @@ impl Update<'_> {
                 .slots
                 .iter()
                 .flat_map(|slot| &slot.current)
-                .filter_map(|it| it.status.running_since());
+                .filter_map(|task| task.status.running_since());
             if let Some(next) = running
                 .map(|since| since + self.config.monitor)
                 .filter(|end| *end > self.now)
@@ -497,7 +497,8 @@ impl Update<'_> {
     }
 
     fn start_slot(&self, slot: &SlotView<'_>, plan: &mut Plan) {
-        let (service, slot_id) = (self.service.id, slot.slot);
+        let service = self.service.id;
+        let slot_id = slot.slot;
         // The new tasks have exhausted their restart attempts and the update continues. Leave the slot as if the old
         // task had stopped first.
         let was_tried = slot.new_tasks(self).last().map(|task| task.id) == slot.tasks.last().map(|task| task.id);

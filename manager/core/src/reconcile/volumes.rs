@@ -70,7 +70,8 @@ pub fn decide_publications(tables: &Tables, volume: &Volume) -> Plan {
             .node(node)
             .and_then(|node| node.description.csi_node(&volume.spec.driver))
         {
-            let (since, node_handle) = (volume.meta.version, plugin.handle.clone());
+            let since = volume.meta.version;
+            let node_handle = plugin.handle.clone();
             set_publication(
                 node,
                 Publication {
@@ -89,18 +90,18 @@ pub fn decide_publications(tables: &Tables, volume: &Volume) -> Plan {
 fn holder(volume: &Volume, node: NodeId) -> Option<NodeId> {
     let access = &volume.spec.access;
     let is_exclusive = access.scope == VolumeScope::Single || access.sharing == VolumeSharing::None;
-    volume
-        .publications
-        .keys()
-        .copied()
-        .find(|other| is_exclusive && *other != node)
+    if !is_exclusive {
+        return None;
+    }
+    volume.publications.keys().copied().find(|other| *other != node)
 }
 
 /// Returns the pending CSI controller operations. The operations for one volume may run in any order.
 #[must_use]
 pub fn controller_operations(tables: &Tables) -> Vec<(CsiVolume, VolumeOperation)> {
     let for_publication = |(node, publication): (&NodeId, &Publication)| {
-        let (node, handle) = (*node, publication.node_handle.clone());
+        let node = *node;
+        let handle = publication.node_handle.clone();
         match publication.state {
             PublicationState::PendingPublish => Some(VolumeOperation::Publish { node, handle }),
             PublicationState::PendingUnpublish => Some(VolumeOperation::Unpublish { node, handle }),
@@ -113,26 +114,20 @@ pub fn controller_operations(tables: &Tables) -> Vec<(CsiVolume, VolumeOperation
         Some(_) if volume.removed && volume.publications.is_empty() => vec![VolumeOperation::Delete],
         Some(_) => volume.publications.iter().filter_map(for_publication).collect(),
     };
-    tables
-        .volumes()
-        .flat_map(|it| {
-            for_volume(it)
-                .into_iter()
-                .map(|operation| (plugin_view(tables, it), operation))
-        })
-        .collect()
+    let mut operations = Vec::new();
+    for volume in tables.volumes() {
+        for operation in for_volume(volume) {
+            operations.push((plugin_view(tables, volume), operation));
+        }
+    }
+    operations
 }
 
 /// Returns the volume data that is passed to its plugin, including the secrets.
 pub(crate) fn plugin_view(tables: &Tables, volume: &Volume) -> CsiVolume {
     let data = |name: &str| {
-        Some(
-            tables
-                .secret_or_config_named(SecretOrConfigKind::Secret, name)?
-                .spec
-                .data
-                .clone(),
-        )
+        let secret = tables.secret_or_config_named(SecretOrConfigKind::Secret, name)?;
+        Some(secret.spec.data.clone())
     };
     let secrets = volume
         .spec
@@ -151,13 +146,13 @@ pub(crate) fn plugin_view(tables: &Tables, volume: &Volume) -> CsiVolume {
 /// Explains why an assigned task's volume is not published on its node yet. Returns the reason and a suggested fix.
 pub(crate) fn publish_delay(tables: &Tables, task: &Task) -> Option<(String, String)> {
     let node = task.node?;
-    let is_published = |it: &Volume| {
-        it.publications
-            .get(&node)
-            .is_some_and(|it| it.state == PublicationState::Published)
+    let is_published = |volume: &Volume| {
+        let publication = volume.publications.get(&node);
+        publication.is_some_and(|publication| publication.state == PublicationState::Published)
     };
     let volume = tables.task_volumes(task).find(|volume| !is_published(volume))?;
-    let (name, driver) = (&volume.spec.name, &volume.spec.driver);
+    let name = &volume.spec.name;
+    let driver = &volume.spec.driver;
     Some(match holder(volume, node).map(|other| node_name(tables, other)) {
         _ if !volume.error.is_empty() => (
             format!("waiting for volume {name}: {}", volume.error),

@@ -287,7 +287,8 @@ fn entries(
         let is_paused = status.is_some_and(|status| status.state == UpdateState::Paused);
         let is_unchanged = before == after.as_ref() && current == before;
         // The release in progress may itself be waiting for an unchanged service.
-        let is_awaited = target.awaited.contains(name) || inherited.as_ref().is_some_and(|it| it.before == it.after);
+        let is_awaited =
+            target.awaited.contains(name) || inherited.as_ref().is_some_and(|entry| entry.before == entry.after);
         if is_unchanged && !is_paused && !is_awaited {
             // This acknowledges a rollback, as a request for the service alone does.
             if let (Some(service), Some(spec)) = (&service, after) {

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Condition, ContainerSpec, RevisionEntry, RevisionOrigin, ServiceSpec, StackRevision, Task, TaskSpec, TaskState,
-    Timestamp,
+    ContainerSpec, RevisionEntry, RevisionOrigin, ServiceSpec, StackRevision, Task, TaskSpec, TaskState, Timestamp,
 };
 use shoal_syntax::label::SCHEDULE;
 

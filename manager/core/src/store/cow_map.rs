@@ -97,11 +97,12 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         let (_, value) = entries.remove(offset);
         let left = entries.len();
         let can_merge = || chunk > 0 && self.chunks[chunk - 1].entries.len() + left <= CHUNK_ENTRIES / 2;
-        if (left == 0 || can_merge())
-            && let Some(removed) = self.chunks.remove(chunk)
-            && left > 0
+        if left == 0 {
+            self.chunks.remove(chunk);
+        } else if can_merge()
+            && let Some(merged) = self.chunks.remove(chunk)
         {
-            Arc::make_mut(&mut self.chunks[chunk - 1].entries).extend(Arc::unwrap_or_clone(removed.entries));
+            Arc::make_mut(&mut self.chunks[chunk - 1].entries).extend(Arc::unwrap_or_clone(merged.entries));
         }
         Some(value)
     }
@@ -190,7 +191,8 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
             .chunks
             .get(chunk)
             .is_none_or(|found| found.entries.len() >= CHUNK_ENTRIES);
-        if is_full && chunk + 1 >= self.chunks.len() && (offset == CHUNK_ENTRIES || self.chunks.is_empty()) {
+        let is_after_full_last_chunk = is_full && chunk + 1 >= self.chunks.len() && offset == CHUNK_ENTRIES;
+        if self.chunks.is_empty() || is_after_full_last_chunk {
             // Start a new chunk instead of splitting, so that sequential keys fill their chunks completely.
             self.chunks.push_back(Chunk {
                 from: key.clone(),
@@ -208,7 +210,8 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
                 },
             );
             if offset > CHUNK_ENTRIES / 2 {
-                (chunk, offset) = (chunk + 1, offset - CHUNK_ENTRIES / 2);
+                chunk += 1;
+                offset -= CHUNK_ENTRIES / 2;
             }
         }
         let found = &mut self.chunks[chunk];
@@ -232,7 +235,8 @@ impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for CowMap<K, V> {
             }
             is_same
         });
-        let (len, mut rest) = (entries.len(), entries.into_iter());
+        let len = entries.len();
+        let mut rest = entries.into_iter();
         let chunks = std::iter::from_fn(|| {
             let entries: Vec<(K, V)> = rest.by_ref().take(CHUNK_ENTRIES).collect();
             let from = entries.first()?.0.clone();
@@ -271,30 +275,31 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn matches_btree_map_and_clones_are_isolated(
-            steps in prop::collection::vec((0u8..5, 0u16..900, any::<u32>()), 0..3000),
-            from in 0u16..900,
-        ) {
-            let (mut map, mut model) = (CowMap::default(), BTreeMap::new());
-            let mut copies = Vec::new();
-            for (kind, key, value) in steps {
-                match kind {
-                    0 | 1 => prop_assert_eq!(map.insert(key, value), model.insert(key, value)),
-                    2 => prop_assert_eq!(map.remove(&key), model.remove(&key)),
-                    3 => {
-                        *map.entry(key) ^= value;
-                        *model.entry(key).or_default() ^= value;
+            #[test]
+            fn matches_btree_map_and_clones_are_isolated(
+                steps in prop::collection::vec((0u8..5, 0u16..900, any::<u32>()), 0..3000),
+                from in 0u16..900,
+            ) {
+    let mut map = CowMap::default();
+    let mut model = BTreeMap::new();
+                let mut copies = Vec::new();
+                for (kind, key, value) in steps {
+                    match kind {
+                        0 | 1 => prop_assert_eq!(map.insert(key, value), model.insert(key, value)),
+                        2 => prop_assert_eq!(map.remove(&key), model.remove(&key)),
+                        3 => {
+                            *map.entry(key) ^= value;
+                            *model.entry(key).or_default() ^= value;
+                        }
+                        _ if key < 10 => copies.push((map.clone(), model.clone())),
+                        _ => prop_assert_eq!(map.get(&key), model.get(&key)),
                     }
-                    _ if key < 10 => copies.push((map.clone(), model.clone())),
-                    _ => prop_assert_eq!(map.get(&key), model.get(&key)),
                 }
+                prop_assert!(map.iter_from(from).eq(model.range(from..)));
+                copies.push((map, model));
+                prop_assert!(copies.iter().all(|(map, model)| is_equal(map, model)));
             }
-            prop_assert!(map.iter_from(from).eq(model.range(from..)));
-            copies.push((map, model));
-            prop_assert!(copies.iter().all(|(map, model)| is_equal(map, model)));
         }
-    }
 
     proptest! {
         #[test]

@@ -326,7 +326,8 @@ mod tests {
     #[test]
     fn bulk_fill_matches_incremental_updates() {
         let tasks: Vec<Arc<Task>> = (0..1000).map(|number| Arc::new(sample_task(number))).collect();
-        let (mut filled, mut updated) = (TaskIndex::default(), TaskIndex::default());
+        let mut filled = TaskIndex::default();
+        let mut updated = TaskIndex::default();
         for node in (0..4).map(NodeId::from_random) {
             filled.set_node(node, true);
             updated.set_node(node, true);

@@ -61,7 +61,7 @@ impl Tables {
     pub fn tasks_moving_to(&self, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
         let incoming = self
             .moves()
-            .filter(move |it| it.target == node && it.phase < MovePhase::Committed);
+            .filter(move |object| object.target == node && object.phase < MovePhase::Committed);
         incoming.flat_map(|object| {
             let slot = object
                 .subject

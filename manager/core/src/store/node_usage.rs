@@ -220,10 +220,8 @@ mod tests {
         let mut node = new_node(NodeId::from_random(1), Role::Worker, Default::default(), Timestamp(0));
         node.description.generic = gpus(&["a", "b", "c"]);
         let pick = |count: u64, named: &str| {
-            let (generic, named_generic) = (
-                [("gpu".to_owned(), count)].into(),
-                [("gpu".to_owned(), names(&[named]))].into(),
-            );
+            let generic = [("gpu".to_owned(), count)].into();
+            let named_generic = [("gpu".to_owned(), names(&[named]))].into();
             NodeLoad::default().pick_generic(
                 &node,
                 &Resources {

@@ -303,7 +303,7 @@ pub(crate) fn withhold_unreadable(diff: &mut AssignmentDiff, supported: FormatVe
         tasks, base: _, result: _, networks: _, peers: _, services: _, discovery: _, drained: _, attachments: _, secrets_and_configs: _,
         volumes: _, local_volumes: _, moves: _, data_jobs: _, floating: _, routes: _, index: _, verify: _,
     } = diff;
-    tasks.retain(|_, assignment| assignment.as_ref().is_none_or(|it| for_task(&it.task.spec) <= supported));
+    tasks.retain(|_, assignment| assignment.as_ref().is_none_or(|assignment| for_task(&assignment.task.spec) <= supported));
 }
 
 /// The version that a worker needs to run a task.

@@ -25,7 +25,7 @@ impl Routes {
     pub(super) fn set_service(&mut self, id: ServiceId, service: Option<&Service>, cluster: Option<&Cluster>) {
         let defaults = defaults_of(cluster);
         let spec = service
-            .and_then(|it| ServiceRoutes::with_defaults(&it.spec.labels, defaults).ok()?)
+            .and_then(|service| ServiceRoutes::with_defaults(&service.spec.labels, defaults).ok()?)
             .map(Arc::new);
         if self.by_service.get(&id) == spec.as_ref() {
             return;

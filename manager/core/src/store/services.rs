@@ -85,7 +85,8 @@ mod tests {
 
     /// Creates a service named web that publishes port 80.
     fn web(number: u128) -> Arc<Service> {
-        let (protocol, mode) = (PortProtocol::Tcp, PublishMode::Ingress);
+        let protocol = PortProtocol::Tcp;
+        let mode = PublishMode::Ingress;
         let port = PortConfig {
             name: String::new(),
             protocol,
@@ -119,7 +120,8 @@ mod tests {
 
     #[test]
     fn name_and_port_handed_over_within_one_entry_go_to_the_new_service() {
-        let (removed, next) = (web(2), web(1));
+        let removed = web(2);
+        let next = web(1);
         let mut services = Services::default();
         services.set(removed.id, Some(removed.clone()));
         // An entry may apply the new service before it removes the old one.

@@ -44,7 +44,9 @@ impl<'a> SlotSummary<'a> {
     fn add(&mut self, task: &'a Arc<Task>) {
         let age = |task: &Task| (task.meta.created_at, task.id);
         self.live += usize::from(task.desired <= TaskState::Complete);
-        self.newest = self.newest.filter(|newest| age(newest) > age(task)).or(Some(task));
+        if self.newest.is_none_or(|newest| age(task) >= age(newest)) {
+            self.newest = Some(task);
+        }
     }
 
     fn status(&self) -> SlotStatus {
@@ -64,7 +66,8 @@ fn is_on_track(task: &Task) -> bool {
 impl SlotStatusIndex {
     /// Builds the index from all tasks, ordered by slot.
     pub(super) fn build(slots: &CowMap<(SlotKey, TaskId), Arc<Task>>) -> Self {
-        let (mut open, mut steady) = (Vec::new(), CowMap::default());
+        let mut open = Vec::new();
+        let mut steady = CowMap::default();
         let mut tasks = slots.iter().map(|((slot, _), task)| (*slot, task)).peekable();
         while let Some((slot, first)) = tasks.next() {
             let mut summary = SlotSummary::default();
@@ -74,7 +77,7 @@ impl SlotStatusIndex {
             }
             match summary.status() {
                 SlotStatus::Steady(version) => *steady.entry((slot.0, version)) += 1,
-                _ => open.push((slot, ())),
+                SlotStatus::Open | SlotStatus::Vacant => open.push((slot, ())),
             }
         }
         Self {
@@ -83,13 +86,15 @@ impl SlotStatusIndex {
         }
     }
 
-    fn set(&mut self, slot: SlotKey, [was, is]: [SlotStatus; 2]) {
+    fn set(&mut self, slot: SlotKey, was: SlotStatus, is: SlotStatus) {
         if was == is {
             return;
         }
         match was {
             SlotStatus::Vacant => {}
-            SlotStatus::Open => drop(self.open.remove(&slot)),
+            SlotStatus::Open => {
+                self.open.remove(&slot);
+            }
             SlotStatus::Steady(version) => {
                 let count = self.steady.entry((slot.0, version));
                 *count -= 1;
@@ -100,7 +105,9 @@ impl SlotStatusIndex {
         }
         match is {
             SlotStatus::Vacant => {}
-            SlotStatus::Open => drop(self.open.insert(slot, ())),
+            SlotStatus::Open => {
+                self.open.insert(slot, ());
+            }
             SlotStatus::Steady(version) => *self.steady.entry((slot.0, version)) += 1,
         }
     }
@@ -110,27 +117,26 @@ impl TaskIndex {
     /// Replaces, inserts or removes a task in its slot, and updates the slot's status.
     pub(super) fn update_slot(&mut self, [was, is]: [Option<&Arc<Task>>; 2]) {
         let Some(task) = is.or(was) else { return };
-        let (slot, key) = ((task.service, Slot::of(task)), |task: &Task| {
-            ((task.service, Slot::of(task)), task.id)
-        });
+        let slot = (task.service, Slot::of(task));
         let relevant_state = |task: &Arc<Task>| (task.desired, is_on_track(task));
         let matters = was.map(relevant_state) != is.map(relevant_state);
         let before = matters.then(|| self.compute_slot_status(slot));
         match is {
-            Some(task) => drop(self.slots.insert(key(task), task.clone())),
-            None => drop(self.slots.remove(&key(task))),
-        }
+            Some(task) => self.slots.insert((slot, task.id), task.clone()),
+            None => self.slots.remove(&(slot, task.id)),
+        };
         if let Some(before) = before {
             let after = self.compute_slot_status(slot);
-            self.slot_status.set(slot, [before, after]);
+            self.slot_status.set(slot, before, after);
         }
     }
 
     fn compute_slot_status(&self, slot: SlotKey) -> SlotStatus {
         let mut summary = SlotSummary::default();
         let from = self.slots.iter_from((slot, TaskId::from_random(0)));
-        from.take_while(|((owner, _), _)| *owner == slot)
-            .for_each(|(_, task)| summary.add(task));
+        for (_, task) in from.take_while(|((owner, _), _)| *owner == slot) {
+            summary.add(task);
+        }
         summary.status()
     }
 }

@@ -21,15 +21,24 @@ pub(super) struct VolumeRecords {
 
 type Index<A, B> = CowMap<(A, B, VolumeRecordId), Arc<VolumeRecord>>;
 
-/// Returns the records whose key begins with `first`, starting at `second`. If `is_exact`, it must have that too.
-fn scan<A: Ord + Clone, B: Ord + Clone>(
+/// Returns the records whose key begins with `first`. The default of `B` must be its lowest value.
+fn scan<A: Ord + Clone, B: Ord + Clone + Default>(
+    index: &Index<A, B>,
+    first: A,
+) -> impl Iterator<Item = &Arc<VolumeRecord>> {
+    let from = index.iter_from((first.clone(), B::default(), VolumeRecordId::from_random(0)));
+    from.take_while(move |((key, _, _), _)| *key == first)
+        .map(|(_, record)| record)
+}
+
+/// Returns the records whose key begins with `first` and `second`.
+fn scan_exact<A: Ord + Clone, B: Ord + Clone>(
     index: &Index<A, B>,
     first: A,
     second: B,
-    is_exact: bool,
 ) -> impl Iterator<Item = &Arc<VolumeRecord>> {
     let from = index.iter_from((first.clone(), second.clone(), VolumeRecordId::from_random(0)));
-    from.take_while(move |(key, _)| key.0 == first && (!is_exact || key.1 == second))
+    from.take_while(move |((first_key, second_key, _), _)| *first_key == first && *second_key == second)
         .map(|(_, record)| record)
 }
 
@@ -58,7 +67,7 @@ impl Tables {
         &'a self,
         service: &str,
     ) -> impl Iterator<Item = &'a Arc<VolumeRecord>> + use<'a> {
-        scan(&self.volume_records.by_slot, fold_case(service), 0, false)
+        scan(&self.volume_records.by_slot, fold_case(service))
     }
 
     pub(crate) fn slot_volume_records<'a>(
@@ -66,11 +75,11 @@ impl Tables {
         service: &str,
         slot: u64,
     ) -> impl Iterator<Item = &'a Arc<VolumeRecord>> + use<'a> {
-        scan(&self.volume_records.by_slot, fold_case(service), slot, true)
+        scan_exact(&self.volume_records.by_slot, fold_case(service), slot)
     }
 
     pub(crate) fn node_volume_records(&self, node: NodeId) -> impl Iterator<Item = &Arc<VolumeRecord>> {
-        scan(&self.volume_records.by_node, node, String::new(), false)
+        scan(&self.volume_records.by_node, node)
     }
 
     /// Returns the records of the volume with this name on one node.
@@ -79,7 +88,7 @@ impl Tables {
         node: NodeId,
         name: &str,
     ) -> impl Iterator<Item = &'a Arc<VolumeRecord>> + use<'a> {
-        scan(&self.volume_records.by_node, node, name.to_owned(), true)
+        scan_exact(&self.volume_records.by_node, node, name.to_owned())
     }
 
     /// Returns the records of the volumes with this name on all nodes.
@@ -87,7 +96,7 @@ impl Tables {
         &'a self,
         name: &str,
     ) -> impl Iterator<Item = &'a Arc<VolumeRecord>> + use<'a> {
-        scan(&self.volume_records.by_name, name.to_owned(), String::new(), false)
+        scan(&self.volume_records.by_name, name.to_owned())
     }
 
     /// Like `named_volume_records`, but only those of one service.
@@ -96,7 +105,7 @@ impl Tables {
         name: &str,
         service: &str,
     ) -> impl Iterator<Item = &'a Arc<VolumeRecord>> + use<'a> {
-        scan(&self.volume_records.by_name, name.to_owned(), fold_case(service), true)
+        scan_exact(&self.volume_records.by_name, name.to_owned(), fold_case(service))
     }
 
     /// Sets or removes a volume record and returns the previous value.

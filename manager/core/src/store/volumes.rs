@@ -48,7 +48,7 @@ impl Tables {
 
     /// Returns the volumes that a task uses.
     pub fn task_volumes(&self, task: &Task) -> impl Iterator<Item = &Arc<Volume>> {
-        let node = task.node.filter(|_| task.has_cluster_volumes());
+        let node = if task.has_cluster_volumes() { task.node } else { None };
         node.into_iter()
             .flat_map(|node| self.node_volumes(node))
             .filter(|volume| volume.users.contains_key(&task.id))
@@ -65,24 +65,24 @@ impl Tables {
             Some(volume) => by_id.insert(id, volume),
             None => by_id.remove(&id),
         };
-        update_index(
-            by_source,
-            id,
-            [&before, &volume].map(|it| it.as_deref().map(sources).unwrap_or_default()),
-        );
-        update_index(
-            by_node,
-            id,
-            [&before, &volume].map(|it| it.as_deref().map(nodes).unwrap_or_default()),
-        );
-        if before.as_ref().map(|it| &it.spec) != volume.as_ref().map(|it| &it.spec) {
+        update_index(by_source, id, sources, before.as_deref(), volume.as_deref());
+        update_index(by_node, id, nodes, before.as_deref(), volume.as_deref());
+        if before.as_ref().map(|before| &before.spec) != volume.as_ref().map(|after| &after.spec) {
             self.record_spec_write(ObjectKey::Volume(id));
         }
         before
     }
 }
 
-fn update_index<K: Ord + Clone>(index: &mut CowMap<(K, VolumeId), ()>, id: VolumeId, [was, is]: [BTreeSet<K>; 2]) {
+fn update_index<K: Ord + Clone>(
+    index: &mut CowMap<(K, VolumeId), ()>,
+    id: VolumeId,
+    keys_of: fn(&Volume) -> BTreeSet<K>,
+    before: Option<&Volume>,
+    after: Option<&Volume>,
+) {
+    let was = before.map(keys_of).unwrap_or_default();
+    let is = after.map(keys_of).unwrap_or_default();
     for removed in was.difference(&is) {
         index.remove(&(removed.clone(), id));
     }

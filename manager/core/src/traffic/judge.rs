@@ -170,7 +170,9 @@ impl Judge {
     pub fn add(&mut self, counts: &CanaryCounts, now: Duration) {
         self.close_fault_batches(now);
         self.total.add(counts);
-        self.faults.iter_mut().for_each(|test| test.add(counts, now));
+        for test in &mut self.faults {
+            test.add(counts, now);
+        }
         if now >= LATENCY_WARM_UP {
             self.latency_batch.add(counts);
             self.close_latency_batch(now);
@@ -179,7 +181,9 @@ impl Judge {
 
     fn close_fault_batches(&mut self, now: Duration) {
         let share = self.actual_share();
-        self.faults.iter_mut().for_each(|test| test.close_batch(share, now));
+        for test in &mut self.faults {
+            test.close_batch(share, now);
+        }
     }
 
     fn close_latency_batch(&mut self, now: Duration) {
@@ -217,10 +221,12 @@ impl Judge {
             PROMOTE_AFTER
         };
         let has_enough_requests = self.total.canary.successes() >= requests;
-        match has_enough_requests {
-            true if now >= time => Verdict::Promote,
-            false if now >= INCONCLUSIVE_AFTER => Verdict::TooLittleTraffic,
-            _ => Verdict::Wait,
+        if has_enough_requests && now >= time {
+            Verdict::Promote
+        } else if !has_enough_requests && now >= INCONCLUSIVE_AFTER {
+            Verdict::TooLittleTraffic
+        } else {
+            Verdict::Wait
         }
     }
 

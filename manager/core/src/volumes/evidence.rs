@@ -3,7 +3,6 @@
 //! The data consists of *parts*, such as a volume or a host path. Each part has a copy on one or more nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use shoal_proto::model::{Home, NodeId, Service, ServiceSpec, VolumeRecord, VolumeStorage};
 use shoal_syntax::label::{HOME, HOME_PATHS_ON};

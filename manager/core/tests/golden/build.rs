@@ -326,10 +326,8 @@ impl Fixture {
     fn put_attachment(&mut self, words: &Words<'_>) -> Result<(), String> {
         let id =
             AttachmentId::from_random(self.register_name(words.name, |n| AttachmentId::from_random(n).to_string()));
-        let (node, network) = (
-            words.get("at").ok_or("at= is missing")?,
-            words.get("on").ok_or("on= is missing")?,
-        );
+        let node = words.get("at").ok_or("at= is missing")?;
+        let network = words.get("on").ok_or("on= is missing")?;
         let request = AttachmentSpec {
             network: self.id_of(network)?,
             container: words.name.to_owned(),
@@ -546,7 +544,8 @@ impl Fixture {
                     .last_mut()
                     .filter(|run| run.iteration == Version::default())
                 {
-                    (run.iteration, service.job_iteration) = (version, Some(version));
+                    run.iteration = version;
+                    service.job_iteration = Some(version);
                 }
                 service.cron_state = Some(*cron_state);
             });

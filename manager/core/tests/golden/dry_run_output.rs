@@ -75,7 +75,9 @@ pub(crate) fn forecast(result: &Forecast) -> String {
 
 /// Formats a failure analysis: one line for each failure domain and each loss.
 pub(crate) fn survival(result: &Survival) -> String {
-    let (voters, reachable, expendable) = (result.managers, result.managers_reachable, result.managers_expendable);
+    let voters = result.managers;
+    let reachable = result.managers_reachable;
+    let expendable = result.managers_expendable;
     let mut text = format!("managers {voters}, reachable {reachable}, fault tolerance {expendable}\n");
     for domain in &result.domains {
         let hosts: Vec<&str> = domain.hosts.iter().map(|host| host.hostname.as_str()).collect();
@@ -85,7 +87,8 @@ pub(crate) fn survival(result: &Survival) -> String {
             "does not survive"
         };
         let quorum = if domain.loses_quorum { " without quorum" } else { "" };
-        let (name, managers) = (&domain.name, domain.managers);
+        let name = &domain.name;
+        let managers = domain.managers;
         writeln!(
             text,
             "{name} ({}), {managers} managers: {verdict}{quorum}",
@@ -93,7 +96,9 @@ pub(crate) fn survival(result: &Survival) -> String {
         )
         .unwrap();
         for loss in &domain.losses {
-            let (name, before, after) = (&loss.name, loss.before, loss.after);
+            let name = &loss.name;
+            let before = loss.before;
+            let after = loss.after;
             writeln!(text, "  {name} {before} -> {after}: {}; {}", loss.reason, loss.remedy).unwrap();
         }
         domain

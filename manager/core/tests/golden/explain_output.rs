@@ -33,8 +33,10 @@ fn nodes(results: &[NodeFilterResult]) -> String {
         let result = node.rejection.as_ref().map_or_else(
             || "fits".to_owned(),
             |rejection| {
-                let (filter, needed, free, remedy) =
-                    (rejection.filter, &rejection.needed, &rejection.free, &rejection.remedy);
+                let filter = rejection.filter;
+                let needed = &rejection.needed;
+                let free = &rejection.free;
+                let remedy = &rejection.remedy;
                 format!(
                     "{filter:?} 1/{}: {} | needs {needed} | has {free} | {remedy}",
                     rejection.failed_filters, rejection.reason

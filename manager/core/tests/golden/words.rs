@@ -14,7 +14,8 @@ pub(crate) struct Words<'a> {
 impl<'a> Words<'a> {
     pub(crate) fn new(line: &'a str) -> Self {
         let mut words = line.split_whitespace();
-        let (verb, name) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+        let verb = words.next().unwrap_or_default();
+        let name = words.next().unwrap_or_default();
         let mut values: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         let mut plain = Vec::new();
         for word in words {

@@ -237,7 +237,8 @@ fn update_is_rejected_when_no_dynamic_port_is_free() {
 
 #[test]
 fn without_volume_records_a_slot_keeps_its_last_task_until_the_service_is_removed() {
-    let (mut host, mut spec) = (TestHost::swarm(), web(1));
+    let mut host = TestHost::swarm();
+    let mut spec = web(1);
     let volume = MountKind::Volume {
         source: "data{{.Task.Slot}}".to_owned(),
         options: VolumeOptions::default(),
@@ -261,7 +262,8 @@ fn without_volume_records_a_slot_keeps_its_last_task_until_the_service_is_remove
 
 #[test]
 fn at_most_one_task_waits_for_task_of_removed_service_with_same_name() {
-    let (mut host, mut spec) = (TestHost::swarm(), Box::new(web(1)));
+    let mut host = TestHost::swarm();
+    let mut spec = Box::new(web(1));
     spec.labels.insert(AT_MOST_ONE.to_owned(), "true".to_owned());
     host.request(ControlRequest::CreateService { spec: spec.clone() })
         .unwrap();
@@ -346,7 +348,8 @@ fn adding_a_port_completes_an_update_without_replacing_tasks() {
 
 #[test]
 fn evicted_task_keeps_the_reason_after_it_stops() {
-    let (mut host, mut spec) = (TestHost::swarm(), web(1));
+    let mut host = TestHost::swarm();
+    let mut spec = web(1);
     host.label("room", "yes");
     spec.task.placement.constraints.push("node.labels.room==yes".to_owned());
     host.request(ControlRequest::CreateService { spec: Box::new(spec) })
@@ -467,7 +470,8 @@ fn time_to_update(host: &mut TestHost, spec: ServiceSpec, replicas: usize) -> Du
     let seen = get(host).service.meta.version;
     let newer = update(host, spec, seen);
     host.request(newer).unwrap();
-    let (began, version) = (host.now, get(host).service.spec_version);
+    let began = host.now;
+    let version = get(host).service.spec_version;
     let is_new = |task: &Task| task.spec_version == version && task.desired == TaskState::Running;
     let runs = |task: &Task| is_new(task) && task.status.state == TaskState::Running;
     while host.plane.tables().tasks().filter(|task| runs(task)).count() < replicas {
@@ -543,7 +547,9 @@ fn job_rollback_reruns_it_without_an_update_status() {
     let newer = update(&mut host, spec.clone(), seen);
     host.request(newer).unwrap();
     let service = get(&mut host).service;
-    let (id, version, spec) = (service.id, service.meta.version, Box::new(spec));
+    let id = service.id;
+    let version = service.meta.version;
+    let spec = Box::new(spec);
     host.request(ControlRequest::UpdateService {
         service: id,
         version,
@@ -629,7 +635,8 @@ fn update_completes_only_after_nodes_apply_the_removal() {
     host.request(newer).unwrap();
     host.advance(Duration::from_millis(200));
     // With the disk stalled, reconciliation runs ahead of the log and of the worker's assignments.
-    (host.is_slow, host.stalled_disk) = (true, Some(Vec::new()));
+    host.is_slow = true;
+    host.stalled_disk = Some(Vec::new());
     host.report(TaskState::Running);
     host.advance(Duration::from_millis(500));
     host.resume_disk();
@@ -700,7 +707,8 @@ fn new_constraint_replaces_tasks_at_the_update_pace() {
 fn port_change_warns_about_a_lagging_node() {
     let mut host = host_with_running(web(1));
     let service = get(&mut host).service;
-    let (version, mut spec) = (service.meta.version, Box::new(web(1)));
+    let version = service.meta.version;
+    let mut spec = Box::new(web(1));
     spec.endpoint.ports[0].published_port = 9090;
     host.is_slow = true;
     let request = ControlRequest::UpdateService {

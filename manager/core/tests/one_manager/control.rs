@@ -24,7 +24,8 @@ fn creates_scales_updates_and_removes() {
 
     let view = get(&mut host);
     let spec = Box::new(web(10));
-    let (service, version) = (view.service.id, view.service.meta.version);
+    let service = view.service.id;
+    let version = view.service.meta.version;
     host.request(ControlRequest::UpdateService {
         service,
         version,
@@ -102,7 +103,8 @@ fn task_is_drained_once_every_node_acknowledges_its_removal() {
     host.report(TaskState::Running);
     host.is_slow = true;
     let view = get(&mut host);
-    let (service, version) = (view.service.id, view.service.meta.version);
+    let service = view.service.id;
+    let version = view.service.meta.version;
     let spec = Box::new(web(1));
     host.request(ControlRequest::UpdateService {
         service,
@@ -210,7 +212,8 @@ fn verification_reports_each_nodes_result_or_timeout() {
         );
     };
     let respond = |host: &mut TestHost, digest: u64, outcome| {
-        let (number, revision) = (host.last_verification.unwrap(), host.last_revision);
+        let number = host.last_verification.unwrap();
+        let revision = host.last_revision;
         let verification = Verification {
             number,
             revision,
@@ -281,7 +284,8 @@ fn assignments_carry_the_tasks_local_network() {
     let mut host = TestHost::swarm();
     let tables = host.plane.tables();
     let id = |name| tables.network_named(name).unwrap().id.to_string();
-    let (host_id, bridge_id) = (id("host"), id("bridge"));
+    let host_id = id("host");
+    let bridge_id = id("bridge");
     let cases = [
         ("Host", LocalNetwork::Host),
         (host_id.as_str(), LocalNetwork::Host),
@@ -363,7 +367,9 @@ fn services_cannot_publish_cluster_ports() {
     let mut publish = |published_port, protocol, mode| {
         let mut spec = web(1);
         let port = &mut spec.endpoint.ports[0];
-        (port.published_port, port.protocol, port.mode) = (published_port, protocol, mode);
+        port.published_port = published_port;
+        port.protocol = protocol;
+        port.mode = mode;
         host.request(ControlRequest::CreateService { spec: Box::new(spec) })
     };
     let cluster_ports = [
@@ -390,7 +396,8 @@ fn restarted_manager_restores_its_state() {
     host.request(ControlRequest::CreateService { spec: Box::new(web(3)) })
         .unwrap();
     host.report(TaskState::Running);
-    let (digest, index) = (host.plane.tables().digest(), host.plane.tables().index());
+    let digest = host.plane.tables().digest();
+    let index = host.plane.tables().index();
     let mut restarted = TestHost::start(host.disk.clone(), 2);
     restarted.now = host.now;
     for _ in 0..40 {
@@ -440,7 +447,8 @@ fn tasks_get_the_log_driver_of_the_swarm() {
         })
     };
     cluster.spec.log_driver = driver("none");
-    let (version, spec) = (cluster.meta.version, Box::new(cluster.spec));
+    let version = cluster.meta.version;
+    let spec = Box::new(cluster.spec);
     host.request(ControlRequest::UpdateCluster {
         version,
         spec,

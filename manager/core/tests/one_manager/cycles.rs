@@ -63,7 +63,8 @@ fn creating_and_removing_services_and_networks_leaks_nothing() {
         assert!(matches!(created, ControlReply::NetworkCreated { .. }));
         let mut spec = web(1);
         spec.endpoint.ports[0].published_port = 0;
-        let (target, aliases) = ("back".to_owned(), Vec::new());
+        let target = "back".to_owned();
+        let aliases = Vec::new();
         spec.task.networks.push(NetworkAttachmentSpec {
             target,
             aliases,

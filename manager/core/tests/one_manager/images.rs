@@ -39,7 +39,9 @@ fn connect_at(host: &mut TestHost, number: u64, architecture: &str, peer_address
         peer_address,
         ..description()
     });
-    let (node, session, observed_address) = (worker(number), SessionId(100 + number), IpAddr::from([10, 0, 0, 2]));
+    let node = worker(number);
+    let session = SessionId(100 + number);
+    let observed_address = IpAddr::from([10, 0, 0, 2]);
     host.input(Input::SessionOpened {
         node,
         session,
@@ -63,7 +65,8 @@ fn spec(digest: ImageDigest, mode: ServiceMode) -> Box<ServiceSpec> {
 fn swarm(workers: u64, mode: ServiceMode) -> TestHost {
     let mut host = TestHost::swarm();
     for number in 0..workers {
-        let (id, node) = (RequestId(1000 + number), worker(number));
+        let id = RequestId(1000 + number);
+        let node = worker(number);
         host.input(Input::AdmitNode {
             id,
             node,
@@ -179,7 +182,8 @@ fn no_node_waits_for_the_download_of_one_that_does_not_listen() {
 fn a_failed_peer_leads_to_another_then_to_the_registry() {
     let mut host = swarm(3, ServiceMode::Global);
     (0..2).for_each(|number| hold(&mut host, number, true));
-    let (mut request, mut sources) = (ImageRequest::default(), BTreeSet::new());
+    let mut request = ImageRequest::default();
+    let mut sources = BTreeSet::new();
     for _ in 0..2 {
         report(&mut host, 2, &[], Some(request.clone()));
         let source = (0..2).find(|number| answer(&host, 2) == format!("w{number}")).unwrap();
@@ -287,10 +291,12 @@ fn a_new_leader_waits_for_every_report() {
 
 #[test]
 fn two_nodes_keep_the_image_and_the_rollback_image_until_they_are_pushed() {
-    let (idle, newer) = (ServiceMode::Replicated { replicas: 0 }, ImageDigest([2; 32]));
+    let idle = ServiceMode::Replicated { replicas: 0 };
+    let newer = ImageDigest([2; 32]);
     let mut host = swarm(4, idle.clone());
     let service = get(&mut host).service;
-    let (version, spec) = (service.meta.version, spec(newer, idle));
+    let version = service.meta.version;
+    let spec = spec(newer, idle);
     host.request(ControlRequest::UpdateService {
         service: service.id,
         version,

@@ -188,7 +188,8 @@ fn large_service_is_removed_in_bounded_steps() {
         "without other requests the service is not throttled"
     );
     let service = get(&mut host).service;
-    let (version, spec) = (service.meta.version, Box::new(unpublished(20_000)));
+    let version = service.meta.version;
+    let spec = Box::new(unpublished(20_000));
     let fewer = ControlRequest::UpdateService {
         service: service.id,
         version,
@@ -321,7 +322,8 @@ fn worker_reports_are_truncated_and_limited_to_its_own_tasks() {
         ..TaskStatus::new(TaskState::Failed, "x".repeat(3 << 20), host.now)
     };
     let reports = vec![TaskReport { task, status }];
-    let (other_node, session) = (NodeId::from_random(99), SessionId(77));
+    let other_node = NodeId::from_random(99);
+    let session = SessionId(77);
     admit(&mut host, other_node, session);
     host.input(Input::Reports {
         node: other_node,
@@ -342,7 +344,8 @@ fn worker_reports_are_truncated_and_limited_to_its_own_tasks() {
 
 /// Admits a worker that reports impossible resources, and checks that they are clamped.
 fn admit(host: &mut TestHost, node: NodeId, session: SessionId) {
-    let (role, availability) = (Role::Worker, Availability::Drain);
+    let role = Role::Worker;
+    let availability = Availability::Drain;
     host.input(Input::AdmitNode {
         id: RequestId(5000),
         node,

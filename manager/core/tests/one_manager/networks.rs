@@ -292,7 +292,8 @@ fn node_local_networks_use_per_host_configuration() {
             .find(|sent| sent.task.service_name == name)
             .unwrap()
     };
-    let (alone, with_overlay) = (sent("web"), sent("both"));
+    let alone = sent("web");
+    let with_overlay = sent("both");
     let attachment = HostAttachment {
         network: lan,
         name: "lan".to_owned(),
@@ -579,7 +580,8 @@ fn tunnel_keys_are_sent_only_for_encrypted_networks() {
     )
     .unwrap();
     let other = NodeId::from_random(8);
-    let (role, availability) = (Role::Worker, Availability::Active);
+    let role = Role::Worker;
+    let availability = Availability::Active;
     host.input(Input::AdmitNode {
         id: RequestId(900),
         node: other,

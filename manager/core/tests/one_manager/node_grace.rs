@@ -49,7 +49,8 @@ fn swarm() -> TestHost {
         format_version: FormatVersion::CURRENT,
         ..description()
     });
-    let (role, availability) = (Role::Worker, Availability::Active);
+    let role = Role::Worker;
+    let availability = Availability::Active;
     host.input(Input::AdmitNode {
         id: RequestId(900),
         node: worker(),
@@ -268,7 +269,8 @@ fn disconnected_node_gets_no_tasks_and_delays_no_update() {
     announce(&mut host, Departure::Restart);
     host.advance(TIMEOUT);
     change(&mut host, |spec| {
-        (spec.task.force_update, spec.update.parallelism) = (1, 0);
+        spec.task.force_update = 1;
+        spec.update.parallelism = 0;
         spec.mode = ServiceMode::Replicated { replicas: 3 };
     });
     for _ in 0..3 {

@@ -72,14 +72,12 @@ fn bytes_for_a_new_backend(format_version: FormatVersion) -> usize {
         task,
         status: TaskStatus::new(TaskState::Running, "", host.now),
     }];
-    let (mut inputs, mut bytes) = (
-        vec![Input::Reports {
-            node: node(),
-            session: SESSION,
-            reports,
-        }],
-        0,
-    );
+    let mut inputs = vec![Input::Reports {
+        node: node(),
+        session: SESSION,
+        reports,
+    }];
+    let mut bytes = 0;
     while let Some(input) = inputs.pop() {
         for output in host.plane.handle(host.now, input) {
             match output {

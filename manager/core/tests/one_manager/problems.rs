@@ -36,7 +36,8 @@ struct Swarm {
 impl Swarm {
     fn new() -> Self {
         let mut host = TestHost::swarm();
-        let (role, availability) = (Role::Worker, Availability::Active);
+        let role = Role::Worker;
+        let availability = Availability::Active;
         host.input(Input::AdmitNode {
             id: RequestId(900),
             node: worker(),
@@ -309,7 +310,8 @@ fn a_lost_host_is_one_problem_from_its_start_to_its_end() {
 #[test]
 fn a_stack_s_user_sees_only_its_own_effect() {
     let mut swarm = Swarm::new();
-    let (id, rights) = (UserId::from_random(1), Rights::of(UserRole::Viewer, "shop"));
+    let id = UserId::from_random(1);
+    let rights = Rights::of(UserRole::Viewer, "shop");
     let user = User {
         id,
         meta: Meta::default(),

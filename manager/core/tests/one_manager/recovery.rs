@@ -85,7 +85,9 @@ fn recovered_manager_leads_alone_and_tasks_keep_running() {
     let tasks: Vec<_> = host.plane.tables().tasks().map(|task| task.id).collect();
     let recovery = recover(&host.disk, &recovery_node(), host.now).unwrap();
     let mut after = TestHost::start(Restored::default(), 1);
-    (after.plane, after.disk, after.now) = (plane(&recovery), recovery.restored(), host.now);
+    after.plane = plane(&recovery);
+    after.disk = recovery.restored();
+    after.now = host.now;
     after.advance(Duration::from_secs(2));
     assert!(after.plane.is_leader());
     after.open();
@@ -105,7 +107,8 @@ fn interrupted_recovery_can_be_repeated() {
     let host = swarm_with_second_manager();
     let first = recover(&host.disk, &recovery_node(), host.now).unwrap();
     let again = recover(&first.restored(), &recovery_node(), host.now).unwrap();
-    let (first, again) = (plane(&first), plane(&again));
+    let first = plane(&first);
+    let again = plane(&again);
     assert_eq!(first.tables().index() + 1, again.tables().index());
     assert_eq!(
         first.tables().nodes().collect::<Vec<_>>(),

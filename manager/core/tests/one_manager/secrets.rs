@@ -105,7 +105,8 @@ fn worker_receives_only_what_its_tasks_refer_to() {
 
     // The tasks that use the secret are replaced one by one. It is withdrawn with the last of them.
     let view = get(&mut host).service;
-    let (service, version) = (view.id, view.meta.version);
+    let service = view.id;
+    let version = view.meta.version;
     let request = ControlRequest::UpdateService {
         service,
         version,
@@ -266,11 +267,13 @@ fn failed_driver_calls_are_reported_and_retried_with_backoff() {
         host.respond(number, Ok(b"pw"));
     }
     assert_eq!(host.driver_requests.len(), 20, "failed requests wait for their retry");
-    let (mut calls, started) = (Vec::new(), host.now);
+    let mut calls = Vec::new();
+    let started = host.now;
     while calls.len() < 8 {
         host.advance(Duration::from_millis(500));
         if let Some(request) = host.driver_requests.get(20 + calls.len()) {
-            let (id, revision) = (request.id, host.last_revision);
+            let id = request.id;
+            let revision = host.last_revision;
             calls.push(host.now.since(started).as_secs());
             host.input(Input::DriverAnswered {
                 id,
@@ -335,7 +338,8 @@ fn secret_data_is_redacted_and_names_are_immutable() {
     assert_eq!(listed.as_slice(), std::slice::from_ref(&secret));
 
     let mut update = |version, spec| {
-        let (kind, reference) = (SecretOrConfigKind::Secret, secret.id.to_string());
+        let kind = SecretOrConfigKind::Secret;
+        let reference = secret.id.to_string();
         host.request(ControlRequest::UpdateSecretOrConfig {
             kind,
             reference,
@@ -414,7 +418,8 @@ fn content_update_creates_a_new_version_with_the_same_name() {
     // A service keeps its version, under the old name, until it is updated. After that it can roll back.
     let update = |host: &mut TestHost, spec| {
         let stored = get(host).service;
-        let (service, version) = (stored.id, stored.meta.version);
+        let service = stored.id;
+        let version = stored.meta.version;
         host.request(ControlRequest::UpdateService {
             service,
             version,

@@ -96,7 +96,8 @@ fn nothing_newer_is_written_until_every_manager_is_upgraded() {
 
     // A write that does not pass through admission is withheld too.
     let third = NodeId::from_random(3);
-    let (role, availability) = (Role::Worker, Availability::Active);
+    let role = Role::Worker;
+    let availability = Availability::Active;
     host.input(Input::AdmitNode {
         id: RequestId(902),
         node: third,
@@ -110,7 +111,8 @@ fn nothing_newer_is_written_until_every_manager_is_upgraded() {
 
 #[test]
 fn fields_of_version_3_are_refused_until_the_managers_support_them() {
-    let (mut unconfined, mut owned) = (web(1), web(1));
+    let mut unconfined = web(1);
+    let mut owned = web(1);
     unconfined.task.container.privileges.apparmor_unconfined = true;
     let options = TmpfsOptions {
         uid: Some(1000),
@@ -217,7 +219,9 @@ fn features_of_version_4_are_refused_until_the_managers_support_them() {
 #[test]
 fn tasks_of_version_4_are_not_placed_on_older_workers() {
     let mut on_bridge = web(1);
-    let (target, aliases, driver_options) = ("local".to_owned(), Vec::new(), Default::default());
+    let target = "local".to_owned();
+    let aliases = Vec::new();
+    let driver_options = Default::default();
     on_bridge.task.networks.push(NetworkAttachmentSpec {
         target,
         aliases,

@@ -96,7 +96,8 @@ impl<'a> Pools<'a> {
 
     /// Allocates a specific address, or explains why it is unavailable.
     pub(super) fn claim(&mut self, network: &Network, address: IpAddr) -> Result<Cidr, String> {
-        let (id, name) = (network.id, &network.spec.name);
+        let id = network.id;
+        let name = &network.spec.name;
         let is_ipv4 = network.subnet.is_some_and(|first| first.address.is_ipv4());
         let contains_address = |subnet: &Cidr| subnet.address.is_ipv4() == is_ipv4 && subnet.contains(address);
         let Some(subnet) = network.subnets().find(contains_address) else {
@@ -163,9 +164,11 @@ fn allocatable_ranges(network: &Network) -> Vec<AddressRange> {
     };
     let range_of = |subnet: Cidr| {
         let (lowest, highest) = subnet.bounds();
-        let (mut first, mut last) = (lowest.checked_add(1)?, highest.checked_sub(1)?);
+        let mut first = lowest.checked_add(1)?;
+        let mut last = highest.checked_sub(1)?;
         if let Some((low, high)) = network.range(subnet).map(|range| range.bounds()) {
-            (first, last) = (first.max(low), last.min(high));
+            first = first.max(low);
+            last = last.min(high);
         }
         (first <= last).then_some(AddressRange { subnet, first, last })
     };

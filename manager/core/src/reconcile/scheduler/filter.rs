@@ -41,7 +41,8 @@ pub(super) fn rejections<'a>(
 }
 
 fn ready<'a>(_: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
-    let (state, availability) = (node.node.status.state, node.node.spec.availability);
+    let state = node.node.status.state;
+    let availability = node.node.spec.availability;
     let is_planned = is_awaited(node.node);
     match (state, availability) {
         (NodeState::Ready, _) if is_planned => Some(FilterReason::Maintenance),
@@ -56,7 +57,8 @@ fn ready<'a>(_: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
 }
 
 fn resources<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
-    let (wanted, all) = (task.spec.resources.reservations, node.node.description.resources);
+    let wanted = task.spec.resources.reservations;
+    let all = node.node.description.resources;
     let free = all.nano_cpus - node.load.reserved.nano_cpus;
     if wanted.nano_cpus > 0 && wanted.nano_cpus > free {
         return Some(FilterReason::Cpus {
@@ -77,7 +79,8 @@ fn resources<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason
 }
 
 fn generic_resources<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
-    let (wanted, declared) = (&task.spec.resources, &node.node.description.generic);
+    let wanted = &task.spec.resources;
+    let declared = &node.node.description.generic;
     for (kind, names) in &wanted.named_generic {
         for name in names {
             let exists = matches!(declared.get(kind), Some(GenericAmount::Names(all)) if all.contains(name));

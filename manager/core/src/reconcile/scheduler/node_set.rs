@@ -184,7 +184,8 @@ impl<'a> NodeSet<'a> {
 
     fn place_by_load(&mut self, count: usize, task: &'a Task) -> Vec<NodeId> {
         let class = self.classes.entry(Requirements::for_task(task)).or_default();
-        let (mut assigned, mut deferred) = (Vec::new(), Vec::new());
+        let mut assigned = Vec::new();
+        let mut deferred = Vec::new();
         while assigned.len() < count
             && let Some(index) = class.next(&mut self.visited)
         {

@@ -115,7 +115,8 @@ fn stable_tasks<'a>(
     service: &Service,
     now: Timestamp,
 ) -> Result<Vec<&'a Arc<Task>>, Vec<&'a Arc<Task>>> {
-    let (mut tasks, mut leaving) = (Vec::new(), Vec::new());
+    let mut tasks = Vec::new();
+    let mut leaving = Vec::new();
     let mut is_stable = !matches!(
         update_state(service),
         Some(UpdateState::Updating | UpdateState::RollbackStarted | UpdateState::Paused | UpdateState::RollbackPaused)

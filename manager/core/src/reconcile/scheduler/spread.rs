@@ -27,8 +27,8 @@ impl SpreadTree {
     pub(super) fn new(preferences: &[Preference], nodes: &[Candidate<'_>], task: &Task) -> Self {
         let labels: Vec<&str> = preferences
             .iter()
-            .map(|it| it.spread.as_str())
-            .filter(|it| parse_descriptor(it).is_some())
+            .map(|preference| preference.spread.as_str())
+            .filter(|descriptor| parse_descriptor(descriptor).is_some())
             .collect();
         let mut root = Self::empty(!labels.is_empty());
         for (index, node) in nodes.iter().enumerate() {
@@ -135,11 +135,14 @@ fn spread(
         let usable: u64 = open.clone().map(|(_, child)| child.tasks()).sum();
         let total = usable + (count - assigned.len()) as u64;
         let number = (children.len() - full.len()) as u64;
-        let (want, mut rest) = (total / number, total % number);
+        // Each open child should have `want` tasks, and `rest` of them one more.
+        let want = total / number;
+        let mut rest = total % number;
         let before = (assigned.len(), full.len());
         for (value, child) in children.iter_mut() {
             let had = child.tasks();
-            if full.contains(value) || had > want || (had == want && rest == 0) || assigned.len() == count {
+            let has_enough = had > want || (had == want && rest == 0);
+            if full.contains(value) || has_enough || assigned.len() == count {
                 continue;
             }
             let requested = usize::try_from(want - had + u64::from(rest > 0))
@@ -162,19 +165,25 @@ fn spread(
 
 /// Returns whether any preference names a label. Other preferences are ignored.
 pub(super) fn has_spread_label(preferences: &[Preference]) -> bool {
-    preferences.iter().any(|it| parse_descriptor(&it.spread).is_some())
+    preferences
+        .iter()
+        .any(|preference| parse_descriptor(&preference.spread).is_some())
 }
 
-/// Parses a spread descriptor into whether it is a node label (rather than an engine label) and its key. Returns `None`
-/// if it names no label.
-fn parse_descriptor(descriptor: &str) -> Option<(bool, &str)> {
+/// The key of the label that a spread descriptor names.
+enum SpreadLabel<'a> {
+    Node(&'a str),
+    Engine(&'a str),
+}
+
+/// Parses a spread descriptor. Returns `None` if it names no label.
+fn parse_descriptor(descriptor: &str) -> Option<SpreadLabel<'_>> {
     let after = |prefix: &str| {
-        let head = descriptor.get(..prefix.len())?;
-        head.eq_ignore_ascii_case(prefix).then(|| &descriptor[prefix.len()..])
+        let (head, key) = descriptor.split_at_checked(prefix.len())?;
+        head.eq_ignore_ascii_case(prefix).then_some(key)
     };
-    after("node.labels.")
-        .map(|key| (true, key))
-        .or_else(|| after("engine.labels.").map(|key| (false, key)))
+    let of_node = after("node.labels.").map(SpreadLabel::Node);
+    of_node.or_else(|| after("engine.labels.").map(SpreadLabel::Engine))
 }
 
 fn value(descriptor: &str, node: &Node) -> String {
@@ -184,14 +193,9 @@ fn value(descriptor: &str, node: &Node) -> String {
 /// Returns the node's value for the label in a spread descriptor, or `None` if the descriptor names no label or the
 /// node lacks it.
 pub(crate) fn label_value<'a>(descriptor: &str, node: &'a Node) -> Option<&'a str> {
-    let labels = |is_node_label: bool| {
-        if is_node_label {
-            &node.spec.labels
-        } else {
-            &node.description.engine_labels
-        }
+    let value = match parse_descriptor(descriptor)? {
+        SpreadLabel::Node(key) => node.spec.labels.get(key),
+        SpreadLabel::Engine(key) => node.description.engine_labels.get(key),
     };
-    parse_descriptor(descriptor)
-        .and_then(|(is_node_label, key)| labels(is_node_label).get(key))
-        .map(String::as_str)
+    value.map(String::as_str)
 }

@@ -93,13 +93,24 @@ pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Res
         let mut volumes: Vec<_> = tables
             .volumes_by_source(&volume_name(task, &node.description, source))
             .collect();
-        volumes.sort_by_key(|it| (chosen.contains_key(&it.id), !it.publications.contains_key(&node.id)));
-        let mut cause = ObstacleCause::Missing;
-        let found = volumes.into_iter().find(|volume| {
-            let fits =
-                check_accessible(tables, volume, node, &chosen).and(check_sharing(volume, node.id, !mount.read_only));
-            fits.map_err(|other_cause| cause = cause.max(other_cause)).is_ok()
+        volumes.sort_by_key(|volume| {
+            (
+                chosen.contains_key(&volume.id),
+                !volume.publications.contains_key(&node.id),
+            )
         });
+        let mut cause = ObstacleCause::Missing;
+        let mut found = None;
+        for volume in volumes {
+            let accessible = check_accessible(tables, volume, node, &chosen);
+            match accessible.and(check_sharing(volume, node.id, !mount.read_only)) {
+                Ok(()) => {
+                    found = Some(volume);
+                    break;
+                }
+                Err(obstacle) => cause = cause.max(obstacle),
+            }
+        }
         let unused = VolumeUse {
             node: node.id,
             mounts: BTreeSet::new(),
@@ -144,8 +155,8 @@ fn check_accessible<'a>(
             .node_volumes(node.id)
             .chain(chosen.keys().filter_map(|id| tables.volume(*id)));
         on_node
-            .filter(|it| it.id != volume.id && it.spec.driver == *driver)
-            .map(|it| it.id)
+            .filter(|other| other.id != volume.id && other.spec.driver == *driver)
+            .map(|other| other.id)
             .collect::<BTreeSet<_>>()
     };
     if volume.removed {
@@ -164,9 +175,9 @@ fn check_accessible<'a>(
 fn check_sharing(volume: &Volume, node: NodeId, writes: bool) -> Result<(), ObstacleCause<'static>> {
     let access = &volume.spec.access;
     let excludes = |user: &VolumeUse| {
-        (access.scope == VolumeScope::Single && user.node != node)
-            || access.sharing == VolumeSharing::None
-            || (access.sharing == VolumeSharing::OneWriter && user.writes && writes)
+        let pins_other_node = access.scope == VolumeScope::Single && user.node != node;
+        let is_other_writer = access.sharing == VolumeSharing::OneWriter && user.writes && writes;
+        pins_other_node || is_other_writer || access.sharing == VolumeSharing::None
     };
     // A task that the managers have abandoned may keep writing until its node has unmounted the volume.
     let is_leaving = |other: &NodeId| *other != node && volume.users.values().all(|user| user.node != *other);
