@@ -134,7 +134,9 @@ impl ControlPlane {
         while self.halted.is_none() {
             let effects = self.raft.drain();
             let idle = effects.is_empty();
-            effects.into_iter().for_each(|effect| self.perform(effect));
+            for effect in effects {
+                self.perform(effect);
+            }
             self.sync_with_raft_role();
             let members = self.members();
             let Some(leader_state) = &mut self.leader else {
@@ -149,7 +151,9 @@ impl ControlPlane {
                     self.step_down();
                     // Stop for now. The next input either finds the cause resolved or ends up here again.
                     let effects = self.raft.drain();
-                    effects.into_iter().for_each(|effect| self.perform(effect));
+                    for effect in effects {
+                        self.perform(effect);
+                    }
                     break;
                 }
             }

@@ -237,8 +237,9 @@ impl Dispatcher {
         let versions = || object.before.iter().chain(&object.after);
         let mut with_stale_tasks = BTreeSet::new();
         for job in versions().flat_map(|object| &object.jobs) {
-            job.nodes()
-                .for_each(|node| self.mark_stale(node, |stale| stale.data_jobs = true));
+            for node in job.nodes() {
+                self.mark_stale(node, |stale| stale.data_jobs = true);
+            }
             if job.work.renames_trees() {
                 with_stale_tasks.insert(job.node);
             }

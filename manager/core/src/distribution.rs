@@ -74,12 +74,12 @@ impl Distribution {
             reports_due: Some(now + IMAGE_REPORTS_WAIT),
             ..Self::default()
         };
-        tables
-            .services()
-            .for_each(|service| distribution.set_service(None, Some(service)));
-        tables
-            .revision_entries()
-            .for_each(|entry| distribution.set_entry(None, Some(entry)));
+        for service in tables.services() {
+            distribution.set_service(None, Some(service));
+        }
+        for entry in tables.revision_entries() {
+            distribution.set_entry(None, Some(entry));
+        }
         distribution
     }
 
@@ -366,8 +366,9 @@ impl Distribution {
             return;
         };
         let mut held: BTreeMap<_, _> = held.into_iter().take(REPORTED_IMAGES_MAX).collect();
-        held.values_mut()
-            .for_each(|image| image.platforms.truncate(IMAGE_PLATFORMS_MAX));
+        for image in held.values_mut() {
+            image.platforms.truncate(IMAGE_PLATFORMS_MAX);
+        }
         let before = std::mem::replace(&mut record.held, held);
         let digests = before.keys().chain(record.held.keys()).copied();
         let changed: BTreeSet<_> = digests

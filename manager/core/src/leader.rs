@@ -164,7 +164,9 @@ impl LeaderState {
         let now = clock.now();
         let mut heartbeats = Heartbeats::new(node);
         let grace = heartbeat_timeout(ahead.cluster().map(AsRef::as_ref));
-        ahead.nodes().for_each(|node| heartbeats.expect(node.id, grace));
+        for node in ahead.nodes() {
+            heartbeats.expect(node.id, grace);
+        }
         let mut leader = Self {
             term,
             now,

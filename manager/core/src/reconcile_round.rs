@@ -102,7 +102,9 @@ pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -
         target.perform(plan)?;
     }
     reconcile_volumes(target, &changed_volumes, volumes::decide_publications)?;
-    if std::mem::take(&mut dirty.rebalance) || (needs_scheduling && scheduler::is_refilling(target.tables())) {
+    let needs_rebalance = std::mem::take(&mut dirty.rebalance);
+    let is_refilling = || needs_scheduling && scheduler::is_refilling(target.tables());
+    if needs_rebalance || is_refilling() {
         let plan = scheduler::rebalance(target.tables(), target.cache(), target.now());
         target.perform(plan)?;
     }
@@ -237,11 +239,9 @@ fn orchestrate<F: ReconcileTarget>(target: &mut F, id: ServiceId, steps_max: usi
     let plan = holds::decide(target.tables(), &service, now);
     perform_for(target, id, plan)?;
     // A service that waits still replaces the tasks that it loses, and wakes for a request.
-    if service.is_held
-        && !service.spec.is_one_off()
-        && !service.has_slept()
-        && (service.spec.mode.is_job() || target.tables().service_task_count(id) == 0)
-    {
+    let is_waiting = service.is_held && !service.spec.is_one_off() && !service.has_slept();
+    let has_nothing_to_replace = || service.spec.mode.is_job() || target.tables().service_task_count(id) == 0;
+    if is_waiting && has_nothing_to_replace() {
         return Ok(true);
     }
     let service = if service.cron_state.is_some() {

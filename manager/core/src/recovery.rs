@@ -101,7 +101,9 @@ pub fn recover(restored: &Restored, recovery_node: &RecoveryNode, now: Timestamp
     let mut tables = store_snapshot.into_tables();
     for entry in entries {
         match entry.decode()? {
-            Some(command) => drop(tables.apply(entry.index, command)),
+            Some(command) => {
+                tables.apply(entry.index, command);
+            }
             None => tables.advance(entry.index),
         }
     }

@@ -439,11 +439,15 @@ impl Check<'_> {
             }
         }
         let (tables, specs) = preview_release(self.tables, release)?;
-        Check {
+        let previewed = Check {
             tables: &tables,
             ..*self
-        }
-        .allowed(&release.stack, |list| specs.iter().for_each(|spec| list.service(spec)))
+        };
+        previewed.allowed(&release.stack, |list| {
+            for spec in &specs {
+                list.service(spec);
+            }
+        })
     }
 
     /// Checks access to a service's data. A request that changes the data affects the service's whole group.

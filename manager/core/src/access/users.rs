@@ -70,16 +70,23 @@ pub(crate) fn apply(
         }
         AccessRequest::Revoke { name, scopes, build } => {
             let mut user = find(&name)?;
-            if let Some(scope) = scopes.iter().find(|scope| user.rights.roles.remove(*scope).is_none()) {
-                return Err(invalid(format!(
-                    "user {name} has no role for {scope:?}: see shoal user ls"
-                )));
+            for scope in &scopes {
+                let role = user.rights.roles.remove(scope);
+                if role.is_none() {
+                    return Err(invalid(format!(
+                        "user {name} has no role for {scope:?}: see shoal user ls"
+                    )));
+                }
             }
             user.rights.build &= !build;
             pending.put(user);
         }
-        AccessRequest::Allow { stack, allowances } => change_policy(pending, random, stack, allowances, true)?,
-        AccessRequest::Disallow { stack, allowances } => change_policy(pending, random, stack, allowances, false)?,
+        AccessRequest::Allow { stack, allowances } => {
+            change_policy(pending, random, stack, allowances, PolicyChange::Allow)?
+        }
+        AccessRequest::Disallow { stack, allowances } => {
+            change_policy(pending, random, stack, allowances, PolicyChange::Disallow)?
+        }
     }
     Ok(ControlReply::Done)
 }
@@ -137,18 +144,24 @@ fn check_oidc(trust: &OidcTrust) -> Result<(), ControlError> {
         .keys()
         .filter(|name| !matches!(name.as_str(), "iss" | "aud"))
         .count();
-    Err(invalid(
-        if !issuer.starts_with("https://") || issuer.contains(['?', '#']) {
-            format!("invalid OIDC issuer {issuer:?}: give its https:// URL, without a query or a fragment")
-        } else if audience.is_empty() || claims.values().any(String::is_empty) {
-            "the OIDC audience or a claim is empty: give it a value".to_owned()
-        } else if !trust.names_owner() || (!claims.contains_key("sub") && own_claims < 2) {
-            "an issuer serves all of its customers: require the claim sub, or one for the repository, such as repository_id or project_id, and one for the branch"
+    let names_workload = claims.contains_key("sub") || own_claims >= 2;
+    let problem = if !issuer.starts_with("https://") || issuer.contains(['?', '#']) {
+        format!("invalid OIDC issuer {issuer:?}: give its https:// URL, without a query or a fragment")
+    } else if audience.is_empty() || claims.values().any(String::is_empty) {
+        "the OIDC audience or a claim is empty: give it a value".to_owned()
+    } else if !trust.names_owner() || !names_workload {
+        "an issuer serves all of its customers: require the claim sub, or one for the repository, such as repository_id or project_id, and one for the branch"
             .to_owned()
-        } else {
-            return Ok(());
-        },
-    ))
+    } else {
+        return Ok(());
+    };
+    Err(invalid(problem))
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum PolicyChange {
+    Allow,
+    Disallow,
 }
 
 fn change_policy(
@@ -156,7 +169,7 @@ fn change_policy(
     random: &mut Random,
     stack: String,
     allowances: Allowances,
-    adds: bool,
+    change: PolicyChange,
 ) -> Result<(), ControlError> {
     let tables = pending.tables();
     check_name("stack", &stack, "-_")?;
@@ -176,18 +189,26 @@ fn change_policy(
     };
     for (kind, values) in allowances {
         let allowed = policy.allowed.entry(kind).or_default();
-        if adds {
-            allowed.extend(values);
-        } else if let Some(value) = values.iter().find(|value| !allowed.remove(*value)) {
-            return Err(invalid(format!(
-                "stack {0} has no allowance {kind}={value:?}: see shoal stack allow {0}",
-                policy.stack
-            )));
+        for value in values {
+            match change {
+                PolicyChange::Allow => {
+                    allowed.insert(value);
+                }
+                PolicyChange::Disallow => {
+                    let was_allowed = allowed.remove(&value);
+                    if !was_allowed {
+                        return Err(invalid(format!(
+                            "stack {0} has no allowance {kind}={value:?}: see shoal stack allow {0}",
+                            policy.stack
+                        )));
+                    }
+                }
+            }
         }
     }
     policy.allowed.retain(|_, values| !values.is_empty());
     check_size(&policy)?;
-    if adds {
+    if change == PolicyChange::Allow {
         check_allowances(tables, &policy.allowed).map_err(invalid)?;
     }
     if policy.allowed.is_empty() {

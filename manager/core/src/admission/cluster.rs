@@ -86,9 +86,9 @@ pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {
         problems.add(problem);
     }
     if let Some(Err(errors)) = spec.log_driver.as_ref().map(LogConfig::parse) {
-        errors
-            .into_iter()
-            .for_each(|problem| problems.add(format!("TaskDefaults: {problem}")));
+        for problem in errors {
+            problems.add(format!("TaskDefaults: {problem}"));
+        }
     }
     check_default_log_tag(spec.log_driver.as_ref(), &mut problems);
     problems.check_size("swarm", spec, "shorten its labels");

@@ -29,7 +29,10 @@ pub(super) fn check_endpoint(spec: &EndpointSpec, problems: &mut Problems) {
         });
         let published = port.published_port;
         let bindings = seen.entry((port.protocol, published)).or_default();
-        let is_duplicate = !bindings.insert(&port.host_address) || (bindings.len() > 1 && bindings.contains(&None));
+        let is_new = bindings.insert(&port.host_address);
+        // A port without a host address is bound on all of them.
+        let overlaps = bindings.len() > 1 && bindings.contains(&None);
+        let is_duplicate = !is_new || overlaps;
         problems.add_if(published != 0 && is_duplicate, || {
             format!("EndpointSpec: duplicate published ports provided: {published} is listed twice; publish it once")
         });

@@ -22,9 +22,9 @@ pub(super) fn check_secret_and_config_refs(tables: &Tables, container: &Containe
             references.len()
         )
     });
-    references
-        .iter()
-        .for_each(|reference| check_target(reference, problems));
+    for reference in references {
+        check_target(reference, problems);
+    }
     check_target_conflicts(container, problems);
 }
 

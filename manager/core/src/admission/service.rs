@@ -117,7 +117,11 @@ fn check_mode(mode: &ServiceMode, problems: &mut Problems) {
 
 fn check_schedule(spec: &ServiceSpec, problems: &mut Problems) {
     match Schedule::from_labels(&spec.labels) {
-        Err(errors) => errors.into_iter().for_each(|problem| problems.add(problem)),
+        Err(errors) => {
+            for problem in errors {
+                problems.add(problem);
+            }
+        }
         Ok(Some(_)) if !spec.mode.is_job() => problems.add(format!(
             "label {SCHEDULE} applies only to jobs: set the service's mode to replicated-job or global-job"
         )),
@@ -182,10 +186,10 @@ fn check_networks(tables: &Tables, spec: &ServiceSpec, problems: &mut Problems) 
             problems.add(format!("network '{name}': {error}"));
         }
         let driver = network.map(|network| network.spec.driver);
-        problems.add_if(
-            (target == "host" || driver == Some(NetworkDriver::Host)) && ingress_ports,
-            || format!("network '{name}' can't be combined with ports in ingress mode: publish them with mode=host"),
-        );
+        let is_host = target == "host" || driver == Some(NetworkDriver::Host);
+        problems.add_if(is_host && ingress_ports, || {
+            format!("network '{name}' can't be combined with ports in ingress mode: publish them with mode=host")
+        });
         if !is_local && network.is_some_and(|network| network.is_user_defined()) {
             overlays += 1;
         } else {
@@ -198,7 +202,8 @@ fn check_networks(tables: &Tables, spec: &ServiceSpec, problems: &mut Problems) 
             format!("network '{name}' is specified twice: specify each network once")
         });
     }
-    problems.add_if(local_networks > 1 || (local_networks > 0 && overlays > 0), || {
+    let has_several = local_networks + overlays > 1;
+    problems.add_if(local_networks > 0 && has_several, || {
         "the networks host, bridge and none can't be combined with any other network: specify one of them alone, or only other networks"
             .to_owned()
     });

@@ -14,7 +14,9 @@ use crate::store::mounts::local_mounts;
 
 pub(super) fn check_traffic(spec: &ServiceSpec, problems: &mut Problems) {
     for check in [canary_problem, deadline_problem, autoscale_problem] {
-        problems.0.extend(check(spec));
+        if let Some(problem) = check(spec) {
+            problems.add(problem);
+        }
     }
 }
 
@@ -29,7 +31,12 @@ pub(crate) fn canary_problem(spec: &ServiceSpec) -> Option<String> {
     if let Some(reason) = runs_alone(spec) {
         return Some(format!("label {CANARY}: the service {reason}: remove the label"));
     }
-    (!spec.labels.contains_key(ROUTE)).then(|| format!("label {CANARY}: the service has no route, so its requests cannot be divided or judged: add the label {ROUTE}"))
+    if !spec.labels.contains_key(ROUTE) {
+        return Some(format!(
+            "label {CANARY}: the service has no route, so its requests cannot be divided or judged: add the label {ROUTE}"
+        ));
+    }
+    None
 }
 
 fn deadline_problem(spec: &ServiceSpec) -> Option<String> {
@@ -66,16 +73,23 @@ fn runs_alone(spec: &ServiceSpec) -> Option<&'static str> {
     }
 }
 
-/// Returns the options that a task must be set up for.
-fn task_settings(options: &RouteSpec) -> (bool, bool, Option<&String>, Option<&TaskTls>) {
+/// The options of a route that a task must be set up for.
+#[derive(PartialEq)]
+struct TaskSettings<'a> {
+    h2c: bool,
+    strip_prefix: bool,
+    replace_prefix: Option<&'a String>,
+    tls: Option<&'a TaskTls>,
+}
+
+fn task_settings(options: &RouteSpec) -> TaskSettings<'_> {
     let middleware = options.middleware.as_deref();
-    let prefix = middleware.and_then(|middleware| middleware.replace_prefix.as_ref());
-    (
-        options.h2c,
-        options.strip_prefix,
-        prefix,
-        middleware.and_then(|middleware| middleware.task_tls.as_ref()),
-    )
+    TaskSettings {
+        h2c: options.h2c,
+        strip_prefix: options.strip_prefix,
+        replace_prefix: middleware.and_then(|middleware| middleware.replace_prefix.as_ref()),
+        tls: middleware.and_then(|middleware| middleware.task_tls.as_ref()),
+    }
 }
 
 /// Checks that the stable version still works with the routes, ports and networks of a canary's spec.

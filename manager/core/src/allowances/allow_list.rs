@@ -32,7 +32,9 @@ const PROBLEMS_MAX: usize = 20;
 pub(crate) struct AllowList<'a> {
     tables: &'a Tables,
     stack: &'a str,
+    /// The settings that no allowance permits.
     problems: Vec<String>,
+    /// The allowances that the stack lacks, as `KIND=VALUE`.
     missing: Vec<String>,
     /// The services whose namespaces are joined, so that each is checked once.
     joined: Vec<String>,
@@ -62,9 +64,13 @@ impl<'a> AllowList<'a> {
         }
     }
 
+    fn refuse(&mut self, what: impl std::fmt::Display) {
+        add(&mut self.problems, what.to_string());
+    }
+
     fn refuse_if(&mut self, is_used: bool, what: impl std::fmt::Display) {
         if is_used {
-            add(&mut self.problems, what.to_string());
+            self.refuse(what);
         }
     }
 
@@ -255,10 +261,9 @@ impl<'a> AllowList<'a> {
             swap_bytes: _,
             memory_swappiness: _,
         } = resources;
-        generic
-            .keys()
-            .chain(named_generic.keys())
-            .for_each(|kind| self.require(Allowance::Resource, kind));
+        for kind in generic.keys().chain(named_generic.keys()) {
+            self.require(Allowance::Resource, kind);
+        }
         // The other drivers connect from the host.
         if let Some(LogDriver { name, options }) = log_driver
             && !matches!(name.as_str(), "" | "json-file" | "local" | "none")
@@ -268,10 +273,9 @@ impl<'a> AllowList<'a> {
                 .is_none_or(|cluster| cluster.spec.log_driver != *log_driver)
         {
             self.require(Allowance::LogDriver, name);
-            options
-                .iter()
-                .filter(|(key, _)| key.ends_with("-address"))
-                .for_each(|(_, address)| self.require(Allowance::LogDriver, address));
+            for (_, address) in options.iter().filter(|(key, _)| key.ends_with("-address")) {
+                self.require(Allowance::LogDriver, address);
+            }
         }
         for NetworkAttachmentSpec {
             target,
@@ -281,9 +285,11 @@ impl<'a> AllowList<'a> {
         {
             self.refuse_if(!driver_options.is_empty(), "driver options of a network attachment");
             let network = self.tables.resolve_network(target).map(|network| &network.spec);
-            if network.map_or(target == "none", |network| {
-                self.owns(&network.labels) && network.per_host.is_none()
-            }) {
+            let needs_no_allowance = match network {
+                Some(network) => self.owns(&network.labels) && network.per_host.is_none(),
+                None => target == "none",
+            };
+            if needs_no_allowance {
                 continue;
             }
             self.require(Allowance::Network, network.map_or(target, |network| &network.name));
@@ -360,14 +366,18 @@ let ContainerSpec {
         );
         self.refuse_if(*apparmor_unconfined, "turning AppArmor off");
         self.refuse_if(*oom_score_adj < 0, "a negative OOM score adjustment");
-        sysctls.keys().for_each(|name| self.require(Allowance::Sysctl, name));
-        ulimits
-            .iter()
-            .for_each(|ulimit| self.require(Allowance::Ulimit, &ulimit.name));
-        capability_add
-            .iter()
-            .for_each(|name| self.require(Allowance::Capability, &capability(name)));
-        mounts.iter().for_each(|mount| self.mount(service, mount));
+        for name in sysctls.keys() {
+            self.require(Allowance::Sysctl, name);
+        }
+        for ulimit in ulimits {
+            self.require(Allowance::Ulimit, &ulimit.name);
+        }
+        for name in capability_add {
+            self.require(Allowance::Capability, &capability(name));
+        }
+        for mount in mounts {
+            self.mount(service, mount);
+        }
         for SecretOrConfigRef {
             kind,
             id,
@@ -377,7 +387,7 @@ let ContainerSpec {
         {
             match self.tables.secret_or_config(*id) {
                 Some(object) => self.reference(object),
-                None => self.refuse_if(true, format_args!("the {kind} {name:?}, which does not exist")),
+                None => self.refuse(format_args!("the {kind} {name:?}, which does not exist")),
             }
         }
     }
@@ -487,10 +497,7 @@ let ContainerSpec {
                     .stack_services(self.stack)
                     .flat_map(|service| &service.spec.task.container.mounts);
                 if !is_plain && !stored.any(|known| known.kind == *kind) {
-                    self.refuse_if(
-                        true,
-                        format_args!("a new driver or driver options of volume {source:?}"),
-                    );
+                    self.refuse(format_args!("a new driver or driver options of volume {source:?}"));
                 } else if !is_plain || !(source.is_empty() || self.owns_volume(service, source)) {
                     self.require(Allowance::Volume, source);
                 }
@@ -572,12 +579,10 @@ let ContainerSpec {
     /// A restore or a failover replaces the bind mounts that snapshots hold, even if the task only reads them.
     fn replaced_data(&mut self, spec: &ServiceSpec) {
         for listed in Settings::from_labels(&spec.labels).unwrap_or_default().binds {
-            spec.task
-                .container
-                .mounts
-                .iter()
-                .filter_map(|mount| bind_source(mount, &listed))
-                .for_each(|source| self.require(Allowance::Bind, source));
+            let mounts = spec.task.container.mounts.iter();
+            for source in mounts.filter_map(|mount| bind_source(mount, &listed)) {
+                self.require(Allowance::Bind, source);
+            }
         }
     }
 }

@@ -257,8 +257,11 @@ fn is_up_to_date(tables: &Tables, service: &Service, task: &Task) -> bool {
 /// Returns a task as clients see it. A global service keeps its running task on a down node in case the node returns, but
 /// clients must not count that task as running.
 fn as_shown(tables: &Tables, task: &Arc<Task>) -> Arc<Task> {
-    let is_kept = task.slot == 0 && (task.desired, task.status.state) == (TaskState::Running, TaskState::Running);
-    let node = task.node.filter(|_| is_kept).and_then(|node| tables.node(node));
+    let is_kept = task.slot == 0 && task.desired == TaskState::Running && task.status.state == TaskState::Running;
+    if !is_kept {
+        return Arc::clone(task);
+    }
+    let node = task.node.and_then(|node| tables.node(node));
     let Some(node) = node.filter(|node| node.status.state == NodeState::Down) else {
         return Arc::clone(task);
     };

@@ -125,10 +125,11 @@ impl ControlPlane {
             apply_default_encryption(&mut spec, &swarm.spec);
             let vni = ingress.then_some(INGRESS_VNI);
             let id = self.random_id();
-            let extra_subnets = free_ipv6_subnet(pending_state.tables())
-                .filter(|_| ingress)
-                .into_iter()
-                .collect();
+            let extra_subnets = if ingress {
+                Vec::from_iter(free_ipv6_subnet(pending_state.tables()))
+            } else {
+                Vec::new()
+            };
             pending_state.put(Network {
                 id,
                 meta,

@@ -164,7 +164,11 @@ impl CronField {
             .and_then(|index| u8::try_from(index).ok())
             .map(|index| index + self.min);
         let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
-        let number = named.or_else(|| text.parse().ok().filter(|_| is_number));
+        let number = if named.is_none() && is_number {
+            text.parse().ok()
+        } else {
+            named
+        };
         number
             .filter(|number| (self.min..=self.max).contains(number))
             .ok_or_else(|| {

@@ -355,10 +355,11 @@ pub(super) fn peer_endpoints(tables: &Tables, network: NetworkId, node: NodeId) 
     let stored = tables.node(node)?;
     let host = stored.data_path_address.parse().ok()?;
     let is_ingress = tables.ingress().is_some_and(|ingress| ingress.id == network);
-    let own = stored
-        .ingress_address
-        .filter(|_| is_ingress)
-        .map(|address| address.address);
+    let own = if is_ingress {
+        stored.ingress_address.map(|address| address.address)
+    } else {
+        None
+    };
     let held = tables.node_tasks(node).flat_map(|task| task_addresses(task));
     let tasks = held.filter(|(held, ..)| *held == network).map(|(.., address)| address);
     let standalone = stored

@@ -98,10 +98,11 @@ impl SessionSecrets {
                 self.stale.insert(id);
                 continue;
             }
-            let stored = tables
-                .secret_or_config(id)
-                .filter(|_| !self.sent.contains(&id))
-                .map(|object| assignment(object));
+            let stored = if self.sent.contains(&id) {
+                None
+            } else {
+                tables.secret_or_config(id).map(|object| assignment(object))
+            };
             if let Some(object) = self.driver_responses.remove(&id).or(stored) {
                 self.sent.insert(id);
                 bytes += object.data.len();

@@ -129,7 +129,9 @@ impl FailureAnalysis {
         let before: BTreeMap<ServiceId, u64> = affected.iter().map(|id| (*id, expected(tables, *id, &lost))).collect();
         let volumes = local_volumes_on(tables, &lost);
         let recoverable = recoverable_volumes(tables, &lost);
-        lost.iter().for_each(|node| self.sandbox.lose(*node));
+        for node in lost.iter() {
+            self.sandbox.lose(*node);
+        }
         // Only placement matters, so there is no need to simulate until the tasks run.
         self.sandbox.replace_lost(cache, budget);
         let mut losses: Vec<ServiceLoss> = before
@@ -260,9 +262,10 @@ fn domains(tables: &Tables, by: &str) -> VecDeque<FailureDomain> {
 /// Returns the task's node if the task is assigned, not terminal, and the node is not down.
 pub(super) fn host(tables: &Tables, task: &Task) -> Option<HostName> {
     let state = task.status.state;
-    let node: NodeId = task
-        .node
-        .filter(|_| state >= TaskState::Assigned && !state.is_terminal())?;
+    if state < TaskState::Assigned || state.is_terminal() {
+        return None;
+    }
+    let node = task.node?;
     (!is_down_or_removed(tables, node)).then(|| HostName {
         node,
         hostname: node_name(tables, node),

@@ -68,10 +68,10 @@ fn filter_results_without_task(tables: &Tables, service: &Service, now: Timestam
         None,
         TaskState::Running,
     );
-    sample_task
-        .filter(|_| has_no_node(tables, service))
-        .map(|task| evaluate_filters(tables, &task).nodes)
-        .unwrap_or_default()
+    match sample_task {
+        Some(task) if has_no_node(tables, service) => evaluate_filters(tables, &task).nodes,
+        Some(_) | None => Vec::new(),
+    }
 }
 
 fn has_no_node(tables: &Tables, service: &Service) -> bool {

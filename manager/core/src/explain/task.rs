@@ -56,17 +56,13 @@ struct Diagnosis {
 
 impl Diagnosis {
     fn new(stage: Stage, reason: impl Into<String>) -> Self {
-        let is_final = false;
-        let remedy = String::new();
-        let until = None;
-        let filter_results = Vec::new();
         Self {
             stage,
             reason: reason.into(),
-            is_final,
-            remedy,
-            until,
-            filter_results,
+            is_final: false,
+            remedy: String::new(),
+            until: None,
+            filter_results: Vec::new(),
         }
     }
 
@@ -83,9 +79,9 @@ fn diagnose(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     if state.is_terminal() {
         return ended(tables, task, now);
     }
-    if let Some(node) = task
-        .node
-        .filter(|_| state >= TaskState::Assigned && is_lost(tables, task))
+    if let Some(node) = task.node
+        && state >= TaskState::Assigned
+        && is_lost(tables, task)
     {
         return lost(tables, task, node);
     }
@@ -125,16 +121,17 @@ fn in_grace_period(tables: &Tables, task: &Task) -> Option<Diagnosis> {
 
 /// Explains a task that the dispatcher does not send, because its node was downgraded after the task was placed.
 fn withheld(tables: &Tables, task: &Task) -> Option<Diagnosis> {
-    let node = tables.node(task.node.filter(|_| task.status.state >= TaskState::Assigned)?)?;
+    if task.status.state < TaskState::Assigned {
+        return None;
+    }
+    let node = tables.node(task.node?)?;
     let required = required::for_task(&task.spec);
-    (node.description.format_version < required).then(|| {
-        let name = node_name(tables, node.id);
-        Diagnosis::new(
-            Stage::Start,
-            format!("requires format version {required}, which {name} does not support"),
-        )
-        .with_remedy(format!("upgrade {name}"))
-    })
+    if node.description.format_version >= required {
+        return None;
+    }
+    let name = node_name(tables, node.id);
+    let reason = format!("requires format version {required}, which {name} does not support");
+    Some(Diagnosis::new(Stage::Start, reason).with_remedy(format!("upgrade {name}")))
 }
 
 fn awaiting_allocation(task: &Task) -> Diagnosis {
@@ -214,9 +211,10 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
         let names: Vec<String> = hold.stopping.iter().map(|id| format!("task {id}")).collect();
         format!("waiting for earlier tasks in its slot to stop: {}", names.join(", "))
     };
-    let failed = before
-        .filter(|_| hold.stopping.is_empty())
-        .and_then(|before| failure(before, ""));
+    let failed = match before {
+        Some(before) if hold.stopping.is_empty() => failure(before, ""),
+        Some(_) | None => None,
+    };
     if let Some(failure) = &failed {
         reason = format!("{reason}; the previous task {failure}");
     }
@@ -419,11 +417,16 @@ fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     };
     let tasks = tables.slot_tasks((service.id, Slot::of(task)));
     let is_last = tasks.last().is_some_and(|newest| newest.id == task.id);
-    if !is_last || !exited_on_its_own(task) || status.state == TaskState::Complete && service.spec.mode.is_job() {
+    let is_completed_job = status.state == TaskState::Complete && service.spec.mode.is_job();
+    if !is_last || !exited_on_its_own(task) || is_completed_job {
         return Diagnosis::new(Stage::Ended, how);
     }
     if !is_finished(service, &tasks) {
-        let waits = start_hold(tables, service, task, now).filter(|_| task.desired == TaskState::Ready);
+        let waits = if task.desired == TaskState::Ready {
+            start_hold(tables, service, task, now)
+        } else {
+            None
+        };
         let when = if waits.is_some() {
             "after the restart delay"
         } else {

@@ -155,12 +155,16 @@ mod tests {
 
     fn expecting(count: u128) -> Heartbeats {
         let mut heartbeats = Heartbeats::default();
-        (0..count).for_each(|number| heartbeats.expect(node(number), GRACE));
+        for number in 0..count {
+            heartbeats.expect(node(number), GRACE);
+        }
         heartbeats
     }
 
     fn pass(heartbeats: &mut Heartbeats, time: Duration) {
-        (0..time.as_millis() / 100).for_each(|_| heartbeats.advance(Duration::from_millis(100)));
+        for _ in 0..time.as_millis() / 100 {
+            heartbeats.advance(Duration::from_millis(100));
+        }
     }
 
     #[test]

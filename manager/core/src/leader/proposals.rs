@@ -26,7 +26,9 @@ fn inflight(index: u64, prepared: Option<PreparedCommand>) -> ChangeSet {
 /// Applies a log entry that is not yet applied to a copy of the store.
 pub(super) fn apply_entry(tables: &mut Tables, entry: &Committed) -> Result<(), RestoreError> {
     match entry.decode()? {
-        Some(command) => drop(tables.apply(entry.index, command)),
+        Some(command) => {
+            tables.apply(entry.index, command);
+        }
         None => tables.advance(entry.index),
     }
     Ok(())

@@ -49,7 +49,9 @@ pub(super) fn bound_status(reported: &mut TaskStatus, task: &Task) {
         .into_iter()
         .chain(&mut reported.container_id)
         .chain(names);
-    texts.for_each(|text| text.truncate(text.floor_char_boundary(STATUS_TEXT_BYTES)));
+    for text in texts {
+        text.truncate(text.floor_char_boundary(STATUS_TEXT_BYTES));
+    }
 }
 
 /// Drops faults about unknown nodes, and limits the list of ports.
@@ -109,10 +111,9 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
     report.near_memory_limit.truncate(HEALTH_ENTRIES_MAX);
     report.throttled.truncate(HEALTH_ENTRIES_MAX);
     report.failing_routes.truncate(HEALTH_ENTRIES_MAX);
-    report
-        .out_of_memory
-        .iter_mut()
-        .for_each(|kills| kills.last_at = kills.last_at.min(now));
+    for kills in report.out_of_memory.iter_mut() {
+        kills.last_at = kills.last_at.min(now);
+    }
     let limited = report
         .near_memory_limit
         .iter_mut()

@@ -178,7 +178,10 @@ impl LeaderState {
         volumes: ReleasedVolumes,
     ) -> Option<Output> {
         let rejection = self.heartbeat(node, session);
-        for (id, since) in volumes.into_iter().filter(|_| rejection.is_none()) {
+        if rejection.is_some() {
+            return rejection;
+        }
+        for (id, since) in volumes {
             self.pending_state.change(id, |volume| {
                 if let Some(publication) = volume.publications.get_mut(&node)
                     && (publication.state, publication.since) == (PublicationState::PendingNodeUnpublish, since)
@@ -254,10 +257,11 @@ impl LeaderState {
             return;
         }
         let timestamp = timestamp(task, &report.status, self.now);
-        let ran_from = task
-            .status
-            .running_since()
-            .filter(|_| report.status.state.is_terminal());
+        let ran_from = if report.status.state.is_terminal() {
+            task.status.running_since()
+        } else {
+            None
+        };
         // A restarted worker does not know that the task was healthy before.
         let was_healthy = task.status.was_healthy || report.status.was_healthy;
         let status = TaskStatus {

@@ -39,9 +39,9 @@ impl Throttle {
     /// Records that an API request has arrived.
     pub(super) fn on_request(&mut self, now: Timestamp) {
         self.heavy.retain(|_, heavy| now < heavy.paused_until + THROTTLE_WINDOW);
-        self.heavy
-            .values_mut()
-            .for_each(|heavy| heavy.throttled_until = now + THROTTLE_WINDOW);
+        for heavy in self.heavy.values_mut() {
+            heavy.throttled_until = now + THROTTLE_WINDOW;
+        }
     }
 
     /// Returns until when the service must not be reconciled.

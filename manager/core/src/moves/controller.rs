@@ -240,13 +240,15 @@ impl<'a> MoveChange<'a> {
             }
             None => may_leave_data(service) || !moved.is_empty(),
         };
-        if may_leave || (!self.has_live_task() && self.is_recorded()) {
+        let is_idle = !self.has_live_task() && self.is_recorded();
+        if may_leave || is_idle {
             return !is_settled && !is_down_or_removed(tables, home);
         }
         let runs =
             |task: &&Arc<Task>| is_live(task) && task.node == Some(home) && task.status.state == TaskState::Running;
         let is_waiting = |tasks: &Vec<&Arc<Task>>| {
-            (moved.is_empty() || tasks.iter().any(|task| is_wanted(task))) && !tasks.iter().any(runs)
+            let needs_task = moved.is_empty() || tasks.iter().any(|task| is_wanted(task));
+            needs_task && !tasks.iter().any(runs)
         };
         let is_drained_source = home == self.next.source && node.spec.availability == Availability::Drain;
         !is_settled

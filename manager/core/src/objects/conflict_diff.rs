@@ -47,9 +47,11 @@ const NODE_FIELDS: [FieldComparison<NodeSpec>; 4] = [
 pub(crate) fn service_conflict(service: &Service, sent: &ServiceSpec, seen: Version) -> String {
     // If there was only one change since, the previous spec is the one the client read.
     let saw_previous = service.previous_spec_version.is_some_and(|version| version <= seen);
-    match service.previous_spec.as_deref().filter(|_| saw_previous) {
-        Some(previous) => describe_differences("another client changed", &SERVICE_FIELDS, previous, &service.spec),
-        None => describe_differences(
+    match service.previous_spec.as_deref() {
+        Some(previous) if saw_previous => {
+            describe_differences("another client changed", &SERVICE_FIELDS, previous, &service.spec)
+        }
+        Some(_) | None => describe_differences(
             "the submitted spec differs from the current one in",
             &SERVICE_FIELDS,
             sent,

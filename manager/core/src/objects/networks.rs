@@ -29,9 +29,9 @@ pub(crate) fn create_network(
         // Addresses on the previous ingress network are invalid on the new one. Reconciliation releases them, but may
         // not have reached every node yet.
         let stale: Vec<NodeId> = pending_state.tables().addressed_nodes().collect();
-        stale
-            .into_iter()
-            .for_each(|node| pending_state.change(node, |node| node.ingress_address = None));
+        for node in stale {
+            pending_state.change(node, |node| node.ingress_address = None);
+        }
     }
     pending_state.put(Network {
         id,

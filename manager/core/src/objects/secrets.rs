@@ -187,9 +187,9 @@ pub(crate) fn remove_unused_versions(pending_state: &mut PendingState) {
         .secrets_and_configs()
         .filter(|object| is_unused_old_version(tables, object));
     let unused: Vec<SecretOrConfigId> = unused.map(|object| object.id).collect();
-    unused
-        .into_iter()
-        .for_each(|id| pending_state.remove(ObjectKey::SecretOrConfig(id)));
+    for id in unused {
+        pending_state.remove(ObjectKey::SecretOrConfig(id));
+    }
 }
 
 pub(crate) fn remove(

@@ -34,9 +34,8 @@ impl Effect {
     /// Wraps an outgoing message, attaching the offered snapshot if the message refers to one. Returns `None` if
     /// encoding fails, which does not happen.
     pub(super) fn send(message: Message, offered: Option<&StoreSnapshot>) -> Option<Self> {
-        let snapshot = offered
-            .filter(|_| message.get_msg_type() == MessageType::MsgSnapshot)
-            .cloned();
+        let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
+        let snapshot = if is_snapshot { offered.cloned() } else { None };
         let bytes = message.write_to_bytes().ok()?;
         Some(Self::Output(Output::Send {
             to: message.to,

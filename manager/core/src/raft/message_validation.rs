@@ -36,8 +36,12 @@ fn check(mut bytes: &[u8], shape: &Shape) -> Option<()> {
         let tag = varint(&mut bytes)?;
         let field = u32::try_from(tag >> 3).ok()?;
         match tag & 7 {
-            0 => drop(varint(&mut bytes)?),
-            1 => drop(take(&mut bytes, 8)?),
+            0 => {
+                varint(&mut bytes)?;
+            }
+            1 => {
+                take(&mut bytes, 8)?;
+            }
             2 => {
                 let length = usize::try_from(varint(&mut bytes)?).ok()?;
                 let content = take(&mut bytes, length)?;
@@ -45,7 +49,9 @@ fn check(mut bytes: &[u8], shape: &Shape) -> Option<()> {
                     check(content, part)?;
                 }
             }
-            5 => drop(take(&mut bytes, 4)?),
+            5 => {
+                take(&mut bytes, 4)?;
+            }
             _ => return None,
         }
     }

@@ -103,9 +103,9 @@ mod tests {
         let plan = decide(pending_state.tables());
         assert_eq!(plan.to_string(), "complete-ca-rotation f2\n");
         let mut random = Random::new([1, 2, 3, 4]);
-        plan.steps
-            .into_iter()
-            .for_each(|step| execute(&mut pending_state, &mut random, step));
+        for step in plan.steps {
+            execute(&mut pending_state, &mut random, step);
+        }
         let cluster = pending_state.tables().cluster().unwrap();
         assert_eq!(
             (&*cluster.root_ca.certificate_pem, &*cluster.root_ca.cross_signed_pem),

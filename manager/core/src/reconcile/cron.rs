@@ -111,12 +111,12 @@ impl CronContext<'_> {
         let runs = &mut self.state.runs;
         if self.schedule.concurrency == Concurrency::Replace {
             let running = runs.iter_mut().filter(|run| run.end.is_none());
-            running.for_each(|run| {
+            for run in running {
                 run.end = Some(RunEnd {
                     at: now,
                     outcome: RunOutcome::Replaced,
-                })
-            });
+                });
+            }
         }
         let mut excess =
             (runs.iter().filter(|run| run.end.is_some()).count() + 1).saturating_sub(self.schedule.history);

@@ -57,12 +57,12 @@ pub fn decide_global(tables: &Tables, service: &Service) -> Plan {
                 let live = current
                     .iter()
                     .filter(|task| is_live(task) && !task.status.state.is_terminal());
-                live.for_each(|task| {
+                for task in live {
                     plan.push(Step::SetDesired {
                         task: task.id,
                         state: TaskState::Shutdown,
-                    })
-                });
+                    });
+                }
                 continue;
             }
             if may_create

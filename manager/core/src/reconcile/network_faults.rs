@@ -67,7 +67,9 @@ impl FaultReports {
                 report.unreachable_since.get_mut(&node),
                 report.tunnel_unreachable_since.get_mut(&node),
             ];
-            times.into_iter().flatten().for_each(|since| *since = now);
+            for since in times.into_iter().flatten() {
+                *since = now;
+            }
         }
     }
 
@@ -283,7 +285,9 @@ mod tests {
         let mut reports = FaultReports::default();
         reports.set(node(0), faults(&[1, 3], &[]), Timestamp(1));
         assert_eq!(messages(&tables, &reports, 60), [], "the peer may be dead");
-        (1..4).for_each(|peer| reports.on_heartbeat(node(peer), Timestamp(2)));
+        for peer in 1..4 {
+            reports.on_heartbeat(node(peer), Timestamp(2));
+        }
         assert_eq!(messages(&tables, &reports, 1), []);
         // A repeated fault is timed from its first report.
         reports.set(node(0), faults(&[1, 3], &[2]), Timestamp(1) + Duration::from_secs(5));

@@ -17,17 +17,19 @@ use crate::limits::LISTEN_LIMIT;
 use crate::predicates::{accepts_tasks, has_failed, is_current, is_eligible, is_live, is_lost};
 use crate::store::{Slot, Tables};
 
+/// Whether a service has reached its spec.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Readiness {
     Ready,
-    /// It says what is missing.
+    /// The text says what is missing.
     Pending(String),
     /// Only another update can make it ready.
     Failed(ReleaseFailure),
 }
 
+/// Returns whether every slot of the service meets the condition with the current spec.
 pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition) -> Readiness {
-    // It counts as one with no replicas.
+    // A stopped service counts as one with no replicas.
     if service.spec.is_stopped() {
         return Readiness::Ready;
     }
@@ -40,8 +42,10 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
     if let Some(cause) = paused_update(tables, service) {
         return Readiness::Failed(cause);
     }
-    if let (Some(_), Some(status)) = (&service.canary, &service.update_status)
-        && (service.is_asleep() || service.mode().replicas() != Some(0))
+    let is_scaled_to_zero = !service.is_asleep() && service.mode().replicas() == Some(0);
+    if service.canary.is_some()
+        && !is_scaled_to_zero
+        && let Some(status) = &service.update_status
     {
         return Readiness::Pending(status.text());
     }
@@ -293,8 +297,12 @@ pub(crate) fn dependencies(tables: &Tables, spec: &ServiceSpec) -> Readiness {
             None => readiness(tables, service, condition),
         };
         match state {
-            Readiness::Ready if seen.insert(service.id) => open.extend(service.spec.dependencies().unwrap_or_default()),
-            Readiness::Ready => {}
+            Readiness::Ready => {
+                let is_new = seen.insert(service.id);
+                if is_new {
+                    open.extend(service.spec.dependencies().unwrap_or_default());
+                }
+            }
             Readiness::Pending(detail) => return Readiness::Pending(format!("waiting for {name} ({detail})")),
             failed @ Readiness::Failed(_) => return failed,
         }

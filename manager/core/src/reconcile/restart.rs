@@ -71,9 +71,9 @@ fn by_run<'a>(service: &Service, tasks: Vec<&'a Arc<Task>>) -> Vec<Vec<&'a Arc<T
         return vec![tasks];
     }
     let mut runs: BTreeMap<Option<Version>, Vec<&Arc<Task>>> = BTreeMap::new();
-    tasks
-        .into_iter()
-        .for_each(|task| runs.entry(task.job_iteration).or_default().push(task));
+    for task in tasks {
+        runs.entry(task.job_iteration).or_default().push(task);
+    }
     runs.into_values().collect()
 }
 

@@ -284,9 +284,9 @@ fn place<'a>(tasks: &[&'a Arc<Task>], node_set: &mut NodeSet<'a>, plan: &mut Pla
     }
     // Compute the reasons now, after the placements above have taken up capacity.
     let why = node_set.reasons(first);
-    unplaced
-        .iter()
-        .for_each(|task| set_error(task, why.reason, &why.error, plan));
+    for task in unplaced.iter() {
+        set_error(task, why.reason, &why.error, plan);
+    }
 }
 
 /// Compares only the error, which implies the reason, so that the statuses of an older leader are not all rewritten.

@@ -116,7 +116,7 @@ pub(super) fn tasks_to_retain(service: &Service, tasks: &[&Arc<Task>]) -> Vec<Ta
         .iter()
         .filter(|task| is_created_by_update(service, status.started_at, task));
     let failure = created.find(|task| is_failure(config, task)).map(|task| task.id);
-    // It shows an update that supersedes this one that the slot is still in progress.
+    // The replaced task tells an update that supersedes this one that the slot is still in progress.
     let replaced = match tasks {
         [.., before, newest]
             if newest.status.state < TaskState::Running && before.spec_version != newest.spec_version =>
@@ -189,12 +189,13 @@ fn may_be_outdated(tables: &Tables, service: &Service) -> bool {
     let mut in_open_slots = tables
         .open_slots(service.id)
         .flat_map(|slot| tables.slot_tasks((service.id, slot)));
-    (has_others
-        && tables
-            .service_tasks(service.id)
-            .filter(|task| is_live(task))
-            .any(|task| is_outdated(&task)))
-        || in_open_slots.any(|task| is_outdated(&task))
+    if has_others {
+        let mut live = tables.service_tasks(service.id).filter(|task| is_live(task));
+        if live.any(|task| is_outdated(&task)) {
+            return true;
+        }
+    }
+    in_open_slots.any(|task| is_outdated(&task))
 }
 
 /// A service and the progress of its update.
@@ -290,7 +291,8 @@ impl<'a> SlotView<'a> {
 
     /// Returns whether the slot counts against the update's parallelism.
     fn is_in_progress(&self, update: &Update<'_>) -> bool {
-        if self.is_blocked() || (self.new_tasks(update).next().is_none() && !self.was_started_earlier(update)) {
+        let has_begun = || self.new_tasks(update).next().is_some() || self.was_started_earlier(update);
+        if self.is_blocked() || !has_begun() {
             return false;
         }
         if self.is_recovering(update) {
@@ -326,7 +328,8 @@ impl<'a> SlotView<'a> {
         let is_accepted = |task: &Task| {
             let is_retried = update.may_exit_early && early_exits::was_started(task) && !has_given_up();
             let has_started = update.is_unmonitored && early_exits::was_started(task);
-            is_retried || has_started || (update.is_released && !has_failed(task))
+            let has_completed = update.is_released && !has_failed(task);
+            is_retried || has_started || has_completed
         };
         self.new_tasks(update)
             .find(|task| is_failure(update.config, task) && !is_accepted(task))
@@ -408,6 +411,11 @@ impl Update<'_> {
                 _ => self.start_slot(slot, plan),
             }
         }
+        self.schedule_wake(plan);
+    }
+
+    /// Wakes at the next end of an update delay, or of a monitor period that an early exit has made necessary.
+    fn schedule_wake(&self, plan: &mut Plan) {
         let ends = self
             .slots
             .iter()
@@ -629,10 +637,11 @@ impl Update<'_> {
     /// the new spec runs in some other slot.
     fn is_done(&self) -> bool {
         let open: Vec<_> = self.slots.iter().filter(|slot| !slot.is_done(self)).collect();
-        open.is_empty()
-            || (open.iter().all(|slot| !slot.is_dirty() && slot.is_unschedulable())
-                && open.len() <= self.unplaced_slots()
-                && self.slots.iter().any(SlotView::has_running_new_task))
+        if open.is_empty() {
+            return true;
+        }
+        let only_lack_room = open.iter().all(|slot| !slot.is_dirty() && slot.is_unschedulable());
+        only_lack_room && open.len() <= self.unplaced_slots() && self.slots.iter().any(SlotView::has_running_new_task)
     }
 
     /// Returns why a new task cannot be scheduled or cannot serve its routes, or an empty string if all can.

@@ -171,7 +171,9 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
         revision.state = RevisionState::Succeeded;
         revision.number -= 1;
     } else {
-        entries.into_iter().for_each(|entry| pending.put(entry));
+        for entry in entries {
+            pending.put(entry);
+        }
         pending.put(revision.clone());
         history::trim(pending, &release.stack);
     }

@@ -105,7 +105,9 @@ pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> 
     };
     // It must fit beside the service's task on the node that has their volumes.
     task.resources.reservations = ResourceReservations::default();
-    task.networks.iter_mut().for_each(|network| network.aliases.clear());
+    for network in task.networks.iter_mut() {
+        network.aliases.clear();
+    }
     let OneOff {
         image,
         command,

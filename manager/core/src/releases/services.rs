@@ -129,11 +129,11 @@ pub(super) fn update_service(
         }
         // Scaling lets the update continue and keeps its rollback target.
         Rollback::No if is_scaling_during_update(&service, &resolved) => {
-            service
-                .previous_spec
-                .iter_mut()
-                .filter(|previous| !previous.is_at_most_one())
-                .for_each(|previous| previous.mode = resolved.mode.clone());
+            if let Some(previous) = &mut service.previous_spec
+                && !previous.is_at_most_one()
+            {
+                previous.mode = resolved.mode.clone();
+            }
             service.spec = resolved;
         }
         Rollback::No => {
@@ -155,11 +155,12 @@ pub(super) fn update_service(
     if wakes {
         scale::set(&mut service, 1, "the service was updated");
     }
+    let needs_update = || rollback == Rollback::No && (wakes || adds_route_port(before, &service.spec));
     if service.spec.mode.is_job() {
         if !changes_only_order(before, &service.spec) {
             rerun_job(&mut service, before, new_version);
         }
-    } else if endpoint_changed || (rollback == Rollback::No && (wakes || adds_route_port(before, &service.spec))) {
+    } else if endpoint_changed || needs_update() {
         // Docker replaces the tasks for a port change, so clients wait for the update to complete.
         service.update_status = Some(UpdateStatus::new(
             UpdateState::Updating,
@@ -338,11 +339,8 @@ fn roll_back(service: &mut Service, pending_state: &PendingState, rollback: Roll
         copy_stopped(&service.spec, &mut spec);
     }
     // Tasks that have a version are taken to have its spec.
-    if service
-        .previous_spec
-        .take()
-        .is_some_and(|previous| previous.task != spec.task)
-    {
+    let previous = service.previous_spec.take();
+    if previous.is_some_and(|previous| previous.task != spec.task) {
         version = pending_state.version();
     }
     confine_for_author(pending_state, &mut spec);

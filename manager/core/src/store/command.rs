@@ -227,13 +227,14 @@ impl TaskPatch {
                     &after.host_ports,
                     &after.generic,
                 );
-        if !same || (node.is_some() && after.node.is_none()) {
+        let loses_node = node.is_some() && after.node.is_none();
+        if !same || loses_node {
             return None;
         }
         Some(Self {
             id: after.id,
             expected: Some(before.meta.version),
-            node: after.node.filter(|_| before.node != after.node),
+            node: if before.node == after.node { None } else { after.node },
             status: (before.status != after.status).then(|| after.status.clone()),
             desired: (before.desired != after.desired).then_some(after.desired),
             attachments: (before.attachments != after.attachments).then(|| after.attachments.clone()),

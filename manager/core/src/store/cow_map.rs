@@ -312,9 +312,13 @@ mod tests {
     #[test]
     fn sequential_keys_fill_their_chunks() {
         let mut map = CowMap::default();
-        (0..CHUNK_ENTRIES * 10).for_each(|key| assert!(map.insert(key, ()).is_none()));
+        for key in 0..CHUNK_ENTRIES * 10 {
+            assert!(map.insert(key, ()).is_none());
+        }
         assert_eq!(map.chunks.len(), 10);
-        (0..CHUNK_ENTRIES * 10).for_each(|key| assert!(map.remove(&key).is_some()));
+        for key in 0..CHUNK_ENTRIES * 10 {
+            assert!(map.remove(&key).is_some());
+        }
         assert!(map.chunks.is_empty());
     }
 }

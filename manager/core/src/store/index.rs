@@ -26,7 +26,8 @@ pub(super) struct TaskIndex {
     pub(super) fresh: CowMap<TaskId, Arc<Task>>,
     /// The live `Pending` tasks with a preassigned node.
     pub(super) bound: CowMap<TaskId, Arc<Task>>,
-    /// The live `Pending` tasks without a node, ordered so that each scheduling batch is contiguous.
+    /// The live `Pending` tasks without a node, ordered so that each scheduling batch is contiguous. The first part of
+    /// the key is false for a task with local data, so that those come first.
     pub(super) unplaced: CowMap<(bool, ServiceId, Version, u64, TaskId), Arc<Task>>,
     /// The running tasks that are about to be stopped.
     pub(super) leaving: CowMap<TaskId, Arc<Task>>,
@@ -185,19 +186,17 @@ impl TaskIndex {
         if was.map(|task| &task.attachments) == is.map(|task| &task.attachments) {
             return;
         }
-        for (task, held) in was
-            .iter()
-            .flat_map(|task| task.attachments.iter().map(move |held| (task, held)))
-        {
-            self.addresses.release(held.network, held.address.address);
-            self.by_network.remove(&(held.network, task.id));
+        if let Some(task) = was {
+            for held in &task.attachments {
+                self.addresses.release(held.network, held.address.address);
+                self.by_network.remove(&(held.network, task.id));
+            }
         }
-        for (task, held) in is
-            .iter()
-            .flat_map(|task| task.attachments.iter().map(move |held| (task, held)))
-        {
-            self.addresses.hold(held.network, held.address.address);
-            self.by_network.insert((held.network, task.id), ());
+        if let Some(task) = is {
+            for held in &task.attachments {
+                self.addresses.hold(held.network, held.address.address);
+                self.by_network.insert((held.network, task.id), ());
+            }
         }
     }
 
@@ -207,10 +206,13 @@ impl TaskIndex {
         if was == is {
             return;
         }
-        if let (Some(key), Some(task)) = (is, versions[1]) {
+        let [_, after] = versions;
+        if let (Some(key), Some(task)) = (is, after) {
             match self.specs.get_mut(&key) {
                 Some((_, count)) => *count += 1,
-                None => drop(self.specs.insert(key, (task.spec.clone(), 1))),
+                None => {
+                    self.specs.insert(key, (task.spec.clone(), 1));
+                }
             }
         }
         if let Some(key) = was
@@ -271,7 +273,8 @@ fn move_task<K: Ord + Clone>(index: &mut CowMap<K, Arc<Task>>, versions: Version
     if let Some(was) = was.filter(|was| is.as_ref() != Some(was)) {
         index.remove(&was);
     }
-    if let (Some(is), Some(task)) = (is, versions[1]) {
+    let [_, after] = versions;
+    if let (Some(is), Some(task)) = (is, after) {
         index.insert(is, task.clone());
     }
 }
@@ -333,7 +336,9 @@ mod tests {
             updated.set_node(node, true);
         }
         filled.fill(&tasks);
-        tasks.iter().for_each(|task| updated.update([None, Some(task)]));
+        for task in tasks.iter() {
+            updated.update([None, Some(task)]);
+        }
         assert_eq!(filled, updated);
     }
 
@@ -341,13 +346,19 @@ mod tests {
     fn order_by_load_follows_tasks_and_nodes() {
         let tasks: Vec<Arc<Task>> = (0..1000).map(|number| Arc::new(sample_task(number))).collect();
         let mut index = TaskIndex::default();
-        (0..3).for_each(|node| index.set_node(NodeId::from_random(node), true));
-        tasks.iter().for_each(|task| index.update([None, Some(task)]));
+        for node in 0..3 {
+            index.set_node(NodeId::from_random(node), true);
+        }
+        for task in tasks.iter() {
+            index.update([None, Some(task)]);
+        }
         // Node 0 leaves and node 3 arrives while both have tasks. Node 4 has tasks and never exists.
         index.set_node(NodeId::from_random(0), false);
         index.set_node(NodeId::from_random(3), true);
         let (removed, kept) = tasks.split_at(400);
-        removed.iter().for_each(|task| index.update([Some(task), None]));
+        for task in removed.iter() {
+            index.update([Some(task), None]);
+        }
         let count = |node| {
             kept.iter()
                 .filter(|task| task.node == Some(node) && is_active(task))

@@ -95,9 +95,9 @@ impl NodeLoad {
             let usage = self.generic.entry(kind.clone()).or_default();
             usage.count += amount.count();
             if let GenericAmount::Names(names) = amount {
-                names
-                    .iter()
-                    .for_each(|name| *usage.names.entry(name.clone()).or_default() += 1);
+                for name in names.iter() {
+                    *usage.names.entry(name.clone()).or_default() += 1;
+                }
             }
         }
     }

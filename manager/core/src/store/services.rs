@@ -33,7 +33,9 @@ impl Services {
         if let Some(before) = &before {
             self.by_name.release(&fold_case(&before.spec.name), &id);
             if ports_changed {
-                ingress_ports(before).for_each(|key| self.published.release(&key, &id));
+                for key in ingress_ports(before) {
+                    self.published.release(&key, &id);
+                }
             }
             self.global.remove(&id);
         }

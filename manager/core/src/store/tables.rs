@@ -243,7 +243,7 @@ impl Tables {
     /// Returns the tasks of a service in slot order.
     pub fn service_tasks(&self, service: ServiceId) -> impl Iterator<Item = &Arc<Task>> {
         self.slot_entries((service, Slot::FIRST))
-            .take_while(move |(key, _)| key.0 == service)
+            .take_while(move |((owner, _), _)| *owner == service)
             .map(|(_, task)| task)
     }
 
@@ -251,12 +251,12 @@ impl Tables {
     pub fn service_slots(&self, service: ServiceId) -> impl Iterator<Item = (Slot, Vec<&Arc<Task>>)> {
         let mut rest = self
             .slot_entries((service, Slot::FIRST))
-            .take_while(move |(key, _)| key.0 == service)
+            .take_while(move |((owner, _), _)| *owner == service)
             .peekable();
         std::iter::from_fn(move || {
             let ((_, slot), first) = rest.next()?;
             let mut tasks = vec![first];
-            while let Some((_, next)) = rest.next_if(|(key, _)| key.1 == slot) {
+            while let Some((_, next)) = rest.next_if(|((_, other), _)| *other == slot) {
                 tasks.push(next);
             }
             Some((slot, by_age(tasks)))
@@ -266,7 +266,7 @@ impl Tables {
     #[must_use]
     pub fn service_task_count(&self, service: ServiceId) -> usize {
         self.slot_entries((service, Slot::FIRST))
-            .take_while(|(key, _)| key.0 == service)
+            .take_while(|((owner, _), _)| *owner == service)
             .count()
     }
 
@@ -476,11 +476,7 @@ impl Tables {
 
     pub(super) fn set_cluster(&mut self, cluster: Option<Arc<Cluster>>) -> Option<Arc<Cluster>> {
         let before = std::mem::replace(&mut self.cluster, cluster);
-        let specs = (
-            before.as_ref().map(|object| &object.spec),
-            self.cluster.as_ref().map(|object| &object.spec),
-        );
-        if specs.0 != specs.1 {
+        if before.as_ref().map(|cluster| &cluster.spec) != self.cluster.as_ref().map(|cluster| &cluster.spec) {
             self.record_spec_write(ObjectKey::Cluster);
         }
         self.apply_route_defaults(before.as_deref());
@@ -499,13 +495,12 @@ impl Tables {
         if let (Some(network), Some(new)) = (ingress, node.as_ref().and_then(|node| node.ingress_address)) {
             addresses.hold(network, new.address);
         }
-        before
-            .iter()
-            .flat_map(|node| node.attachment_addresses())
-            .for_each(|(on, at)| addresses.release(on, at.address));
-        node.iter()
-            .flat_map(|node| node.attachment_addresses())
-            .for_each(|(on, at)| addresses.hold(on, at.address));
+        for (network, held) in before.iter().flat_map(|node| node.attachment_addresses()) {
+            addresses.release(network, held.address);
+        }
+        for (network, held) in node.iter().flat_map(|node| node.attachment_addresses()) {
+            addresses.hold(network, held.address);
+        }
         if before.as_ref().map(|node| &node.spec) != node.as_ref().map(|node| &node.spec) {
             self.record_spec_write(ObjectKey::Node(id));
         }
@@ -520,9 +515,12 @@ impl Tables {
             // Move the nodes' ingress addresses to the current ingress network.
             let addresses = &mut self.task_index.addresses;
             for address in self.nodes.by_id.values().filter_map(|node| node.ingress_address) {
-                was.iter()
-                    .for_each(|network| addresses.release(*network, address.address));
-                is.iter().for_each(|network| addresses.hold(*network, address.address));
+                if let Some(network) = was {
+                    addresses.release(network, address.address);
+                }
+                if let Some(network) = is {
+                    addresses.hold(network, address.address);
+                }
             }
         }
         before

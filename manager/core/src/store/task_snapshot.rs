@@ -86,7 +86,9 @@ impl<T: PartialEq + Clone> Column<T> {
 impl Serialize for BlockRef<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut columns = Columns::default();
-        self.0.iter().for_each(|task| columns.push(task));
+        for task in &self.0 {
+            columns.push(task);
+        }
         columns.serialize(serializer)
     }
 }

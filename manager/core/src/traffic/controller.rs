@@ -78,9 +78,9 @@ impl Controller {
     /// Starts a term without evidence or samples.
     pub(crate) fn new(tables: &Tables, now: Timestamp) -> Self {
         let mut controller = Self::default();
-        tables
-            .services()
-            .for_each(|service| controller.track(service.id, Some(service), now));
+        for service in tables.services() {
+            controller.track(service.id, Some(service), now);
+        }
         controller
     }
 
@@ -110,7 +110,9 @@ impl Controller {
                     .entry(id)
                     .or_insert_with(|| Scaler::new(scale.replicas, now));
             }
-            _ => drop(self.scalers.remove(&id)),
+            _ => {
+                self.scalers.remove(&id);
+            }
         }
         let known = self.comparisons.remove(&id);
         let Some(canary) = service.and_then(|service| service.canary.as_ref()) else {
@@ -158,7 +160,9 @@ impl Controller {
     /// Postpones the sleep of all services, because a node that connects may have had requests that it could not
     /// report.
     pub(crate) fn on_session(&mut self, now: Timestamp) {
-        self.scalers.values_mut().for_each(|scaler| scaler.on_request(now));
+        for scaler in self.scalers.values_mut() {
+            scaler.on_request(now);
+        }
     }
 
     /// Makes the decisions that are due. Scaling that does not fit in the open log entry waits for a later call.

@@ -98,21 +98,21 @@ impl Scaler {
             None
         };
         let has_stayed_high = self.high_since.is_some_and(|since| now.since(since) >= SCALE_UP_DELAY);
-        if (relative >= SURGE_LOAD || has_stayed_high) && replicas < settings.max {
+        let is_overloaded = relative >= SURGE_LOAD || has_stayed_high;
+        if is_overloaded && replicas < settings.max {
             self.high_since = None;
             return Some((within_range(tasks), load.describe(settings)));
         }
         let enough = peak.max(settings.min);
+        if enough >= replicas {
+            return None;
+        }
         let minutes = SCALE_DOWN_WINDOW.as_secs() / 60;
-        (enough < replicas).then(|| {
-            (
-                enough,
-                format!(
-                    "the load was lower for {minutes} minutes, and is now {}",
-                    load.describe(settings)
-                ),
-            )
-        })
+        let reason = format!(
+            "the load was lower for {minutes} minutes, and is now {}",
+            load.describe(settings)
+        );
+        Some((enough, reason))
     }
 
     /// Returns the most replicas that were needed within the window.

@@ -99,9 +99,9 @@ impl<'a> NodeSet<'a> {
                 }
             }
         }
-        self.service_nodes
-            .iter()
-            .for_each(|node| self.visited.nodes[*node].failures = 0);
+        for node in self.service_nodes.iter() {
+            self.visited.nodes[*node].failures = 0;
+        }
         for (id, count) in failures {
             if let Some(node) = self.visited.index_of(*id) {
                 self.visited.nodes[node].failures = *count;
@@ -227,10 +227,9 @@ impl<'a> NodeSet<'a> {
             return reasons.clone();
         }
         let mut summary = RejectionSummary::default();
-        self.visited
-            .all()
-            .iter()
-            .for_each(|node| summary.add(node.node, rejections(task, node)));
+        for node in self.visited.all().iter() {
+            summary.add(node.node, rejections(task, node));
+        }
         let reasons = summary.failure();
         if is_shared {
             class.reasons = Some((self.placed, reasons.clone()));

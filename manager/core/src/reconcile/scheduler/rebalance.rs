@@ -79,7 +79,9 @@ pub fn rebalance(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
             Ok(tasks) => stable.push((service, tasks)),
             Err(leaving) => {
                 moves_left = moves_left.saturating_sub(leaving.len());
-                leaving.into_iter().for_each(|task| remove_from_load(&mut nodes, task));
+                for task in leaving {
+                    remove_from_load(&mut nodes, task);
+                }
             }
         }
     }

@@ -223,13 +223,8 @@ impl<'a> Search<'a, '_> {
         let Self { tables, task, .. } = *self;
         let prefix = format!("{}=", task.slot);
         let entries = label::entries(&self.service.spec.labels, SLOTS_ON);
-        let node = tables.node(
-            entries
-                .iter()
-                .find_map(|entry| entry.strip_prefix(&prefix))?
-                .parse()
-                .ok()?,
-        )?;
+        let id = entries.iter().find_map(|entry| entry.strip_prefix(&prefix))?;
+        let node = tables.node(id.parse().ok()?)?;
         let is_recorded = own
             .iter()
             .flat_map(|copy| &copy.user)
@@ -446,9 +441,13 @@ impl<'a> Search<'a, '_> {
             if other.service == task.service {
                 return other.slot == task.slot && other.job_iteration == task.job_iteration;
             }
-            tables.service(other.service).is_none()
-                && (local_mounts(&other.spec).any(|mount| names.contains(&mount.name_on(tables, other, node)))
-                    || (has_home && groups::write_same_data(&task.spec, &other.spec)))
+            if tables.service(other.service).is_some() {
+                return false;
+            }
+            let shares_volume =
+                local_mounts(&other.spec).any(|mount| names.contains(&mount.name_on(tables, other, node)));
+            let shares_home_data = || has_home && groups::write_same_data(&task.spec, &other.spec);
+            shares_volume || shares_home_data()
         })
     }
 
@@ -468,7 +467,8 @@ impl<'a> Search<'a, '_> {
             "its group".to_owned()
         };
         let on_home = |reason| format!("{what} is on {}, but {reason}", display_name(node));
-        let is_copying = holder.phase == MovePhase::Stopping || (is_in_use && holder.phase < MovePhase::Stopping);
+        let is_copying_while_in_use = is_in_use && holder.phase < MovePhase::Stopping;
+        let is_copying = holder.phase == MovePhase::Stopping || is_copying_while_in_use;
         let reason = if is_copying {
             format!("{what} is being moved to {}", node_name(tables, holder.target))
         } else if is_in_use {
@@ -502,7 +502,8 @@ impl<'a> Search<'a, '_> {
             .is_some_and(|found| found.is_required && !found.is_takeover);
         let is_home = found.as_ref().is_some_and(|found| matches!(found.tie, Tie::Home(_)));
         let is_first = found.as_ref().is_none_or(|found| found.copies.is_empty()) && has_local_volumes(&task.spec);
-        if (!has_record || is_first) && tables.volume_record_count() >= VOLUME_RECORDS_MAX {
+        let needs_record = !has_record || is_first;
+        if needs_record && tables.volume_record_count() >= VOLUME_RECORDS_MAX {
             let reason = format!("the swarm has reached its limit of {VOLUME_RECORDS_MAX} volume records");
             return Err(VolumeAffinity::blocked(
                 reason,
@@ -537,7 +538,8 @@ impl<'a> Search<'a, '_> {
             .find(|earlier| self.must_wait_for(earlier))
         {
             let may_start_there = accepts_tasks(found.node) || is_in_maintenance(found.node);
-            let is_worth_waiting = may_start_there && (!is_live(earlier) || self.will_fit(found.node));
+            let will_get_turn = || !is_live(earlier) || self.will_fit(found.node);
+            let is_worth_waiting = may_start_there && will_get_turn();
             if is_worth_waiting {
                 let reason = format!(
                     "{}: waiting for task {} to stop",
@@ -661,8 +663,9 @@ impl<'a> DataNode<'a> {
 
     /// Returns whether the task goes to the node despite this rejection. A failed move restarts what it stopped.
     pub(super) fn overrides(&self, reason: &FilterReason<'_>) -> bool {
-        *reason == FilterReason::Maintenance
-            || (self.held_by.is_some() && matches!(reason, FilterReason::Drained | FilterReason::Paused))
+        let is_unavailable = matches!(reason, FilterReason::Drained | FilterReason::Paused);
+        let is_restarted_by_move = self.held_by.is_some() && is_unavailable;
+        *reason == FilterReason::Maintenance || is_restarted_by_move
     }
 
     /// Explains why the task is unassigned, once the node has rejected it.
@@ -757,8 +760,10 @@ pub(crate) fn is_pinned_by_data(tables: &Tables, service: &Service, task: &Task)
                 .iter()
                 .any(|copy| Some(copy.node) == task.node)
     };
-    matches!(task.status.state, TaskState::Starting | TaskState::Running)
-        && (required_home(tables, service).is_some_and(|home| Some(home.node) == task.node)
-            || has_volumes_here()
-            || home_of_binds(tables, task).is_some_and(|home| Some(home) == task.node))
+    if !matches!(task.status.state, TaskState::Starting | TaskState::Running) {
+        return false;
+    }
+    let is_at_home = required_home(tables, service).is_some_and(|home| Some(home.node) == task.node);
+    let has_binds_here = || home_of_binds(tables, task).is_some_and(|home| Some(home) == task.node);
+    is_at_home || has_volumes_here() || has_binds_here()
 }
