@@ -13,8 +13,8 @@ use crate::volumes::changes;
 use crate::volumes::groups::{Group, host_name};
 use crate::volumes::reports::is_being_moved;
 
-/// Drops the home of a service and its group, and leaves their volumes there behind. If `reference` names an earlier home
-/// instead, only the record of the host paths there is dropped. No data is touched.
+/// Drops the home of a service and its group, and leaves their volumes there behind. If `reference` names an earlier
+/// home instead, only the record of the host paths there is dropped. No data is touched.
 pub(super) fn forget(
     pending: &mut PendingState,
     random: &mut Random,

@@ -41,8 +41,8 @@ pub(crate) struct Controller {
     pub(crate) leaving: BTreeSet<NodeId>,
     /// An address waits for a node to become current, or for time to pass.
     is_waiting: bool,
-    /// The nodes whose proxy has failed. This and `errors` outlast a node's session, so that a restart of its daemon changes
-    /// nothing.
+    /// The nodes whose proxy has failed. This and `errors` outlast a node's session, so that a restart of its daemon
+    /// changes nothing.
     without_proxy: BTreeSet<NodeId>,
     /// Why each of these nodes cannot hold an address.
     errors: BTreeMap<NodeId, String>,

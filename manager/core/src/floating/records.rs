@@ -1,6 +1,7 @@
 //! Decides which addresses the published hosts have in DNS.
 //!
-//! An address family without any address is left as it is, because stale records may still work, but an empty set cannot.
+//! An address family without any address is left as it is, because stale records may still work, but an empty set
+//! cannot.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -80,7 +80,8 @@ pub(crate) fn published_hosts(labels: &Labels) -> Vec<&str> {
 }
 
 impl Provider {
-    /// Parses a secret. The variables that it sets choose the provider, and any that the provider would ignore is an error.
+    /// Parses a secret. The variables that it sets choose the provider, and any that the provider would ignore is an
+    /// error.
     pub(crate) fn parse(data: &[u8]) -> Result<Self, String> {
         let mut rest = Variables(variables::parse(data, VARIABLES, CHOICE)?);
         let api = if let Some(server) = rest.take("RFC2136_NAMESERVER") {

@@ -207,8 +207,8 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     finding.cause = lost_node;
 }
 
-/// Returns whether the activity's last error may quote the command that runs before a snapshot. That command runs in the
-/// task, so its output can contain log lines and environment values.
+/// Returns whether the activity's last error may quote the command that runs before a snapshot. That command runs in
+/// the task, so its output can contain log lines and environment values.
 fn may_quote_command(slot: &BackedUpSlot<'_>, record: &BackupRecord, activity: Activity) -> bool {
     let settings = &slot.settings;
     let has_backup_command = settings.backup.as_ref().is_some_and(|backup| backup.command.is_some());

@@ -170,8 +170,8 @@ impl Tracker {
         if finding.cause.is_none()
             && let Some(earlier) = &entry.finding.cause
         {
-            // An effect outlasts its cause for a moment. It keeps a cause that is recovering, and otherwise starts its own
-            // delay.
+            // An effect outlasts its cause for a moment. It keeps a cause that is recovering, and otherwise starts its
+            // own delay.
             let cause = self.entries.get(earlier);
             let is_recovering = cause.is_some_and(|cause| cause.written.is_some() && cause.cleared.is_some());
             if is_recovering {

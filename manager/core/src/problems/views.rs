@@ -121,8 +121,8 @@ fn root_causes(views: &[ProblemView]) -> Vec<Option<usize>> {
     (0..views.len()).map(root_of).collect()
 }
 
-/// Returns whether the times of two occurrences fit. An effect ends while its cause is open, or just after the cause has
-/// cleared.
+/// Returns whether the times of two occurrences fit. An effect ends while its cause is open, or just after the cause
+/// has cleared.
 fn may_have_caused(cause: &ProblemView, effect: &ProblemView) -> bool {
     match effect.end {
         Some(end) => cause.problem.since <= end.at,

@@ -81,8 +81,8 @@ struct Writer<'a> {
     task: &'a Task,
 }
 
-/// Finds a writer whose image is newer than that of `before`, and that shares data with it. Returns the writer's name, and
-/// the volume or host path.
+/// Finds a writer whose image is newer than that of `before`, and that shares data with it. Returns the writer's name,
+/// and the volume or host path.
 fn newer_writer<'a>(
     writers: &[Writer<'a>],
     before: &ServiceSpec,

@@ -61,7 +61,8 @@ pub(super) fn set_counters(
     awaited
 }
 
-/// Runs the `unchanged` jobs again that a changed service needs to have completed, and in turn the jobs that those need.
+/// Runs the `unchanged` jobs again that a changed service needs to have completed, and in turn the jobs that those
+/// need.
 fn rerun_needed_jobs(
     mut needed: Vec<(String, Condition)>,
     mut unchanged: BTreeSet<String>,

@@ -106,8 +106,8 @@ impl<'a> Evidence<'a> {
             return Ok(());
         }
 
-        // The copies that the slots of other services have written. A copy that the group reads at its home counts too, so
-        // that it is not given up for one that appears later.
+        // The copies that the slots of other services have written. A copy that the group reads at its home counts too,
+        // so that it is not given up for one that appears later.
         let is_at_home = |record: &VolumeRecord| group.home().is_some_and(|home| home.node == record.node);
         for record in &current {
             let is_written_by_slot = record.is_written && has_numbered_slot(record);
