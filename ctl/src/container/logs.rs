@@ -45,6 +45,9 @@ pub(crate) async fn logs(args: LogsArgs, client: &Client) -> Result<u8, Error> {
             channel.print(&bytes, ACTION)?;
         }
     }
+    frames
+        .finish()
+        .map_err(|source| Error::Frames { action: ACTION, source })?;
     Ok(EXIT_SUCCESS)
 }
 

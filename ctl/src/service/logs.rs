@@ -111,6 +111,9 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
             channel.print(&prefixed, ACTION)?;
         }
     }
+    frames
+        .finish()
+        .map_err(|source| Error::Frames { action: ACTION, source })?;
     Ok(EXIT_SUCCESS)
 }
 

@@ -189,6 +189,26 @@ fn logs_preserve_stdout_and_stderr() {
 }
 
 #[test]
+fn logs_that_end_within_a_frame_are_an_error() {
+    let fake = FakeDaemon::start(|request| {
+        if request.target.contains("/logs") {
+            FakeResponse::Bytes(frame(1, "cut short\n")[..10].to_vec())
+        } else {
+            respond(request)
+        }
+    });
+    for command in [&["logs", "c"][..], &["service", "logs", "web"]] {
+        let output = fake.shoal(command);
+        assert_eq!(output.status.code(), Some(1));
+        assert!(
+            text(&output.stderr).contains("in the middle of a frame"),
+            "{}",
+            text(&output.stderr)
+        );
+    }
+}
+
+#[test]
 fn logs_are_refused_if_the_daemon_ignores_grep() {
     let old = FakeDaemon::start(respond);
     let new = FakeDaemon::start(|request| {
