@@ -9,17 +9,20 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use std::{fmt, io};
 
-use crate::limits::{MANAGER_TIMEOUT, SSH_STDERR_BYTES_MAX, SSH_STDERR_WAIT};
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::task::JoinHandle;
 
-use crate::host::{DEFAULT_SOCKET, SshHost};
+use crate::host::SshHost;
+use crate::limits::{MANAGER_TIMEOUT, SSH_STDERR_BYTES_MAX, SSH_STDERR_WAIT};
 
-/// The commands with which a script on a host reaches its two daemons.
+/// The command with which a script reaches its host's shoald.
 pub const SHOAL: &str = "shoal --host unix:///var/run/shoal.sock";
+/// The command with which a script reaches whatever serves Docker's socket on its host.
 pub const DOCKER: &str = "docker --host unix:///var/run/docker.sock";
+
+const DIAL_STDIO: &str = include_str!("../scripts/dial-stdio.sh");
 
 /// The standard input and output of an `ssh` process. Dropping the stream kills the process.
 pub struct SshStream {
@@ -31,41 +34,32 @@ pub struct SshStream {
 }
 
 impl SshStream {
+    /// Opens an API connection to the host's daemon, as the user who logs in.
     pub(crate) fn open(host: &SshHost, timeout: Duration) -> io::Result<Self> {
-        // A host without `shoal` can relay with `docker`, which must then use shoald's socket instead of its own default.
-        let script = format!(
-            "if command -v shoal >/dev/null; then exec shoal ${{1:+--host \"$1\"}} system dial-stdio; \
-             else exec docker --host \"${{1:-unix://{DEFAULT_SOCKET}}}\" system dial-stdio; fi"
-        );
-        let socket = host
-            .socket
-            .as_ref()
-            .map(|path| format!("unix://{path}"))
-            .unwrap_or_default();
-        let remote = format!("sh -c {} sh {}", quote(&script), quote(&socket));
-        Self::spawn(
-            command(host, &["-o", &format!("ConnectTimeout={}", timeout.as_secs())], &remote),
-            "ssh",
-        )
+        let daemon = match &host.socket {
+            Some(path) => format!("unix://{path}"),
+            None => String::new(),
+        };
+        let remote = format!("sh -c {} sh {}", quote(&one_line(DIAL_STDIO)), quote(&daemon));
+        let timeout = format!("ConnectTimeout={}", timeout.as_secs());
+        Self::spawn(command(host, &["-o", &timeout], &remote), "ssh")
     }
 
-    /// `subject` is what has failed if the exit code is not 0.
+    /// Starts an `ssh` process. If its exit code is not 0, the last read fails with "`subject` failed" and its stderr.
     pub fn spawn(mut command: Command, subject: &'static str) -> io::Result<Self> {
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn()?;
-        let (stdout, stderr) = child
-            .stdout
-            .take()
-            .zip(child.stderr.take())
-            .ok_or(io::ErrorKind::BrokenPipe)?;
         let stdin = child.stdin.take();
+        let stdout = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let stderr = child.stderr.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let error_output = shoal_spawn::spawn(drain(stderr));
         Ok(Self {
             stdin,
             stdout,
-            exit: Some(Box::pin(wait(child, shoal_spawn::spawn(drain(stderr)), subject))),
+            exit: Some(Box::pin(wait(child, error_output, subject))),
         })
     }
 }
@@ -104,6 +98,7 @@ pub enum Sudo {
 }
 
 impl RootShell {
+    /// Starts a script as root with `sh -e`. The stream has its standard input and output.
     pub async fn open(&self, script: &str) -> io::Result<SshStream> {
         let sudo = match self.sudo {
             Sudo::NotNeeded => "",
@@ -132,6 +127,7 @@ impl RootShell {
         Ok(stream)
     }
 
+    /// Opens an API connection as root, through the [`Self::relay`].
     pub(crate) async fn dial(&self) -> io::Result<SshStream> {
         self.open(&format!("exec {} system dial-stdio", self.relay)).await
     }
@@ -153,39 +149,56 @@ impl fmt::Debug for SshStream {
     }
 }
 
-/// Quotes a word for the remote login shell. Backslashes go outside the quotes because fish interprets them inside.
+/// Quotes a word for `sh`, or for the remote login shell, which may also be fish or csh.
+///
+/// A quote or a backslash is escaped outside of the single quotes, which all three shells read alike. fish interprets
+/// backslashes inside them. The `shlex` crate does not fit, because it escapes within double quotes, and csh does not.
 pub fn quote(word: &str) -> String {
-    let quoted = |character| match character {
-        '\'' | '\\' => format!("'\\{character}'"),
-        _ => String::from(character),
-    };
-    format!("'{}'", word.chars().map(quoted).collect::<String>())
+    let mut quoted = String::from("'");
+    for character in word.chars() {
+        match character {
+            '\'' => quoted.push_str(r"'\''"),
+            '\\' => quoted.push_str(r"'\\'"),
+            _ => quoted.push(character),
+        }
+    }
+    quoted.push('\'');
+    quoted
+}
+
+/// Returns the lines of a script's file without its comment lines and its empty lines.
+pub fn code_lines(script: &str) -> impl Iterator<Item = &str> {
+    script.lines().filter(|line| {
+        let line = line.trim_start();
+        !line.is_empty() && !line.starts_with('#')
+    })
+}
+
+/// Joins the lines of a script's file with semicolons, because csh refuses a newline in a quoted word.
+pub fn one_line(script: &str) -> String {
+    code_lines(script).collect::<Vec<_>>().join("; ")
 }
 
 /// Returns the start of the error output and discards the rest, so that `ssh` never blocks on it.
 async fn drain(mut stderr: ChildStderr) -> Vec<u8> {
     let mut start = Vec::new();
-    if (&mut stderr)
-        .take(SSH_STDERR_BYTES_MAX)
-        .read_to_end(&mut start)
-        .await
-        .is_ok()
-    {
+    let outcome = (&mut stderr).take(SSH_STDERR_BYTES_MAX).read_to_end(&mut start).await;
+    if outcome.is_ok() {
         let _discarded = tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await;
     }
     start
 }
 
+/// Waits for the exit of `ssh`, and turns a failure into an error that has its error output.
 async fn wait(mut child: Child, stderr: JoinHandle<Vec<u8>>, subject: &str) -> io::Result<()> {
     let status = child.wait().await?;
     if status.success() {
         return Ok(());
     }
-    let stderr = tokio::time::timeout(SSH_STDERR_WAIT, stderr)
-        .await
-        .ok()
-        .and_then(Result::ok)
-        .unwrap_or_default();
+    let stderr = match tokio::time::timeout(SSH_STDERR_WAIT, stderr).await {
+        Ok(drained) => drained.unwrap_or_default(),
+        Err(_elapsed) => Vec::new(),
+    };
     let stderr = String::from_utf8_lossy(&stderr).replace("\r\n", "\n");
     Err(io::Error::other(format!(
         "{subject} failed ({status}): {}",
@@ -198,7 +211,10 @@ impl AsyncRead for SshStream {
         let capacity = buffer.remaining();
         ready!(Pin::new(&mut self.stdout).poll_read(cx, buffer))?;
         let at_end = capacity > 0 && buffer.remaining() == capacity;
-        let Some(exit) = self.exit.as_mut().filter(|_| at_end) else {
+        if !at_end {
+            return Poll::Ready(Ok(()));
+        }
+        let Some(exit) = &mut self.exit else {
             return Poll::Ready(Ok(()));
         };
         let result = ready!(exit.as_mut().poll(cx));
@@ -227,5 +243,25 @@ impl AsyncWrite for SshStream {
     fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.stdin = None;
         Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::host::DEFAULT_SOCKET;
+
+    #[test]
+    fn the_relay_is_one_line_that_names_the_default_socket() {
+        let expected = format!(
+            "if command -v shoal >/dev/null; then exec shoal ${{1:+--host \"$1\"}} system dial-stdio; \
+             else exec docker --host \"${{1:-unix://{DEFAULT_SOCKET}}}\" system dial-stdio; fi"
+        );
+        assert_eq!(one_line(DIAL_STDIO), expected);
+    }
+
+    #[test]
+    fn quotes_and_backslashes_are_escaped_outside_of_the_quotes() {
+        assert_eq!(quote(r#"a'b\c"$d"#), r#"'a'\''b'\\'c"$d'"#);
     }
 }
