@@ -25,6 +25,7 @@ shellcheck deploy/sandbox.sh tests/{release,release-files,run,soak,upgrade}.sh \
     deploy/demo/keep.sh deploy/demo/keep/*.sh tests/{applications,bench,hosts,migrate}/*.sh ctl/ui/vendor.sh \
     tests/hosts/{init,systemctl} tests/scripts/debian-root.sh
 shellcheck deploy/examples/floating/*.sh
+shellcheck ctl/{client,hosts,migrate}/scripts/*.sh
 shellcheck tests/proxy/run.sh
 shellcheck deploy/link-order/workload.sh
 shellcheck tests/migrate/files/image/{count,database}

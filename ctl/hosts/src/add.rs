@@ -5,10 +5,11 @@ use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
 use shoal_console::error::{Error, Operation};
 
+use crate::destination::Destination;
 use crate::locate::Locator;
 use crate::plan::SetupRequest;
 use crate::setup::{Setup, SetupOptions};
-use crate::ssh::{Destination, Ssh};
+use crate::ssh::Ssh;
 use crate::{context, runner};
 
 /// The addition of hosts to the client's swarm.
@@ -16,7 +17,7 @@ use crate::{context, runner};
 pub struct Addition<'a> {
     pub setup: Setup<'a>,
     client: &'a Client,
-    /// For the firewalls of the swarm's nodes.
+    /// Reaches the swarm's existing nodes, whose firewalls must admit the new ones.
     locator: Locator,
 }
 
@@ -50,6 +51,6 @@ impl<'a> Addition<'a> {
     /// Fails at the first step that fails. The same command then continues.
     pub async fn apply(mut self) -> Result<(), Error> {
         runner::apply(Operation::Steps, self.setup.apply(&self.locator)).await?;
-        context::change_managers(self.client, |managers| self.setup.add_managers(managers)).map(drop)
+        context::change_managers(self.client, |managers| self.setup.add_managers(managers))
     }
 }

@@ -1,11 +1,15 @@
 //! Chooses the address that each new node advertises, and the pool for overlay networks. Does no I/O.
+//!
+//! A host often has several addresses. Each gets a [`Rank`] from the probes and from the other hosts' addresses, and
+//! the best one wins. All nodes must use one family, so the choice is made for IPv4 and for IPv6, and the better one is
+//! kept.
 
 use std::cmp::Reverse;
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
 
-use crate::probe::Target;
+use crate::probe::ProbeTarget;
 use crate::subnets;
 
 pub(crate) const DEFAULT_POOL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8);
@@ -16,52 +20,70 @@ const OTHER_POOLS: [Ipv4Net; 2] = [
     Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 0, 0), 15),
 ];
 
+/// The prefix length of the smallest part of [`DEFAULT_POOL`] that is still used as a pool.
+const POOL_PREFIX_MAX: u8 = 16;
+
+/// The shared address space of RFC 6598. It counts as private, because mesh VPNs use it.
+const SHARED_RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10);
+
+/// Two addresses are taken to be in the same private range if they have this many leading bits in common.
+const SAME_RANGE_BITS: u32 = 8;
+
 /// Returns the largest pool that overlaps no route: the last free part of 10.0.0.0/8, or else another range.
 pub(crate) fn free_pool(routes: &[Ipv4Net]) -> Option<Ipv4Net> {
     let is_free = |pool: &Ipv4Net| routes.iter().all(|route| !subnets::collide(*route, *pool));
     let last_free_part = |length: u8| DEFAULT_POOL.subnets(length).ok()?.filter(is_free).last();
-    (8..=16)
+    (DEFAULT_POOL.prefix_len()..=POOL_PREFIX_MAX)
         .find_map(last_free_part)
         .or_else(|| OTHER_POOLS.into_iter().find(is_free))
 }
 
-/// The range 100.64.0.0/10 counts as private, because mesh VPNs use it.
+/// Returns whether traffic to the address may cross the internet.
 pub(crate) fn is_public(address: IpAddr) -> bool {
     match address {
-        IpAddr::V4(v4) => {
-            let is_shared = Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10).contains(&v4);
-            !(v4.is_private() || v4.is_loopback() || v4.is_link_local() || is_shared)
-        }
+        IpAddr::V4(v4) => !(v4.is_private() || v4.is_loopback() || v4.is_link_local() || SHARED_RANGE.contains(&v4)),
         IpAddr::V6(v6) => !(v6.is_unique_local() || v6.is_loopback() || v6.is_unicast_link_local()),
     }
 }
 
-fn common_bits(one: IpAddr, other: IpAddr) -> u32 {
-    match (one, other) {
-        (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
-        (IpAddr::V6(one), IpAddr::V6(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
+/// Returns the length of the common prefix, which is 0 for addresses of different families.
+fn common_bits(left: IpAddr, right: IpAddr) -> u32 {
+    match (left, right) {
+        (IpAddr::V4(left), IpAddr::V4(right)) => (left.to_bits() ^ right.to_bits()).leading_zeros(),
+        (IpAddr::V6(left), IpAddr::V6(right)) => (left.to_bits() ^ right.to_bits()).leading_zeros(),
         _ => 0,
     }
 }
 
-/// A new host with its candidates, or a node with its one address.
+/// A new host with the addresses that it could advertise, or an existing node with its one address.
 pub(crate) struct Site<'a> {
     pub(crate) name: &'a str,
     pub(crate) addresses: Vec<IpAddr>,
-    /// What this host does not reach.
-    pub(crate) unreachable: &'a [Target],
+    /// The probes from this host that have failed.
+    pub(crate) unreachable: &'a [ProbeTarget],
 }
 
-/// Returns an address for each of the first `count` sites, all of one family, or `None` for a site that has none.
-/// `ports` is the number of ports that were tested on each address.
-pub(crate) fn choose(sites: &[Site<'_>], count: usize, ports: usize) -> Vec<Option<IpAddr>> {
-    let ipv4 = choose_in_family(sites, count, ports, IpAddr::is_ipv4);
-    let ipv6 = choose_in_family(sites, count, ports, IpAddr::is_ipv6);
-    if ipv4.faults <= ipv6.faults {
-        ipv4.addresses
-    } else {
-        ipv6.addresses
+impl Site<'_> {
+    /// Counts the ports that this host does not reach at an address of the named one.
+    fn failed_probes(&self, host: &str, address: IpAddr) -> usize {
+        let is_there = |target: &&ProbeTarget| target.host == host && target.address == address;
+        self.unreachable.iter().filter(is_there).count()
     }
+
+    /// Returns the longest prefix that another host's address shares with one of this host's. The very same address
+    /// does not count, because two hosts that both have it are on separate networks.
+    fn nearness(&self, address: IpAddr) -> u32 {
+        let different = self.addresses.iter().filter(|own| **own != address);
+        different.map(|own| common_bits(*own, address)).max().unwrap_or(0)
+    }
+}
+
+/// The hosts that must reach each other.
+pub(crate) struct Sites<'a> {
+    pub(crate) new_hosts: Vec<Site<'a>>,
+    pub(crate) nodes: Vec<Site<'a>>,
+    /// The number of ports that were probed on each address of a new host.
+    pub(crate) probed_ports: usize,
 }
 
 /// The best addresses of one family.
@@ -70,7 +92,7 @@ struct Choice {
     faults: FamilyFaults,
 }
 
-/// The worst first.
+/// What speaks against a family. The derived order compares the fields from the top, so the worst fault is first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct FamilyFaults {
     nodes_without_address: usize,
@@ -78,73 +100,71 @@ struct FamilyFaults {
     unreached_hosts: usize,
 }
 
-fn choose_in_family(sites: &[Site<'_>], count: usize, ports: usize, is_in_family: fn(&IpAddr) -> bool) -> Choice {
-    let (new_hosts, nodes) = sites.split_at(count);
-    let mut addresses = Vec::new();
-    let mut unreached_hosts = 0;
-    for site in new_hosts {
-        let candidates = site.addresses.iter().copied().filter(is_in_family);
-        let best = candidates.min_by_key(|address| rank(sites, site, *address, ports));
-        if best.is_some_and(|address| rank(sites, site, address, ports).is_unreached) {
-            unreached_hosts += 1;
-        }
-        addresses.push(best);
-    }
-    let lacking = |sites: &[Site<'_>]| {
-        sites
-            .iter()
-            .filter(|site| !site.addresses.iter().any(is_in_family))
-            .count()
-    };
-    let faults = FamilyFaults {
-        nodes_without_address: lacking(nodes),
-        new_hosts_without_address: lacking(new_hosts),
-        unreached_hosts,
-    };
-    Choice { addresses, faults }
-}
-
-/// The faults of an address, the worst first. The later fields decide where a firewall hides the answer.
+/// What speaks against an address; the lowest rank wins. The derived order compares the fields from the top. If a
+/// firewall makes the probes of all addresses fail, the later fields still decide.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// Some host reaches none of its ports.
+    /// Some host reaches none of the address's ports.
     is_unreached: bool,
-    /// It is private, and some host has no other address in the same private range.
+    /// The address is private, and some host has no other address in the same private range.
     is_isolated: bool,
     is_public: bool,
     failed_probes: usize,
+    /// The leading bits that the address has in common with the most distant host.
     nearness: Reverse<u32>,
 }
 
-fn rank(sites: &[Site<'_>], site: &Site<'_>, address: IpAddr, ports: usize) -> Rank {
-    let others = || sites.iter().filter(|other| other.name != site.name);
-    let failures = |other: &Site<'_>| {
-        other
-            .unreachable
-            .iter()
-            .filter(|it| it.host == site.name && it.address == address)
-            .count()
-    };
-    let nearness = |other: &Site<'_>| {
-        let bits = other.addresses.iter().map(|theirs| {
-            if *theirs == address {
-                0
-            } else {
-                common_bits(*theirs, address)
+impl Sites<'_> {
+    /// Returns an address for each new host, in their order and all of one family. It is `None` for a host that has no
+    /// address of that family.
+    pub(crate) fn choose_addresses(&self) -> Vec<Option<IpAddr>> {
+        let ipv4 = self.choose_in_family(IpAddr::is_ipv4);
+        let ipv6 = self.choose_in_family(IpAddr::is_ipv6);
+        if ipv4.faults <= ipv6.faults {
+            ipv4.addresses
+        } else {
+            ipv6.addresses
+        }
+    }
+
+    fn choose_in_family(&self, is_in_family: fn(&IpAddr) -> bool) -> Choice {
+        let mut addresses = Vec::new();
+        let mut unreached_hosts = 0;
+        for site in &self.new_hosts {
+            let candidates = site.addresses.iter().copied().filter(is_in_family);
+            let best = candidates.min_by_key(|address| self.rank(site, *address));
+            if best.is_some_and(|address| self.rank(site, address).is_unreached) {
+                unreached_hosts += 1;
             }
-        });
-        bits.max().unwrap_or(0)
-    };
-    // A single host keeps its first address.
-    let Some(nearness) = others().map(nearness).min() else {
-        return Rank::default();
-    };
-    Rank {
-        is_unreached: others().any(|other| failures(other) >= ports),
-        is_isolated: !is_public(address) && nearness < 8,
-        is_public: is_public(address),
-        failed_probes: others().map(failures).sum(),
-        nearness: Reverse(nearness),
+            addresses.push(best);
+        }
+        let lacks_family = |site: &&Site<'_>| !site.addresses.iter().any(is_in_family);
+        let faults = FamilyFaults {
+            nodes_without_address: self.nodes.iter().filter(lacks_family).count(),
+            new_hosts_without_address: self.new_hosts.iter().filter(lacks_family).count(),
+            unreached_hosts,
+        };
+        Choice { addresses, faults }
+    }
+
+    fn rank(&self, site: &Site<'_>, address: IpAddr) -> Rank {
+        let all = self.new_hosts.iter().chain(&self.nodes);
+        let peers: Vec<&Site<'_>> = all.filter(|peer| peer.name != site.name).collect();
+        let Some(nearness) = peers.iter().map(|peer| peer.nearness(address)).min() else {
+            // Without peers, all addresses rank alike, and the host keeps its first one.
+            return Rank::default();
+        };
+        let failures: Vec<usize> = peers
+            .iter()
+            .map(|peer| peer.failed_probes(site.name, address))
+            .collect();
+        Rank {
+            is_unreached: failures.iter().any(|count| *count >= self.probed_ports),
+            is_isolated: !is_public(address) && nearness < SAME_RANGE_BITS,
+            is_public: is_public(address),
+            failed_probes: failures.iter().sum(),
+            nearness: Reverse(nearness),
+        }
     }
 }
 

@@ -1,41 +1,45 @@
-//! Checks and saves the context through which a new swarm is used.
+//! Checks and updates the client context through which a swarm is used. `swarm create` makes such a context, which
+//! lists the SSH addresses of the swarm's managers.
 
 use shoal_client::host::{DEFAULT_SOCKET, DaemonAddress, SshHost};
 use shoal_client::{Client, ConfigDir, SwarmContext};
 use shoal_console::error::Error;
 
-use crate::ssh::Destination;
+use crate::destination::Destination;
 
-/// Names the socket, so that `docker` does not reach a dockerd on the same host.
+/// Returns a manager's entry in a context. It names the socket, so that `docker` does not reach a dockerd on that host.
 pub(crate) fn address(destination: &Destination) -> DaemonAddress {
     DaemonAddress::Ssh(SshHost {
         socket: Some(DEFAULT_SOCKET.to_owned()),
-        ..destination.0.clone()
+        ..destination.host.clone()
     })
 }
 
-/// Fails if the name belongs to another context. One that was made for these same hosts may be replaced.
-pub(crate) fn check_free(config: &ConfigDir, name: &str, swarm: &str, hosts: &[Destination]) -> Result<(), Error> {
+/// Fails if a context has this name, unless it was made for this swarm or for these hosts and so may be replaced.
+pub(crate) fn check_free(config: &ConfigDir, name: &str, swarm_id: &str, hosts: &[Destination]) -> Result<(), Error> {
     let is_given = |manager: &DaemonAddress| hosts.iter().any(|host| address(host) == *manager);
-    match config.swarm_context(name)? {
-        Some(context) if context.swarm == swarm || context.managers.iter().all(is_given) => Ok(()),
-        None if !config.has_context(name) => Ok(()),
-        _ => Err(Error::usage(
-            format!("the context {name:?} exists"),
-            "choose another name with --context",
-        )),
+    let is_free = match config.swarm_context(name)? {
+        Some(context) => context.swarm == swarm_id || context.managers.iter().all(is_given),
+        None => !config.has_context(name),
+    };
+    if is_free {
+        return Ok(());
     }
+    Err(Error::usage(
+        format!("the context {name:?} exists"),
+        "choose another name with --context",
+    ))
 }
 
-/// Changes the managers of the context that `client` uses, if `swarm create` made it. Returns whether it did.
-pub(crate) fn change_managers(client: &Client, change: impl FnOnce(&mut Vec<DaemonAddress>)) -> Result<bool, Error> {
+/// Changes the managers of the context that `client` uses. Does nothing unless `swarm create` made that context.
+pub(crate) fn change_managers(client: &Client, change: impl FnOnce(&mut Vec<DaemonAddress>)) -> Result<(), Error> {
     let Some(before) = client.endpoint().swarm_context() else {
-        return Ok(false);
+        return Ok(());
     };
     let mut context = SwarmContext::clone(before);
     change(&mut context.managers);
     if context.managers != before.managers {
         client.endpoint().config.save_swarm_context(&context)?;
     }
-    Ok(true)
+    Ok(())
 }

@@ -10,11 +10,12 @@ use shoal_console::streams::note;
 use shoal_syntax::label::FLOATING_ADDRESSES;
 
 use crate::context;
+use crate::destination::Destination;
 use crate::locate::Locator;
 use crate::plan::SetupRequest;
 use crate::runner::{self, wait_until};
 use crate::setup::{Setup, SetupOptions};
-use crate::ssh::{Destination, Ssh};
+use crate::ssh::Ssh;
 
 /// The swarm that the user has asked for.
 #[derive(Debug)]
@@ -54,15 +55,15 @@ impl<'a> Creation<'a> {
         } = swarm;
         let request = SetupRequest {
             managers,
-            floating: floating_addresses,
+            floating_addresses,
             ..SetupRequest::default()
         };
         let mut setup = Setup::survey(ssh, &destinations, options, request).await?;
         setup.resume().await?;
         let swarm_id = setup.existing.as_ref().map_or("", |existing| &existing.cluster.id);
-        setup
-            .problems
-            .extend(context::check_free(&selection.config_dir(), &context, swarm_id, &destinations).err());
+        if let Err(problem) = context::check_free(&selection.config_dir(), &context, swarm_id, &destinations) {
+            setup.problems.push(problem);
+        }
         setup.make_plan().await;
         Ok(Self {
             setup,
@@ -80,21 +81,24 @@ impl<'a> Creation<'a> {
             let manager = self.setup.apply(&Locator::default()).await?;
             self.save_context(&manager).await?;
             // An address never moves back, so its first holder is chosen only when all nodes are there.
-            let addresses = &self.setup.request.floating;
-            let add_addresses = async || add_floating_addresses(&manager, addresses).await.map(|()| true);
+            let add_addresses = async || {
+                add_floating_addresses(&manager, &self.setup.request.floating_addresses).await?;
+                Ok(true)
+            };
             wait_until("the swarm has its floating addresses", add_addresses).await?;
             self.try_context().await
         };
         runner::apply(Operation::Steps, steps).await
     }
 
+    /// Saves and selects the context. It keeps the managers that an earlier run has saved for the same swarm.
     async fn save_context(&self, manager: &Client) -> Result<(), Error> {
         let config = self.selection.config_dir();
         let swarm = fetch_swarm(manager).await?.cluster.id;
-        let known = config
-            .swarm_context(&self.context)?
-            .filter(|context| context.swarm == swarm);
-        let mut managers = known.map(|context| context.managers).unwrap_or_default();
+        let mut managers = match config.swarm_context(&self.context)? {
+            Some(earlier) if earlier.swarm == swarm => earlier.managers,
+            Some(_) | None => Vec::new(),
+        };
         self.setup.add_managers(&mut managers);
         config.save_swarm_context(&SwarmContext {
             name: self.context.clone(),
@@ -104,7 +108,8 @@ impl<'a> Creation<'a> {
         config.select_context(&self.context)
     }
 
-    /// Logs in anew, as the user's next command will.
+    /// Logs in through the new context, as the user's next command will. Warns if something else takes precedence over
+    /// it.
     async fn try_context(&self) -> Result<(), Error> {
         let name = &self.context;
         let endpoint = self.selection.endpoint()?;
@@ -127,23 +132,24 @@ async fn add_floating_addresses(manager: &Client, addresses: &[IpAddr]) -> Resul
         .split(',')
         .filter_map(|address| address.trim().parse().ok())
         .collect();
-    let count = all.len();
+    let stored_count = all.len();
     for address in addresses {
         if !all.contains(address) {
             all.push(*address);
         }
     }
-    if all.len() > count {
-        let list: Vec<String> = all.iter().map(IpAddr::to_string).collect();
-        cluster
-            .spec
-            .labels
-            .insert(FLOATING_ADDRESSES.to_owned(), list.join(","));
-        let call = manager.post("/swarm/update", "add the floating addresses");
-        call.query("version", cluster.version.index.to_string())
-            .json(&cluster.spec)
-            .done()
-            .await?;
+    if all.len() == stored_count {
+        return Ok(());
     }
-    Ok(())
+    let list: Vec<String> = all.iter().map(IpAddr::to_string).collect();
+    cluster
+        .spec
+        .labels
+        .insert(FLOATING_ADDRESSES.to_owned(), list.join(","));
+    manager
+        .post("/swarm/update", "add the floating addresses")
+        .query("version", cluster.version.index.to_string())
+        .json(&cluster.spec)
+        .done()
+        .await
 }

@@ -1,4 +1,5 @@
-//! What is known of a host before it joins a swarm. Does no I/O.
+//! What is known of a host before it joins a swarm: the results of `scripts/survey.sh`, and those of a trial run of the
+//! uploaded package. Does no I/O.
 
 use std::net::IpAddr;
 
@@ -6,13 +7,15 @@ use ipnet::Ipv4Net;
 use shoal_api::types::{DoctorCheck, LocalNodeState, SwarmInfo};
 
 use crate::firewall::{Firewall, Port};
-use crate::probe::Target;
+use crate::probe::ProbeTarget;
 use crate::subnets;
 
 /// The state of a host before the command changes it.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
+    /// The SSH destination, as the plan shows it.
     pub(crate) destination: String,
+    /// The host name, which becomes the name of its node.
     pub(crate) name: String,
     /// The addresses that other hosts might reach, starting with the one that `ssh` did.
     pub(crate) addresses: Vec<IpAddr>,
@@ -26,6 +29,7 @@ pub struct Facts {
     pub(crate) installed_version: String,
     /// `None` unless the daemon runs.
     pub swarm: Option<SwarmInfo>,
+    /// Shoal's data root has the state of a swarm, whether or not the daemon runs.
     pub(crate) has_swarm_data: bool,
     pub(crate) is_in_docker_swarm: bool,
     /// `None` for a host that is in a swarm, or that the new programs could not check.
@@ -35,22 +39,26 @@ pub struct Facts {
 /// The results of running the uploaded programs on a host, before they are installed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trial {
+    /// The package's file name.
     pub(crate) package: String,
     pub(crate) version: String,
     /// The daemon runs, and the installed programs are the package's.
     pub(crate) is_current: bool,
+    /// The results of `shoald doctor`.
     pub(crate) checks: Vec<DoctorCheck>,
     pub(crate) ports_in_use: Vec<Port>,
-    /// What this host does not reach.
-    pub(crate) unreachable: Vec<Target>,
+    /// The probes from this host that have failed.
+    pub(crate) unreachable: Vec<ProbeTarget>,
 }
 
 impl Facts {
+    /// Returns whether the host is in a swarm of Shoal's or of Docker's.
     pub(crate) fn is_in_a_swarm(&self) -> bool {
-        let in_shoal = self.swarm.as_ref().map_or(self.has_swarm_data, |it| {
-            it.local_node_state != LocalNodeState::Inactive
-        });
-        in_shoal || self.is_in_docker_swarm
+        let is_in_shoal_swarm = match &self.swarm {
+            Some(swarm) => swarm.local_node_state != LocalNodeState::Inactive,
+            None => self.has_swarm_data,
+        };
+        is_in_shoal_swarm || self.is_in_docker_swarm
     }
 
     /// Parses the output of the survey's script, which ran between the Unix times `start` and `end` of this machine.
@@ -59,26 +67,18 @@ impl Facts {
         for line in output.lines() {
             let words: Vec<&str> = line.split_whitespace().collect();
             match words.as_slice() {
-                ["time", time] => {
-                    facts.clock_skew = time
-                        .parse()
-                        .map_or(0, |time: u64| time.abs_diff(time.clamp(start, end.max(start))))
-                }
+                ["time", time] => facts.clock_skew = time.parse().map_or(0, |time| clock_skew(time, start, end)),
                 ["name", name @ ..] => facts.name = name.join(" "),
                 ["groups", groups @ ..] if user != "root" && !groups.contains(&"docker") => {
                     facts.user_without_access = Some(user.to_owned());
                 }
-                ["version", _, version, ..] => facts.installed_version = (*version).to_owned(),
-                ["address", _, interface, _, address, flags @ ..] => {
-                    let is_transient = flags.iter().any(|flag| ["temporary", "deprecated"].contains(flag));
-                    if !is_transient && !is_container_interface(interface) {
-                        facts
-                            .addresses
-                            .extend(address.split('/').next().and_then(|it| it.parse::<IpAddr>().ok()));
-                    }
+                ["version", _program, version, ..] => facts.installed_version = (*version).to_owned(),
+                ["address", _index, interface, _family, address, flags @ ..] => {
+                    facts.addresses.extend(usable_address(interface, address, flags));
                 }
                 ["route", subnet, ..] => facts.routes.extend(subnets::parse(subnet)),
                 ["firewall", name] => facts.firewall = Firewall::named(name),
+                // The caller then asks the daemon for the real state.
                 ["running"] => facts.swarm = Some(SwarmInfo::default()),
                 ["shoal-swarm"] => facts.has_swarm_data = true,
                 ["docker-swarm"] => facts.is_in_docker_swarm = true,
@@ -89,12 +89,30 @@ impl Facts {
     }
 }
 
+/// Returns the seconds by which a host's time lies outside of the interval in which it was read.
+fn clock_skew(host_time: u64, start: u64, end: u64) -> u64 {
+    // This machine's clock may have been set back meanwhile.
+    let end = end.max(start);
+    host_time.abs_diff(host_time.clamp(start, end))
+}
+
+/// Parses `ADDRESS[/LENGTH]` from `ip address`. Returns `None` if it will not last, or other hosts cannot reach it.
+fn usable_address(interface: &str, address: &str, flags: &[&str]) -> Option<IpAddr> {
+    let is_transient = flags.contains(&"temporary") || flags.contains(&"deprecated");
+    if is_transient || is_container_interface(interface) {
+        return None;
+    }
+    address.split('/').next()?.parse().ok()
+}
+
 /// Recognizes the bridges of Docker, libvirt and Shoal, which do not connect to other hosts.
 fn is_container_interface(name: &str) -> bool {
+    // Shoal's names start with "s", one more letter and six hexadecimal digits.
     let has_tag = name
         .get(2..8)
         .is_some_and(|tag| tag.bytes().all(|digit| digit.is_ascii_hexdigit()));
-    (name.starts_with('s') && has_tag) || ["docker", "br-", "virbr"].iter().any(|prefix| name.starts_with(prefix))
+    let is_shoals = name.starts_with('s') && has_tag;
+    is_shoals || ["docker", "br-", "virbr"].iter().any(|prefix| name.starts_with(prefix))
 }
 
 #[cfg(test)]

@@ -19,9 +19,12 @@ pub struct Finding {
     pub subjects: Vec<String>,
 }
 
-/// In the order in which they were found.
+/// The warnings and obstacles of a plan. Each has a subject, such as a host's name, a problem and a fix.
 #[derive(Debug, Default)]
-pub struct Findings(pub(crate) Vec<Finding>);
+pub struct Findings {
+    /// In the order in which they were found.
+    pub(crate) list: Vec<Finding>,
+}
 
 impl Findings {
     /// Adds an obstacle.
@@ -34,30 +37,35 @@ impl Findings {
         self.add(Severity::Warning, subject, problem.into(), fix.into());
     }
 
+    /// Adds a finding, or only its subject if another subject has the same problem.
     pub(crate) fn add(&mut self, severity: Severity, subject: &str, problem: String, fix: String) {
-        let is_same = |other: &&mut Finding| other.severity == severity && other.problem == problem && other.fix == fix;
-        match self.0.iter_mut().find(is_same) {
-            Some(same) if same.subjects.iter().any(|known| known == subject) => {}
-            Some(same) => same.subjects.push(subject.to_owned()),
-            None => self.0.push(Finding {
+        let is_same = |known: &&mut Finding| known.severity == severity && known.problem == problem && known.fix == fix;
+        let Some(same) = self.list.iter_mut().find(is_same) else {
+            self.list.push(Finding {
                 severity,
                 problem,
                 fix,
                 subjects: vec![subject.to_owned()],
-            }),
+            });
+            return;
+        };
+        if !same.subjects.iter().any(|known| known == subject) {
+            same.subjects.push(subject.to_owned());
         }
     }
 
     /// Returns the findings so far.
     pub fn iter(&self) -> impl Iterator<Item = &Finding> {
-        self.0.iter()
+        self.list.iter()
     }
 
-    /// Puts the warnings first, and orders the rest by its text.
+    /// Puts the warnings before the obstacles, and orders each kind by its text.
     #[must_use]
     pub fn sorted(mut self) -> Self {
-        self.0.iter_mut().for_each(|finding| finding.subjects.sort());
-        self.0.sort();
+        for finding in &mut self.list {
+            finding.subjects.sort();
+        }
+        self.list.sort();
         self
     }
 
@@ -65,15 +73,10 @@ impl Findings {
     #[must_use]
     pub fn report(self) -> Vec<Error> {
         let mut obstacles = Vec::new();
-        for Finding {
-            severity,
-            problem,
-            fix,
-            subjects,
-        } in self.0
-        {
-            let message = format!("{}: {problem}", subjects.join(", "));
-            match severity {
+        for finding in self.list {
+            let message = format!("{}: {}", finding.subjects.join(", "), finding.problem);
+            let fix = finding.fix;
+            match finding.severity {
                 Severity::Obstacle => obstacles.push(Error::Task { message, hint: fix }),
                 Severity::Warning => note(&format!("WARNING: {message}\nfix: {fix}")),
             }

@@ -1,4 +1,7 @@
 //! Names the swarm's ports, and writes the rules that open them in ufw or firewalld.
+//!
+//! A swarm has a node port for its control traffic, and a data path port for VXLAN. Its other ports lie around the data
+//! path port, from three below it to one above.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -6,36 +9,22 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use shoal_console::error::Error;
 
-use crate::ssh::Connection;
+use crate::connection::Connection;
+use crate::script;
 
+/// The default node port.
 pub(crate) const NODE_PORT: u16 = 2377;
+/// The default data path port.
 pub(crate) const DATA_PORT: u16 = 4789;
 /// The source of VXLAN inside WireGuard.
 const TUNNEL_SUBNET: &str = "fd53:9b1c:74e2::/48";
 
-/// Prints `firewall NAME` if a known firewall is active.
-pub(crate) const DETECT: &str = r#"
-if LC_ALL=C ufw status 2>/dev/null | grep -q '^Status: active'; then echo firewall ufw
-elif firewall-cmd --state >/dev/null 2>&1; then echo firewall firewalld
-fi
-"#;
+pub(crate) const DETECT_FIREWALL: &str = include_str!("../scripts/detect-firewall.sh");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Port {
     Tcp(u16),
     Udp(u16),
-}
-
-impl Port {
-    /// Returns the ports on which nodes must reach each other. VXLAN has no authentication, so an encrypted swarm
-    /// does without it.
-    pub(crate) fn between_nodes(node_port: u16, data_port: u16, is_encrypted: bool) -> Vec<Self> {
-        let mut ports = vec![Self::Tcp(node_port), Self::Udp(data_port + 1)];
-        if !is_encrypted {
-            ports.extend([Self::Udp(data_port), Self::Udp(data_port - 3)]);
-        }
-        ports
-    }
 }
 
 impl fmt::Display for Port {
@@ -47,29 +36,151 @@ impl fmt::Display for Port {
     }
 }
 
+/// The two ports that a swarm is configured with, from which its others follow.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SwarmPorts {
+    pub(crate) node: u16,
+    pub(crate) data: u16,
+}
+
+impl Default for SwarmPorts {
+    fn default() -> Self {
+        Self {
+            node: NODE_PORT,
+            data: DATA_PORT,
+        }
+    }
+}
+
+impl SwarmPorts {
+    fn wireguard(self) -> u16 {
+        self.data + 1
+    }
+
+    fn vxlan_in_wireguard(self) -> u16 {
+        self.data - 1
+    }
+
+    /// The probes for faulty offloading use this port inside the tunnels.
+    fn offload_probe(self) -> u16 {
+        self.data - 2
+    }
+
+    /// VXLAN uses this port on networks that drop the data path port.
+    fn fallback_vxlan(self) -> u16 {
+        self.data - 3
+    }
+
+    /// Returns the ports on which the nodes of an encrypted swarm must reach each other. It does without plain VXLAN,
+    /// which has no authentication.
+    fn when_encrypted(self) -> Vec<Port> {
+        vec![Port::Tcp(self.node), Port::Udp(self.wireguard())]
+    }
+
+    /// Returns the ports on which the nodes of a swarm without encryption must reach each other.
+    pub(crate) fn all(self) -> Vec<Port> {
+        let mut ports = self.when_encrypted();
+        ports.extend([Port::Udp(self.data), Port::Udp(self.fallback_vxlan())]);
+        ports
+    }
+}
+
+/// The settings of a swarm that decide what its hosts' firewalls must admit.
+#[derive(Debug, Default)]
+pub(crate) struct NetworkSettings {
+    pub(crate) ports: SwarmPorts,
+    pub(crate) is_encrypted: bool,
+    /// The address pool for overlay networks. It contains the ingress network, from which the offload probes come.
+    pub(crate) pool: String,
+}
+
+/// Admits traffic from one address or subnet.
+struct Rule {
+    source: String,
+    protocol: &'static str,
+    ports: Vec<u16>,
+    /// The swarm works even if ufw refuses the rule.
+    is_optional: bool,
+}
+
+impl NetworkSettings {
+    /// Returns the ports on which the nodes must reach each other.
+    pub(crate) fn needed_ports(&self) -> Vec<Port> {
+        if self.is_encrypted {
+            self.ports.when_encrypted()
+        } else {
+            self.ports.all()
+        }
+    }
+
+    /// Returns the rules for the nodes at `sources`, and for the traffic inside the tunnels.
+    fn rules(&self, sources: &[IpAddr]) -> Vec<Rule> {
+        let ports = self.ports;
+        // Managers that have all changed their addresses find each other over UDP, on the node port.
+        let mut udp_ports = vec![ports.node, ports.wireguard()];
+        if !self.is_encrypted {
+            udp_ports.extend([ports.data, ports.fallback_vxlan()]);
+        }
+        let mut rules = Vec::new();
+        for source in sources {
+            rules.push(Rule::new(source, "tcp", &[ports.node]));
+            rules.push(Rule::new(source, "udp", &udp_ports));
+        }
+        rules.push(Rule::new(&self.pool, "tcp", &[ports.offload_probe()]));
+        rules.push(Rule::new(&self.pool, "udp", &[ports.offload_probe()]));
+        rules.push(Rule {
+            // With IPV6=no, ufw refuses this rule, which only encrypted networks need.
+            is_optional: !self.is_encrypted,
+            ..Rule::new(TUNNEL_SUBNET, "udp", &[ports.vxlan_in_wireguard()])
+        });
+        rules
+    }
+}
+
+impl Rule {
+    fn new(source: impl ToString, protocol: &'static str, ports: &[u16]) -> Self {
+        Self {
+            source: source.to_string(),
+            protocol,
+            ports: ports.to_vec(),
+            is_optional: false,
+        }
+    }
+
+    fn ufw_command(&self) -> String {
+        let Self { source, protocol, .. } = self;
+        let ports: Vec<String> = self.ports.iter().map(u16::to_string).collect();
+        let list = ports.join(",");
+        let optional = if self.is_optional { " || true" } else { "" };
+        format!("ufw allow from {source} to any port {list} proto {protocol}{optional}")
+    }
+
+    /// Adds the rule both now and permanently, because a reload would drop the rules that others have added at runtime.
+    fn firewalld_commands(&self) -> [String; 2] {
+        let Self { source, protocol, .. } = self;
+        let family = if source.contains(':') { "ipv6" } else { "ipv4" };
+        let mut flags = String::new();
+        for port in &self.ports {
+            let rule =
+                format!("rule family={family} source address={source} port port={port} protocol={protocol} accept");
+            flags += &format!(" --add-rich-rule='{rule}'");
+        }
+        [
+            format!("firewall-cmd{flags}"),
+            format!("firewall-cmd --permanent{flags}"),
+        ]
+    }
+}
+
+/// A firewall for which rules can be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Firewall {
     Ufw,
     Firewalld,
 }
 
-/// What the rules of all hosts have in common.
-#[derive(Debug, Default)]
-pub(crate) struct Openings {
-    pub(crate) node_port: u16,
-    pub(crate) data_port: u16,
-    pub(crate) is_encrypted: bool,
-    /// Contains the ingress network, from which the probes inside the tunnels come.
-    pub(crate) pool: String,
-}
-
-impl Openings {
-    pub(crate) fn ports(&self) -> Vec<Port> {
-        Port::between_nodes(self.node_port, self.data_port, self.is_encrypted)
-    }
-}
-
 impl Firewall {
+    /// Parses the name that [`DETECT_FIREWALL`] prints.
     pub(crate) fn named(name: &str) -> Option<Self> {
         match name {
             "ufw" => Some(Self::Ufw),
@@ -79,58 +190,25 @@ impl Firewall {
     }
 
     /// Returns the commands that admit the nodes at `sources`, one on each line. Repeating them changes nothing.
-    pub(crate) fn rules(self, openings: &Openings, sources: &[IpAddr]) -> String {
-        let data_port = openings.data_port;
-        let mut udp = vec![openings.node_port, data_port + 1];
-        if !openings.is_encrypted {
-            udp.extend([data_port, data_port - 3]);
-        }
-        let mut allowed = Vec::new();
-        for source in sources {
-            allowed.push((source.to_string(), "tcp", vec![openings.node_port]));
-            allowed.push((source.to_string(), "udp", udp.clone()));
-        }
-        allowed.extend(["tcp", "udp"].map(|protocol| (openings.pool.clone(), protocol, vec![data_port - 2])));
-        allowed.push((TUNNEL_SUBNET.to_owned(), "udp", vec![data_port - 1]));
+    pub(crate) fn commands(self, network: &NetworkSettings, sources: &[IpAddr]) -> String {
         let mut lines = Vec::new();
-        for (source, protocol, ports) in allowed {
-            let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
-            if self == Self::Ufw {
-                // With IPV6=no, ufw refuses this rule, which only encrypted networks need.
-                let optional = if source == TUNNEL_SUBNET && !openings.is_encrypted {
-                    " || true"
-                } else {
-                    ""
-                };
-                let list = ports.join(",");
-                lines.push(format!(
-                    "ufw allow from {source} to any port {list} proto {protocol}{optional}"
-                ));
-                continue;
+        for rule in network.rules(sources) {
+            match self {
+                Self::Ufw => lines.push(rule.ufw_command()),
+                Self::Firewalld => lines.extend(rule.firewalld_commands()),
             }
-            let family = if source.contains(':') { "ipv6" } else { "ipv4" };
-            let start = format!(" --add-rich-rule='rule family={family} source address={source} port");
-            let rules: String = ports
-                .iter()
-                .map(|port| format!("{start} port={port} protocol={protocol} accept'"))
-                .collect();
-            // A reload would drop the rules that others have added at runtime.
-            lines.extend([
-                format!("firewall-cmd{rules}"),
-                format!("firewall-cmd --permanent{rules}"),
-            ]);
         }
         lines.join("\n")
     }
 }
 
 /// Admits `sources` in the host's firewall, if it has a known one.
-pub(crate) async fn open(connection: &Connection, openings: &Openings, sources: &[IpAddr]) -> Result<(), Error> {
-    let found = connection.run("find the firewall", DETECT).await?;
+pub(crate) async fn open(connection: &Connection, network: &NetworkSettings, sources: &[IpAddr]) -> Result<(), Error> {
+    let detect = script::render(DETECT_FIREWALL, &[]);
+    let found = connection.run("find the firewall", &detect).await?;
     if let Some(firewall) = found.trim().strip_prefix("firewall ").and_then(Firewall::named) {
-        connection
-            .run("open the firewall", &firewall.rules(openings, sources))
-            .await?;
+        let commands = firewall.commands(network, sources);
+        connection.run("open the firewall", &commands).await?;
     }
     Ok(())
 }

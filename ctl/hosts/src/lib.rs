@@ -1,16 +1,19 @@
 //! Sets hosts up and maintains them over SSH.
 //!
 //! Each procedure has one shape. `gather` logs in and collects facts, without changing a host. The decisions are made
-//! without I/O, in `plan` and `addresses` for new hosts and in `spare` for restarts. `apply` then takes steps that look at
-//! the real state first, so a second run continues an interrupted one.
+//! without I/O, in `plan` and `addresses` for new hosts and in `spare` for restarts. `apply` then takes steps that look
+//! at the real state first, so a second run continues an interrupted one.
 //!
-//! [`Creation`] and [`Addition`] share a [`Setup`], which a migration uses too. [`Upgrade`] and [`Reboot`] share the loop in
-//! `rolling`. All steps run under the [`runner`].
+//! [`Creation`] and [`Addition`] share a [`Setup`], which a migration uses too. [`Upgrade`] and [`Reboot`] share the
+//! loop in `rolling`. All steps run under the [`runner`]. The shell scripts that run on the hosts are in the folder
+//! `scripts`, and [`script`] gives them their inputs.
 
 mod add;
 mod addresses;
+mod connection;
 mod context;
 mod create;
+mod destination;
 mod facts;
 mod findings;
 mod firewall;
@@ -24,15 +27,19 @@ mod reboot;
 mod retire;
 mod rolling;
 pub mod runner;
+pub mod script;
 mod setup;
 mod spare;
 mod ssh;
 pub mod subnets;
 mod survey;
 mod upgrade;
+mod upload;
 
 pub use add::Addition;
+pub use connection::{Connection, Session};
 pub use create::{Creation, NewSwarm};
+pub use destination::Destination;
 pub use facts::Facts;
 pub use findings::{Finding, Findings, Severity};
 pub use locate::Locator;
@@ -42,6 +49,6 @@ pub use reboot::Reboot;
 pub use retire::Retirement;
 pub use rolling::{RolloutOptions, RolloutPlan};
 pub use setup::{Setup, SetupOptions};
-pub use ssh::{Connection, Destination, Session, Ssh};
+pub use ssh::Ssh;
 pub use survey::SurveyedHost;
 pub use upgrade::Upgrade;

@@ -5,15 +5,25 @@ use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_syntax::label::SSH;
 
-use crate::ssh::{Connection, Destination, Ssh};
+use crate::connection::Connection;
+use crate::destination::Destination;
+use crate::ssh::Ssh;
 
 /// Says how ssh reaches the nodes. By default, that is a node's label `shoal.ssh`, or else its address.
 #[derive(Clone, Debug, Default)]
 pub struct Locator {
-    /// By a node's name or ID.
+    /// The values of `--ssh`: a node's name or ID, and its destination.
     pub destinations: Vec<(String, Destination)>,
-    /// The user for the other nodes.
+    /// The value of `--ssh-user`, for the other nodes.
     pub user: Option<String>,
+}
+
+/// A login on a node's host.
+#[derive(Debug)]
+pub(crate) struct NodeLogin {
+    pub(crate) connection: Connection,
+    /// A client of the host's own daemon. It works only while the connection lasts.
+    pub(crate) daemon: Client,
 }
 
 fn is_named(node: &Node, name: &str) -> bool {
@@ -23,20 +33,19 @@ fn is_named(node: &Node, name: &str) -> bool {
 impl Locator {
     /// Fails if `--ssh` names a node that is not among all `nodes` of the swarm.
     pub fn check(&self, nodes: &[Node]) -> Result<(), Error> {
-        match self
-            .destinations
-            .iter()
-            .find(|(name, _)| !nodes.iter().any(|node| is_named(node, name)))
-        {
-            Some((name, _)) => Err(Error::NotFound {
-                kind: "node",
-                name: name.clone(),
-            }),
-            None => Ok(()),
+        for (name, _) in &self.destinations {
+            if !nodes.iter().any(|node| is_named(node, name)) {
+                return Err(Error::NotFound {
+                    kind: "node",
+                    name: name.clone(),
+                });
+            }
         }
+        Ok(())
     }
 
-    /// Returns where the node's host should be. `client` only lends its user, and makes no request.
+    /// Returns the destination of a node's host, without a request. If neither a flag nor the node's label names the
+    /// user, it is the one with which `client` logs in.
     pub fn destination(&self, client: &Client, node: &Node) -> Result<Destination, Error> {
         if let Some((_, destination)) = self.destinations.iter().find(|(name, _)| is_named(node, name)) {
             return Ok(destination.clone());
@@ -50,15 +59,17 @@ impl Locator {
         let label = node.spec.labels.get(SSH);
         let mut destination = parse(label.unwrap_or(&node.status.addr))?;
         if let Some(user) = &self.user {
-            destination.0.user = parse(&format!("{user}@{}", destination.0.name))?.0.user;
+            // Parsing checks that the user's name cannot become an option or shell syntax.
+            let with_user = parse(&format!("{user}@{}", destination.host.name))?;
+            destination.host.user = with_user.host.user;
         } else if label.is_none() {
-            destination.0.user = client.endpoint().ssh_host().and_then(|host| host.user.clone());
+            destination.host.user = client.endpoint().ssh_host().and_then(|host| host.user.clone());
         }
         Ok(destination)
     }
 
-    /// Logs in, and confirms that the host's daemon is that node. Also returns a client of that daemon.
-    pub(crate) async fn connect(&self, ssh: &Ssh, client: &Client, node: &Node) -> Result<(Connection, Client), Error> {
+    /// Logs in, and confirms that the host's daemon is that node.
+    pub(crate) async fn connect(&self, ssh: &Ssh, client: &Client, node: &Node) -> Result<NodeLogin, Error> {
         let destination = self.destination(client, node)?;
         let connection = ssh.connect(&destination).await.map_err(|error| match error {
             Error::Handshake { .. } => Error::Task {
@@ -81,7 +92,7 @@ impl Locator {
                 hint: hint(node),
             });
         }
-        Ok((connection, daemon))
+        Ok(NodeLogin { connection, daemon })
     }
 }
 

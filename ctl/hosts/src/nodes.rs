@@ -1,10 +1,21 @@
-//! The requests about one node that several procedures make.
+//! The requests and questions about one node that several procedures have in common.
 
-use shoal_api::types::{Node, NodeSpec, Task};
+use shoal_api::types::{Node, NodeSpec, Reachability, Task};
 use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
 
 use crate::runner::wait_until;
+
+/// Returns whether the node is a manager that takes part in the quorum.
+pub(crate) fn is_reachable_manager(node: &Node) -> bool {
+    let status = node.manager_status.as_ref();
+    status.is_some_and(|status| status.reachability == Reachability::Reachable)
+}
+
+/// Fetches a node by its ID.
+pub(crate) async fn inspect_node(client: &Client, id: &str) -> Result<Node, Error> {
+    client.get(format!("/nodes/{id}"), "inspect the node").fetch().await
+}
 
 /// Lists the tasks that should be running on the node.
 pub(crate) async fn list_tasks(client: &Client, node: &Node) -> Result<Vec<Task>, Error> {
@@ -13,10 +24,11 @@ pub(crate) async fn list_tasks(client: &Client, node: &Node) -> Result<Vec<Task>
     client.get("/tasks", "list the tasks").filters(&filters).fetch().await
 }
 
-/// Changes a node's spec, unless that makes no difference.
+/// Changes a node's spec, unless that makes no difference. After a concurrent update, it reads the spec again and
+/// retries.
 pub(crate) async fn set_node(client: &Client, id: &str, change: impl Fn(&mut NodeSpec)) -> Result<(), Error> {
     let update = async || {
-        let node: Node = client.get(format!("/nodes/{id}"), "inspect the node").fetch().await?;
+        let node = inspect_node(client, id).await?;
         let mut spec = node.spec.clone();
         change(&mut spec);
         if spec != node.spec {

@@ -6,178 +6,106 @@
 mod checks;
 mod description;
 mod paths;
+mod ports;
+mod request;
 mod roles;
+mod settings;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
-use ipnet::Ipv4Net;
-use shoal_api::types::{
-    ClusterInfo, DoctorCheck, DoctorKind, DoctorStatus, NetworkResource, Node, NodeRole, SwarmSpec,
-};
-use shoal_console::error::daemon_text::doctor_kind;
-use shoal_syntax::label::{CREATED_WITH, ENCRYPT_NETWORKS, SSH};
+use shoal_api::types::{Node, NodeRole};
+use shoal_syntax::label::{CREATED_WITH, SSH};
 
-use crate::addresses::{self, DEFAULT_POOL, Site, is_public};
+use crate::addresses::{Site, Sites};
 use crate::facts::Facts;
 use crate::findings::Findings;
-use crate::firewall::{DATA_PORT, NODE_PORT, Openings, Port};
-use crate::subnets;
+use crate::firewall::{NetworkSettings, SwarmPorts};
 
 pub(crate) use paths::Firewalls;
-
-/// What the user has asked for.
-#[derive(Debug, Default)]
-pub(crate) struct SetupRequest {
-    /// `--managers` of `swarm create`.
-    pub(crate) managers: Option<usize>,
-    /// `--role` of `node add`.
-    pub(crate) role: Option<NodeRole>,
-    pub(crate) open_firewall: bool,
-    pub(crate) floating: Vec<IpAddr>,
-    pub(crate) takeover: Option<Takeover>,
-}
-
-/// What `migrate start` asks of a swarm that runs beside Docker.
-#[derive(Debug, Default)]
-pub struct Takeover {
-    /// Docker's, whose addresses and specs the nodes of the same names get. Empty for a single host.
-    pub nodes: Vec<Node>,
-    pub spec: SwarmSpec,
-    /// Docker's data path port, if it has a swarm.
-    pub data_port: Option<u16>,
-    pub is_encrypted: bool,
-    /// The pool for overlay networks must avoid these.
-    pub subnets: Vec<Ipv4Net>,
-}
-
-impl SetupRequest {
-    pub(crate) fn docker_node(&self, host: &Facts) -> Option<&Node> {
-        self.takeover
-            .as_ref()?
-            .nodes
-            .iter()
-            .find(|node| node.description.hostname == host.name)
-    }
-}
-
-/// The swarm that the hosts join, unless the command creates it.
-#[derive(Debug)]
-pub(crate) struct Existing {
-    pub(crate) cluster: ClusterInfo,
-    pub(crate) nodes: Vec<Node>,
-    pub(crate) networks: Vec<NetworkResource>,
-}
+pub(crate) use ports::{listening_port, swarm_ports};
+pub use request::Takeover;
+pub(crate) use request::{ExistingSwarm, SetupRequest};
 
 /// What the command will do.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
-    /// One for each host, in the same order.
-    pub(crate) steps: Vec<Step>,
-    pub(crate) openings: Openings,
+    /// One entry for each host that the plan was made for, in the same order.
+    pub(crate) hosts: Vec<HostPlan>,
+    pub(crate) network: NetworkSettings,
     /// The addresses of the nodes that the swarm already has.
     pub(crate) peers: Vec<IpAddr>,
-    /// Not every host's settings limit the size of logs.
+    /// The swarm has or gets a default log driver that limits the size of logs.
     pub(crate) limits_logs: bool,
     pub(crate) findings: Findings,
 }
 
 /// What becomes of one host.
 #[derive(Debug, Default)]
-pub(crate) struct Step {
+pub(crate) struct HostPlan {
     /// Set if the host is already a node of the swarm.
     pub(crate) node: Option<Node>,
+    /// The address that the node advertises, if there is a suitable one.
     pub(crate) address: Option<IpAddr>,
     pub(crate) role: NodeRole,
 }
 
-impl Step {
+impl HostPlan {
+    /// Starts from what the host is now: one of `nodes`, or else a worker without an address.
+    fn current(host: &Facts, nodes: &[Node]) -> Self {
+        let node_id = host.swarm.as_ref().map(|swarm| &swarm.node_id);
+        let Some(node) = nodes.iter().find(|node| Some(&node.id) == node_id) else {
+            return Self::default();
+        };
+        Self {
+            node: Some(node.clone()),
+            address: node.status.addr.parse().ok(),
+            role: node.spec.role,
+        }
+    }
+
+    /// Returns whether the host has yet to join the swarm.
+    fn is_new(&self) -> bool {
+        self.node.is_none()
+    }
+
     /// Returns whether no run has given the node its role yet.
     fn is_unfinished(&self) -> bool {
         self.node
             .as_ref()
             .is_none_or(|node| !node.spec.labels.contains_key(SSH))
     }
-}
 
-/// The port on which nodes listen, and the data path port.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SwarmPorts {
-    pub(crate) node: u16,
-    pub(crate) data: u16,
+    /// Returns the address as the API and the plan's table take it: as text, which is empty if there is none.
+    pub(crate) fn address_text(&self) -> String {
+        self.address.map(|address| address.to_string()).unwrap_or_default()
+    }
 }
 
 /// Returns whether the host manages a swarm that an earlier `swarm create` made of these hosts, or of more.
 pub(crate) fn is_resumed_on(host: &Facts, hosts: &[&Facts]) -> bool {
     let cluster = host.swarm.as_ref().and_then(|swarm| swarm.cluster.as_ref());
-    let names = cluster.and_then(|cluster| cluster.spec.labels.get(CREATED_WITH));
-    names.is_some_and(|names| hosts.iter().all(|host| names.split(',').any(|name| name == host.name)))
-}
-
-/// Returns the ports of the swarm, or those that a new one gets.
-pub(crate) fn ports(request: &SetupRequest, existing: Option<&Existing>) -> SwarmPorts {
-    let listening = |nodes: &[Node]| -> Vec<u16> {
-        let addresses = nodes
-            .iter()
-            .filter_map(|node| node.manager_status.as_ref()?.addr.parse::<SocketAddr>().ok());
-        addresses.map(|address| address.port()).collect()
+    let Some(label) = cluster.and_then(|cluster| cluster.spec.labels.get(CREATED_WITH)) else {
+        return false;
     };
-    if let Some(existing) = existing {
-        let data_port = u16::try_from(existing.cluster.data_path_port).ok();
-        let data_port = data_port
-            .filter(|port| (1024..u16::MAX).contains(port))
-            .unwrap_or(DATA_PORT);
-        return SwarmPorts {
-            node: listening(&existing.nodes).first().copied().unwrap_or(NODE_PORT),
-            data: data_port,
-        };
-    }
-    let Some(Takeover {
-        nodes,
-        data_port: Some(taken),
-        ..
-    }) = &request.takeover
-    else {
-        return SwarmPorts {
-            node: NODE_PORT,
-            data: DATA_PORT,
-        };
-    };
-    // Both systems number their VXLAN networks alike, so they cannot share a port. Shoal uses five around its own.
-    let data = if taken.abs_diff(DATA_PORT + 10) < 5 {
-        DATA_PORT + 20
-    } else {
-        DATA_PORT + 10
-    };
-    let in_docker = listening(nodes);
-    let node = (NODE_PORT + 1..u16::MAX)
-        .find(|port| !in_docker.contains(port))
-        .unwrap_or(NODE_PORT);
-    SwarmPorts { node, data }
+    let founders: Vec<&str> = label.split(',').collect();
+    hosts.iter().all(|host| founders.contains(&host.name.as_str()))
 }
 
 /// Decides for all hosts. What stands in the way is in the plan's findings.
-pub(crate) fn plan(request: &SetupRequest, existing: Option<&Existing>, hosts: &[&Facts]) -> Plan {
-    let nodes = existing.map_or(&[][..], |existing| &existing.nodes);
+pub(crate) fn plan(request: &SetupRequest, existing: Option<&ExistingSwarm>, hosts: &[&Facts]) -> Plan {
+    let nodes: &[Node] = existing.map_or(&[], |existing| &existing.nodes);
     let mut plan = Plan::default();
-    let ports = ports(request, existing);
-    plan.openings.node_port = ports.node;
-    plan.openings.data_port = ports.data;
+    plan.network.ports = swarm_ports(request, existing);
     plan.peers = nodes.iter().filter_map(|node| node.status.addr.parse().ok()).collect();
     for host in hosts {
-        let node = nodes
-            .iter()
-            .find(|node| host.swarm.as_ref().is_some_and(|swarm| swarm.node_id == node.id));
-        let address = node.and_then(|node| node.status.addr.parse().ok());
-        plan.steps.push(Step {
-            node: node.cloned(),
-            address,
-            role: node.map(|it| it.spec.role).unwrap_or_default(),
-        });
-        plan.check_membership(host, node.is_some());
-        plan.check_name(host, hosts, if node.is_some() { &[] } else { nodes });
+        let host_plan = HostPlan::current(host, nodes);
+        plan.check_membership(host, &host_plan);
+        let other_nodes = if host_plan.is_new() { nodes } else { &[] };
+        plan.check_name(host, hosts, other_nodes);
+        plan.hosts.push(host_plan);
     }
     plan.choose_addresses(hosts, nodes);
     plan.choose_roles(request, hosts, nodes);
@@ -191,17 +119,7 @@ pub(crate) fn plan(request: &SetupRequest, existing: Option<&Existing>, hosts: &
         if let Some(existing) = existing {
             plan.check_routes(host, &existing.networks);
         }
-        for address in request
-            .floating
-            .iter()
-            .filter(|address| host.addresses.contains(address))
-        {
-            plan.findings.refuse(
-                &host.name,
-                format!("{address} is its own address"),
-                "choose an unused --floating-address",
-            );
-        }
+        plan.check_floating_addresses(host, &request.floating_addresses);
     }
     let firewalls = if request.open_firewall {
         Firewalls::WillBeOpened
@@ -213,117 +131,61 @@ pub(crate) fn plan(request: &SetupRequest, existing: Option<&Existing>, hosts: &
 }
 
 impl Plan {
-    /// Returns the addresses from which a firewall must admit the nodes other than the one at `own`.
-    pub(crate) fn sources(&self, own: Option<IpAddr>) -> Vec<IpAddr> {
-        let all = self
-            .steps
-            .iter()
-            .filter_map(|step| step.address)
-            .chain(self.peers.iter().copied());
-        all.filter(|address| Some(*address) != own)
-            .collect::<BTreeSet<_>>()
-            .into_iter()
-            .collect()
+    /// Returns the addresses of the hosts that the plan was made for.
+    pub(crate) fn host_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.hosts.iter().filter_map(|host| host.address)
     }
 
+    /// Returns the addresses that the firewall of the host at `own` must admit, which are those of all other nodes.
+    pub(crate) fn firewall_sources(&self, own: Option<IpAddr>) -> Vec<IpAddr> {
+        let mut sources: BTreeSet<IpAddr> = self.host_addresses().collect();
+        sources.extend(&self.peers);
+        if let Some(own) = own {
+            sources.remove(&own);
+        }
+        sources.into_iter().collect()
+    }
+
+    /// Returns whether the command changes any firewall.
     pub(crate) fn opens_firewalls(&self, request: &SetupRequest) -> bool {
-        request.open_firewall && self.steps.iter().any(|step| step.node.is_none())
+        request.open_firewall && self.hosts.iter().any(HostPlan::is_new)
     }
 
+    /// Gives an address to each host that is in no swarm.
     fn choose_addresses(&mut self, hosts: &[&Facts], nodes: &[Node]) {
-        let new: Vec<_> = hosts
-            .iter()
-            .enumerate()
-            .filter(|(_, host)| !host.is_in_a_swarm())
-            .collect();
-        let mut sites = Vec::new();
-        for (_, host) in &new {
-            let unreachable = host.trial.as_ref().map_or(&[][..], |trial| &trial.unreachable);
-            sites.push(Site {
-                name: &host.name,
-                addresses: host.addresses.clone(),
-                unreachable,
-            });
-        }
-        for node in nodes {
-            let Ok(address) = node.status.addr.parse() else {
+        let new_hosts = hosts.iter().filter(|host| !host.is_in_a_swarm());
+        let sites = Sites {
+            new_hosts: new_hosts.map(|host| site_of_host(host)).collect(),
+            nodes: nodes.iter().filter_map(site_of_node).collect(),
+            probed_ports: SwarmPorts::default().all().len(),
+        };
+        let mut chosen = sites.choose_addresses().into_iter();
+        for (host, host_plan) in hosts.iter().zip(&mut self.hosts) {
+            if host.is_in_a_swarm() {
                 continue;
-            };
-            sites.push(Site {
-                name: &node.description.hostname,
-                addresses: vec![address],
-                unreachable: &[],
-            });
-        }
-        let chosen = addresses::choose(
-            &sites,
-            new.len(),
-            Port::between_nodes(NODE_PORT, DATA_PORT, false).len(),
-        );
-        for ((index, host), address) in new.into_iter().zip(chosen) {
-            self.steps[index].address = address;
-            if address.is_none() {
+            }
+            host_plan.address = chosen.next().flatten();
+            if host_plan.address.is_none() {
+                let problem = "has no address that the other hosts could reach";
                 let fix = "give all hosts an IPv4 address, or all an IPv6 address";
-                self.findings
-                    .refuse(&host.name, "has no address that the other hosts could reach", fix);
+                self.findings.refuse(&host.name, problem, fix);
             }
         }
     }
+}
 
-    fn choose_settings(&mut self, request: &SetupRequest, hosts: &[&Facts]) {
-        self.openings.is_encrypted = self.steps.iter().filter_map(|step| step.address).any(is_public);
-        let has_limit =
-            |check: &DoctorCheck| doctor_kind(check) == Some(DoctorKind::LogLimit) && check.status == DoctorStatus::Ok;
-        self.limits_logs = !hosts
-            .iter()
-            .flat_map(|host| &host.trial)
-            .all(|trial| trial.checks.iter().any(has_limit));
-        let mut routes: Vec<Ipv4Net> = hosts.iter().flat_map(|host| host.routes.iter().copied()).collect();
-        routes.extend(
-            hosts
-                .iter()
-                .flat_map(|it| &it.addresses)
-                .filter_map(|it| subnets::parse(&it.to_string())),
-        );
-        if let Some(takeover) = &request.takeover {
-            self.openings.is_encrypted |= takeover.is_encrypted;
-            // A default of the swarm would override the log driver in the settings that come from Docker.
-            self.limits_logs = false;
-            routes.extend(&takeover.subnets);
-        }
-        let pool = addresses::free_pool(&routes);
-        self.openings.pool = pool.unwrap_or(DEFAULT_POOL).to_string();
-        if pool.is_none() {
-            let fix = "create the swarm with `shoal swarm init --default-addr-pool`, and then use `shoal node add`";
-            self.findings.refuse(
-                "the swarm",
-                "the hosts' routes leave no address pool for overlay networks",
-                fix,
-            );
-        }
+fn site_of_host(host: &Facts) -> Site<'_> {
+    Site {
+        name: &host.name,
+        addresses: host.addresses.clone(),
+        unreachable: host.trial.as_ref().map_or(&[], |trial| &trial.unreachable),
     }
+}
 
-    fn adopt_settings(&mut self, cluster: &ClusterInfo, hosts: &[&Facts]) {
-        let label = cluster.spec.labels.get(ENCRYPT_NETWORKS);
-        self.openings.is_encrypted = label.and_then(|value| shoal_syntax::boolean::parse(value)) == Some(true);
-        self.limits_logs = cluster.spec.task_defaults.log_driver.is_some();
-        let pool = cluster.default_addr_pool.iter().find_map(|pool| subnets::parse(pool));
-        self.openings.pool = pool.unwrap_or(DEFAULT_POOL).to_string();
-        for (index, host) in hosts.iter().enumerate() {
-            let Step {
-                node: None,
-                address: Some(address),
-                ..
-            } = self.steps[index]
-            else {
-                continue;
-            };
-            if !self.openings.is_encrypted && (is_public(address) || self.peers.iter().copied().any(is_public)) {
-                let message = "its traffic will use public addresses, but the swarm's networks are not encrypted";
-                let fix = "connect the hosts by a private network or a VPN, or create the networks, including ingress, \
-                           with --opt encrypted";
-                self.findings.warn(&host.name, message, fix);
-            }
-        }
-    }
+fn site_of_node(node: &Node) -> Option<Site<'_>> {
+    Some(Site {
+        name: &node.description.hostname,
+        addresses: vec![node.status.addr.parse().ok()?],
+        unreachable: &[],
+    })
 }

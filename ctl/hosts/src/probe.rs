@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use shoal_client::ssh::quote;
 use shoal_console::error::Error;
 use shoal_console::input::stdin;
 use shoal_console::streams::print_line;
@@ -18,59 +19,62 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::timeout;
 
+use crate::connection::{Connection, Session};
 use crate::firewall::Port;
 use crate::limits::{HOST_OUTPUT_BYTES_MAX, PROBE_RESEND_INTERVAL, PROBE_TIMEOUT};
-use crate::package::Upload;
-use crate::ssh::{Connection, Session, allow_many_files};
+use crate::ssh::allow_many_files;
+use crate::upload::Upload;
 
+/// One port at one address of a host, which the other hosts try to reach.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Target {
+pub(crate) struct ProbeTarget {
     /// The host's name.
     pub(crate) host: String,
     pub(crate) address: IpAddr,
     pub(crate) port: Port,
-    /// Empty for a daemon's TCP port, which only has to accept the connection.
+    /// What the listener must answer. It is empty for a daemon's TCP port, which only has to accept the connection.
     pub(crate) token: String,
 }
 
 /// The client's end of `shoal probe`.
 #[derive(Debug)]
-pub(crate) struct Prober(Session);
+pub(crate) struct Prober {
+    session: Session,
+}
 
 impl Prober {
-    /// Starts to listen, with the upload's directory as the token. Also returns the ports that are in use.
-    pub(crate) async fn start(
-        connection: &Connection,
-        upload: &Upload,
-        ports: &[Port],
-    ) -> io::Result<(Self, Vec<Port>)> {
-        let mut prober = Self(
-            connection
-                .start(&format!("exec {} probe", upload.program("shoal")))
-                .await?,
-        );
-        let in_use = prober
-            .exchange(serde_json::to_string(&(&upload.directory, ports))?)
-            .await?;
-        Ok((prober, in_use))
+    /// Starts `shoal probe` from the uploaded package.
+    pub(crate) async fn start(connection: &Connection, upload: &Upload) -> io::Result<Self> {
+        let command = format!("exec {} probe", quote(&upload.program("shoal")));
+        let session = connection.start(&command).await?;
+        Ok(Self { session })
     }
 
-    pub(crate) async fn unreachable(&mut self, targets: &[Target]) -> io::Result<Vec<Target>> {
-        self.exchange(serde_json::to_string(targets)?).await
+    /// Has the host answer with `token` on the ports. Returns those that another program uses. This is the first
+    /// request.
+    pub(crate) async fn listen(&mut self, token: &str, ports: &[Port]) -> io::Result<Vec<Port>> {
+        self.exchange(&serde_json::to_string(&(token, ports))?).await
     }
 
-    /// Returns when the ports are free again.
+    /// Returns the targets that the host does not reach.
+    pub(crate) async fn unreachable(&mut self, targets: &[ProbeTarget]) -> io::Result<Vec<ProbeTarget>> {
+        self.exchange(&serde_json::to_string(targets)?).await
+    }
+
+    /// Ends `shoal probe`, and returns when its ports are free again.
     pub(crate) async fn stop(self) -> io::Result<()> {
-        self.0.finish().await.map(drop)
+        self.session.finish().await?;
+        Ok(())
     }
 
-    async fn exchange<T: DeserializeOwned>(&mut self, request: String) -> io::Result<T> {
-        self.0.0.write_all((request + "\n").as_bytes()).await?;
-        Ok(serde_json::from_str(&self.0.read_line().await?)?)
+    async fn exchange<T: DeserializeOwned>(&mut self, request: &str) -> io::Result<T> {
+        self.session.write_line(request).await?;
+        let response = self.session.read_line().await?;
+        Ok(serde_json::from_str(&response)?)
     }
 }
 
-/// Runs `shoal probe`.
+/// Runs the host's end of `shoal probe`, on standard input and output.
 pub async fn serve_probes() -> Result<(), Error> {
     allow_many_files();
     let failed = |source| Error::Input { source };
@@ -80,6 +84,7 @@ pub async fn serve_probes() -> Result<(), Error> {
     let (token, ports): (String, Vec<Port>) = serde_json::from_str(&first).map_err(invalid)?;
     let mut in_use = Vec::new();
     for port in ports {
+        // An IPv6 socket serves both families, but the host may have no IPv6.
         let mut outcome = listen(Ipv6Addr::UNSPECIFIED.into(), port, token.clone()).await;
         if outcome.is_err() {
             outcome = listen(Ipv4Addr::UNSPECIFIED.into(), port, token.clone()).await;
@@ -90,13 +95,14 @@ pub async fn serve_probes() -> Result<(), Error> {
     }
     print_line(&serde_json::to_string(&in_use).map_err(invalid)?)?;
     while let Some(line) = lines.next_line().await.map_err(failed)? {
-        let targets: Vec<Target> = serde_json::from_str(&line).map_err(invalid)?;
-        print_line(&serde_json::to_string(&unreachable(targets, PROBE_TIMEOUT).await).map_err(invalid)?)?;
+        let targets: Vec<ProbeTarget> = serde_json::from_str(&line).map_err(invalid)?;
+        let unreached = unreachable(targets, PROBE_TIMEOUT).await;
+        print_line(&serde_json::to_string(&unreached).map_err(invalid)?)?;
     }
     Ok(())
 }
 
-/// Sends the token to each TCP connection, and echoes it over UDP. Returns the port's number.
+/// Starts a task that sends the token to each TCP connection, or echoes it over UDP. Returns the bound port's number.
 async fn listen(address: IpAddr, port: Port, token: String) -> io::Result<u16> {
     match port {
         Port::Tcp(port) => {
@@ -125,48 +131,52 @@ async fn listen(address: IpAddr, port: Port, token: String) -> io::Result<u16> {
     }
 }
 
-async fn unreachable(targets: Vec<Target>, limit: Duration) -> Vec<Target> {
-    let test = async |target: Target| match timeout(limit, reaches(&target)).await {
-        Ok(Ok(true)) => None,
-        _ => Some(target),
-    };
-    join_all(targets.into_iter().map(test))
-        .await
-        .into_iter()
-        .flatten()
-        .collect()
+/// Probes all targets at once, and returns those that do not answer with their token within `limit`.
+async fn unreachable(targets: Vec<ProbeTarget>, limit: Duration) -> Vec<ProbeTarget> {
+    let answers = join_all(targets.iter().map(|target| is_reached(target, limit))).await;
+    let mut unreached = Vec::new();
+    for (target, has_answered) in targets.into_iter().zip(answers) {
+        if !has_answered {
+            unreached.push(target);
+        }
+    }
+    unreached
 }
 
-async fn reaches(target: &Target) -> io::Result<bool> {
+async fn is_reached(target: &ProbeTarget, limit: Duration) -> bool {
+    match timeout(limit, fetch_reply(target)).await {
+        Ok(outcome) => outcome.is_ok_and(|reply| reply == target.token.as_bytes()),
+        Err(_elapsed) => false,
+    }
+}
+
+/// Returns as many bytes of the target's reply as its token has. Over UDP, it asks until there is a reply.
+async fn fetch_reply(target: &ProbeTarget) -> io::Result<Vec<u8>> {
     let token = target.token.as_bytes();
     let mut reply = vec![0; token.len()];
     match target.port {
         Port::Tcp(port) => {
-            TcpStream::connect((target.address, port))
-                .await?
-                .read_exact(&mut reply)
-                .await?;
+            let mut stream = TcpStream::connect((target.address, port)).await?;
+            stream.read_exact(&mut reply).await?;
         }
         Port::Udp(port) => {
-            let socket = UdpSocket::bind(if target.address.is_ipv4() {
+            let any_address = if target.address.is_ipv4() {
                 "0.0.0.0:0"
             } else {
                 "[::]:0"
-            })
-            .await?;
+            };
             // The socket is not connected, because the reply can come from another of the host's addresses.
+            let socket = UdpSocket::bind(any_address).await?;
             loop {
                 socket.send_to(token, (target.address, port)).await?;
-                if timeout(PROBE_RESEND_INTERVAL, socket.recv_from(&mut reply))
-                    .await
-                    .is_ok()
-                {
+                let in_time = timeout(PROBE_RESEND_INTERVAL, socket.recv_from(&mut reply)).await;
+                if in_time.is_ok() {
                     break;
                 }
             }
         }
     }
-    Ok(reply == token)
+    Ok(reply)
 }
 
 #[cfg(test)]
@@ -180,7 +190,7 @@ mod tests {
         let udp = Port::Udp(listen(address, Port::Udp(0), "one".to_owned()).await.unwrap());
         let targets = |token: &str| {
             [tcp, udp]
-                .map(|port| Target {
+                .map(|port| ProbeTarget {
                     host: String::new(),
                     address,
                     port,

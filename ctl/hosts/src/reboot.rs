@@ -1,46 +1,50 @@
-//! `shoal node reboot`: puts one node at a time in maintenance, runs a command on its host, and reboots that.
+//! `shoal node reboot`: puts one node at a time in maintenance, runs a command on its host, and reboots the host.
 //!
-//! Just before its reboot, a node gets its boot ID as the label `shoal.reboot-from`, and keeps it until the whole command
-//! has finished. A second run therefore knows which hosts are done, and the managers that tasks should return to them.
+//! Just before its reboot, a node gets its boot ID as the label `shoal.reboot-from`, and keeps it until the whole
+//! command has finished. The label tells a second run which hosts are done, and tells the managers to move tasks back
+//! to them.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::io;
 
 use futures_util::future::join_all;
 use shoal_api::types::{Node, NodeState, Task, TaskState};
 use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
-use shoal_client::ssh::quote;
+use shoal_client::ssh::{one_line, quote};
 use shoal_console::error::{Error, Operation};
 use shoal_console::streams::{note, print_line};
 use shoal_fs::chain;
 use shoal_syntax::label::{self, MAINTENANCE, REBOOT_FROM};
 use shoal_syntax::reason::READY_TO_REBOOT;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt};
+use tokio::time::timeout;
 
-use crate::limits::{HOST_OUTPUT_BYTES_MAX, REBALANCE_QUIET};
-use crate::nodes::set_node;
-use crate::rolling::{Rollout, RolloutOptions, RolloutPlan};
+use crate::connection::Connection;
+use crate::limits::REBALANCE_QUIET;
+use crate::locate::NodeLogin;
+use crate::nodes::{inspect_node, set_node};
+use crate::rolling::{Progress, Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
 use crate::runner;
-use crate::spare::{Restart, Snapshot, absence, is_in_maintenance};
-use crate::ssh::Connection;
+use crate::spare::{Restart, absence, is_in_maintenance};
 
+/// The kernel's random ID of the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Prints a line if the reboot is refused. Otherwise it lasts until the shutdown kills it, or `systemctl` before it.
-const REBOOT: &str = r#"said=$(systemctl reboot 2>&1 </dev/null) || [ $? -gt 128 ] || echo $said; exec cat"#;
+const REBOOT: &str = include_str!("../scripts/reboot.sh");
 
 /// The reboots of one command.
 #[derive(Debug)]
 pub struct Reboot {
     rollout: Rollout,
-    /// For each host, as it was when the command began.
-    boot_ids: Vec<String>,
+    /// The IDs of the nodes that an earlier run has already rebooted.
+    rebooted: BTreeSet<String>,
+    /// The user's command, which runs before each reboot.
     command: Option<String>,
 }
 
 impl Reboot {
-    /// Logs in to the named nodes, or to all, and finds out which have yet to reboot. `command` runs before each reboot.
+    /// Logs in to the named nodes, or to all, and finds out which have yet to reboot. `command` runs before each
+    /// reboot.
     ///
     /// # Errors
     /// Fails if a manager is too old, or a name is unknown.
@@ -53,24 +57,24 @@ impl Reboot {
         check_managers(&list_nodes(client).await?)?;
         let mut rollout = Rollout::open(options, client, names, Restart::Host).await?;
         let own_boot = std::fs::read_to_string(BOOT_ID).unwrap_or_default();
-        let boot_ids = join_all(rollout.hosts.iter().map(|host| boot_id(&host.connection))).await;
-        let boot_ids = boot_ids.into_iter().collect::<Result<Vec<_>, _>>()?;
-        for (host, boot) in rollout.hosts.iter_mut().zip(&boot_ids) {
-            if *boot == own_boot.trim() {
-                let message = format!(
-                    "this command runs on {}, so it cannot see that host through a reboot",
-                    host.name()
-                );
-                rollout.problems.push(Error::usage(
-                    message,
-                    "run it on another machine, or name only the other nodes",
-                ));
+        let boots = join_all(rollout.hosts.iter().map(|host| boot_id(&host.connection))).await;
+        let mut rebooted = BTreeSet::new();
+        for (host, boot) in rollout.hosts.iter_mut().zip(boots) {
+            let boot = boot?;
+            if boot == own_boot.trim() {
+                let name = host.name();
+                let message = format!("this command runs on {name}, so it cannot see that host through a reboot");
+                let hint = "run it on another machine, or name only the other nodes";
+                rollout.problems.push(Error::usage(message, hint));
             }
-            host.work = remaining_work(&host.node, boot, command.as_deref());
+            if has_rebooted(&host.node, &boot) {
+                rebooted.insert(host.node.id.clone());
+            }
+            host.work = remaining_work(&host.node, &boot, command.as_deref());
         }
         Ok(Self {
             rollout,
-            boot_ids,
+            rebooted,
             command,
         })
     }
@@ -93,36 +97,34 @@ impl Reboot {
     ///
     /// # Errors
     /// Stops at the first host that fails, or that the swarm can no longer spare.
-    pub async fn apply(self) -> Result<(), Error> {
-        let Self {
-            mut rollout,
-            boot_ids,
-            command,
-        } = self;
-        let act = async |rollout: &mut Rollout, index: usize, before: &Snapshot| {
-            if !has_rebooted(&rollout.hosts[index].node, &boot_ids[index]) {
-                restart(rollout, index, command.as_deref(), before).await?;
+    pub async fn apply(mut self) -> Result<(), Error> {
+        let act = async |turn: &mut Turn<'_>| {
+            if !self.rebooted.contains(&turn.host().node.id) {
+                reboot_host(turn, self.command.as_deref()).await?;
             }
-            rollout.await_node(index, before).await?;
-            set_label(rollout, index, MAINTENANCE, None).await
+            turn.await_node().await?;
+            remove_label(turn.rollout, turn.host(), MAINTENANCE).await
         };
-        rollout.run(act).await?;
-        runner::apply(Operation::Hosts, finish(&rollout)).await
+        self.rollout.run(act).await?;
+        runner::apply(Operation::Hosts, finish(&self.rollout)).await
     }
 }
 
-/// Describes what is left to do for a node, if anything is.
+/// Describes what is left to do for a node, if anything is. `boot` is the current boot ID of its host.
 fn remaining_work(node: &Node, boot: &str, command: Option<&str>) -> Option<String> {
-    if has_rebooted(node, boot) {
-        return is_in_maintenance(node).then(|| "end the maintenance after its reboot".to_owned());
+    if !has_rebooted(node, boot) {
+        return Some(match command {
+            Some(command) => format!("move tasks away, run `{command}`, and reboot"),
+            None => "move tasks away, and reboot".to_owned(),
+        });
     }
-    Some(match command {
-        Some(command) => format!("move tasks away, run `{command}`, and reboot"),
-        None => "move tasks away, and reboot".to_owned(),
-    })
+    if is_in_maintenance(node) {
+        return Some("end the maintenance after its reboot".to_owned());
+    }
+    None
 }
 
-/// An older manager would store the label and ignore it.
+/// Fails if a manager is too old to know the label for maintenance, which it would store and ignore.
 fn check_managers(nodes: &[Node]) -> Result<(), Error> {
     let required = label::find(MAINTENANCE).map_or(u32::MAX, |row| row.manager_format);
     let is_old = |node: &&Node| node.manager_status.is_some() && node.description.engine.format_version < required;
@@ -136,165 +138,187 @@ fn check_managers(nodes: &[Node]) -> Result<(), Error> {
     Err(Error::usage(message, "first run `shoal swarm upgrade`"))
 }
 
+/// Returns whether the host has booted since a run labelled its node. `boot` is its current boot ID.
 fn has_rebooted(node: &Node, boot: &str) -> bool {
     node.spec.labels.get(REBOOT_FROM).is_some_and(|earlier| earlier != boot)
 }
 
 async fn boot_id(connection: &Connection) -> Result<String, Error> {
-    Ok(connection
-        .run("read the boot ID", &format!("cat {BOOT_ID}"))
-        .await?
-        .trim()
-        .to_owned())
+    let output = connection.run("read the boot ID", &format!("cat {BOOT_ID}")).await?;
+    Ok(output.trim().to_owned())
 }
 
-async fn set_label(rollout: &Rollout, index: usize, key: &str, value: Option<&str>) -> Result<(), Error> {
-    set_node(rollout.manager(index), &rollout.hosts[index].node.id, |spec| {
-        match value {
-            Some(value) => spec.labels.insert(key.to_owned(), value.to_owned()),
-            None => spec.labels.remove(key),
-        };
+async fn set_label(turn: &Turn<'_>, key: &str, value: &str) -> Result<(), Error> {
+    set_node(turn.manager(), &turn.host().node.id, |spec| {
+        spec.labels.insert(key.to_owned(), value.to_owned());
+    })
+    .await
+}
+
+async fn remove_label(rollout: &Rollout, host: &RolloutHost, key: &str) -> Result<(), Error> {
+    set_node(rollout.manager_for(host), &host.node.id, |spec| {
+        spec.labels.remove(key);
     })
     .await
 }
 
 /// Reboots the host, and logs in again. A host that does not return stays in maintenance, so that its data is awaited.
-async fn restart(rollout: &mut Rollout, index: usize, command: Option<&str>, before: &Snapshot) -> Result<(), Error> {
-    let earlier = boot_id(&rollout.hosts[index].connection).await?;
-    set_label(rollout, index, MAINTENANCE, Some("true")).await?;
-    let outcome = async {
-        prepare(rollout, index, command, before).await?;
-        set_label(rollout, index, REBOOT_FROM, Some(&earlier)).await?;
-        shut_down(rollout, index).await
-    };
-    if let Err(error) = outcome.await {
-        if !is_still_up(rollout, index, &earlier).await {
-            note(&format!(
-                "{} is away, so it stays in maintenance.",
-                rollout.hosts[index].name()
-            ));
-            return Err(error);
-        }
-        let mut failures = vec![error];
-        for key in [MAINTENANCE, REBOOT_FROM] {
-            failures.extend(set_label(rollout, index, key, None).await.err());
-        }
-        return Error::all(failures);
+async fn reboot_host(turn: &mut Turn<'_>, command: Option<&str>) -> Result<(), Error> {
+    let earlier_boot = boot_id(&turn.host().connection).await?;
+    set_label(turn, MAINTENANCE, "true").await?;
+    if let Err(error) = take_down(turn, command, &earlier_boot).await {
+        return abandon(turn, &earlier_boot, error).await;
     }
-    let host = &rollout.hosts[index];
-    let mut returned = None;
-    let obstacle = async || {
-        let connection = rollout.ssh.connect(&host.connection.destination).await?;
-        if boot_id(&connection).await? == earlier {
-            return Ok(Some("it has not shut down".to_owned()));
-        }
-        returned = Some((connection.client().await?, connection));
-        Ok(None)
-    };
-    rollout
-        .wait(&format!("{} has booted", host.name()), Duration::ZERO, obstacle)
-        .await?;
-    if let Some((daemon, connection)) = returned {
-        rollout.hosts[index].daemon = daemon;
-        rollout.hosts[index].connection = connection;
-    }
-    Ok(())
+    await_boot(turn, &earlier_boot).await
 }
 
-/// The user's command may have failed because it has shut the host down, or has broken its daemon.
-async fn is_still_up(rollout: &Rollout, index: usize, earlier_boot: &str) -> bool {
-    let host = &rollout.hosts[index];
-    if !boot_id(&host.connection).await.is_ok_and(|boot| boot == earlier_boot) {
+/// Waits until the node is empty, runs the user's command, and shuts the host down.
+async fn take_down(turn: &Turn<'_>, command: Option<&str>, earlier_boot: &str) -> Result<(), Error> {
+    await_evacuation(turn).await?;
+    if let Some(command) = command {
+        run_command(&turn.host().connection, command).await?;
+        // The command may have restarted the daemon, and much else may have happened meanwhile.
+        turn.await_node().await?;
+        await_evacuation(turn).await?;
+        turn.rollout.check(turn.host()).await?;
+    }
+    set_label(turn, REBOOT_FROM, earlier_boot).await?;
+    shut_down(turn).await
+}
+
+/// Fails with `error`, after it has ended the maintenance of a host that is still up.
+async fn abandon(turn: &Turn<'_>, earlier_boot: &str, error: Error) -> Result<(), Error> {
+    if !is_still_up(turn, earlier_boot).await {
+        note(&format!("{} is away, so it stays in maintenance.", turn.host().name()));
+        return Err(error);
+    }
+    let mut failures = vec![error];
+    for key in [MAINTENANCE, REBOOT_FROM] {
+        if let Err(failure) = remove_label(turn.rollout, turn.host(), key).await {
+            failures.push(failure);
+        }
+    }
+    Error::all(failures)
+}
+
+/// Returns whether the host has not rebooted, and its node is healthy. The user's command may have failed because it
+/// has shut the host down, or has broken its daemon.
+async fn is_still_up(turn: &Turn<'_>, earlier_boot: &str) -> bool {
+    let host = turn.host();
+    let is_same_boot = boot_id(&host.connection).await.is_ok_and(|boot| boot == earlier_boot);
+    if !is_same_boot {
         return false;
     }
-    let nodes = list_nodes(rollout.manager(index)).await.unwrap_or_default();
+    let nodes = list_nodes(turn.manager()).await.unwrap_or_default();
     nodes
         .iter()
         .any(|node| node.id == host.node.id && absence(node).is_none())
 }
 
-/// Waits until the tasks and floating addresses have left, and runs the user's command.
-async fn prepare(rollout: &Rollout, index: usize, command: Option<&str>, before: &Snapshot) -> Result<(), Error> {
-    let host = &rollout.hosts[index];
-    let goal = format!("{} can go down", host.name());
-    let obstacle = async || {
-        let path = format!("/nodes/{}", host.node.id);
-        let node: Node = rollout.manager(index).get(path, "inspect the node").fetch().await?;
-        Ok((!node.status.message.starts_with(READY_TO_REBOOT)).then_some(node.status.message))
+/// Waits until the managers report that the node's tasks and floating addresses have left.
+async fn await_evacuation(turn: &Turn<'_>) -> Result<(), Error> {
+    let host = turn.host();
+    let poll = async || {
+        let message = inspect_node(turn.manager(), &host.node.id).await?.status.message;
+        if message.starts_with(READY_TO_REBOOT) {
+            Ok(Progress::Reached)
+        } else {
+            Ok(Progress::Waiting(message))
+        }
     };
-    rollout.wait(&goal, Duration::ZERO, obstacle).await?;
-    let Some(command) = command else { return Ok(()) };
-    run(&host.connection, command).await?;
-    // The command may have restarted the daemon, and much else may have happened meanwhile.
-    rollout.await_node(index, before).await?;
-    rollout.wait(&goal, Duration::ZERO, obstacle).await?;
-    rollout.check(index).await.map(drop)
+    turn.rollout.wait(&format!("{} can go down", host.name()), poll).await
 }
 
-/// Runs the command without a time limit, and shows its output as it comes.
-async fn run(connection: &Connection, command: &str) -> Result<(), Error> {
+/// Runs the user's command without a time limit, and shows its output as it comes.
+async fn run_command(connection: &Connection, command: &str) -> Result<(), Error> {
     let failed = connection.failure("run the command");
     let script = format!("exec sh -c {} 2>&1 </dev/null", quote(command));
     let mut session = connection.start(&script).await.map_err(failed)?;
-    let mut line = Vec::new();
-    while (&mut session.0)
-        .take(HOST_OUTPUT_BYTES_MAX)
-        .read_until(b'\n', &mut line)
-        .await
-        .map_err(failed)?
-        > 0
-    {
+    loop {
+        let line = session.read_to_newline().await.map_err(failed)?;
+        if line.is_empty() {
+            return Ok(());
+        }
         note(&format!("  {}", String::from_utf8_lossy(&line).trim_end()));
-        line.clear();
     }
-    Ok(())
 }
 
-/// Starts the reboot, and waits until it ends the connection.
-async fn shut_down(rollout: &Rollout, index: usize) -> Result<(), Error> {
-    let host = &rollout.hosts[index];
+/// Starts the reboot, and waits until it ends the connection. If that takes too long, [`await_boot`] reports it.
+async fn shut_down(turn: &Turn<'_>) -> Result<(), Error> {
+    let host = turn.host();
     print_line(&format!("{}: rebooting", host.name()))?;
     let failed = host.connection.failure("run `systemctl reboot`");
-    let mut session = host.connection.start(REBOOT).await.map_err(failed)?;
-    match tokio::time::timeout(rollout.timeout, session.read_line()).await {
-        Ok(Ok(refusal)) => Err(failed(std::io::Error::other(refusal.trim().to_owned()))),
-        Ok(Err(_)) | Err(_) => Ok(()),
+    let mut session = host.connection.start(&one_line(REBOOT)).await.map_err(failed)?;
+    let Ok(output) = timeout(turn.rollout.timeout, session.read_line()).await else {
+        return Ok(());
+    };
+    match output {
+        Ok(refusal) => Err(failed(io::Error::other(refusal.trim().to_owned()))),
+        Err(_disconnected) => Ok(()),
     }
+}
+
+/// Tries to log in until the host has another boot ID, and keeps that login.
+async fn await_boot(turn: &mut Turn<'_>, earlier_boot: &str) -> Result<(), Error> {
+    let host = turn.host();
+    let mut new_login = None;
+    let poll = async || {
+        let connection = turn.rollout.ssh.connect(&host.connection.destination).await?;
+        if boot_id(&connection).await? == earlier_boot {
+            return Ok(Progress::Waiting("it has not shut down".to_owned()));
+        }
+        let daemon = connection.client().await?;
+        new_login = Some(NodeLogin { connection, daemon });
+        Ok(Progress::Reached)
+    };
+    turn.rollout.wait(&format!("{} has booted", host.name()), poll).await?;
+    if let Some(login) = new_login {
+        turn.replace_login(login);
+    }
+    Ok(())
 }
 
 /// Lets the managers spread the tasks over the rebooted nodes, and then removes the labels that make them do so.
 async fn finish(rollout: &Rollout) -> Result<(), Error> {
-    let manager = rollout.manager(0);
-    let obstacle = async || {
+    let manager = rollout.manager_for(&rollout.hosts[0]);
+    let poll = async || {
         let tasks: Vec<Task> = manager.get("/tasks", "list the tasks").fetch().await?;
-        Ok(is_migrating(&tasks, &list_nodes(manager).await?).then(|| "some are moving".to_owned()))
+        let nodes = list_nodes(manager).await?;
+        if is_migrating(&tasks, &nodes) {
+            Ok(Progress::Waiting("some are moving".to_owned()))
+        } else {
+            Ok(Progress::Reached)
+        }
     };
-    if let Err(error) = rollout
-        .wait("the tasks are rebalanced", REBALANCE_QUIET, obstacle)
-        .await
-    {
+    let rebalancing = rollout.wait_until_stable("the tasks are rebalanced", REBALANCE_QUIET, poll);
+    if let Err(error) = rebalancing.await {
         note(&format!("WARNING: {}", chain(&error)));
     }
-    for index in 0..rollout.hosts.len() {
-        set_label(rollout, index, REBOOT_FROM, None).await?;
+    for host in &rollout.hosts {
+        remove_label(rollout, host, REBOOT_FROM).await?;
     }
     Ok(())
 }
 
-/// Returns whether some slot has two tasks on ready nodes.
+/// Returns whether a task is moving, which shows as a slot with two active tasks on ready nodes.
 fn is_migrating(tasks: &[Task], nodes: &[Node]) -> bool {
     let ready: BTreeSet<&String> = nodes
         .iter()
         .filter(|node| node.status.state == NodeState::Ready)
         .map(|node| &node.id)
         .collect();
-    let is_active = |task: &&Task| task.status.state <= TaskState::Running && ready.contains(&task.node_id);
-    let mut slots = BTreeSet::new();
-    let mut replicas = tasks
-        .iter()
-        .filter(is_active)
-        .filter(|task| task.slot > 0 && task.job_iteration.is_none());
-    replicas.any(|task| !slots.insert((&task.service_id, task.slot)))
+    let mut occupied_slots = BTreeSet::new();
+    for task in tasks {
+        let is_active = task.status.state <= TaskState::Running && ready.contains(&task.node_id);
+        let is_replica = task.slot > 0 && task.job_iteration.is_none();
+        if is_active && is_replica {
+            let is_first = occupied_slots.insert((&task.service_id, task.slot));
+            if !is_first {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
-//! Restarts hosts one at a time, for `swarm upgrade` and `node reboot`: plan, check, act, and wait for health.
+//! Restarts hosts one at a time, for `swarm upgrade` and `node reboot`.
 //!
-//! `spare` makes the decisions. Nothing is stored here: a second run finds out from the hosts and their labels what is left.
+//! A [`Rollout`] has the logins on all hosts, and gives each a [`Turn`]: it checks that the swarm can spare the host,
+//! has the command act, and waits until the services are healthy again. `spare` makes the decisions. Nothing is stored
+//! here: a second run finds out from the hosts and their labels what is left.
 
 use std::time::{Duration, Instant};
 
@@ -20,12 +22,13 @@ use shoal_syntax::label::MAINTENANCE;
 use shoal_values::duration::Nanoseconds;
 use tokio::time::timeout;
 
+use crate::connection::Connection;
 use crate::limits::HOST_POLL_INTERVAL;
-use crate::locate::Locator;
-use crate::nodes::list_tasks;
+use crate::locate::{Locator, NodeLogin};
+use crate::nodes::{inspect_node, list_tasks};
 use crate::runner;
 use crate::spare::{self, Restart, Snapshot, Verdict};
-use crate::ssh::{Connection, Ssh};
+use crate::ssh::Ssh;
 
 /// The flags that both commands have.
 #[derive(Clone, Debug)]
@@ -46,9 +49,10 @@ pub struct RolloutPlan {
 /// A node whose host the command has logged in to.
 #[derive(Debug)]
 pub(crate) struct RolloutHost {
-    /// As it was when the command began.
+    /// The node as it was when the command began.
     pub(crate) node: Node,
     pub(crate) connection: Connection,
+    /// A client of the host's own daemon.
     pub(crate) daemon: Client,
     /// The plan's description of the work on this host. `None` skips the host.
     pub(crate) work: Option<String>,
@@ -67,12 +71,27 @@ pub(crate) struct Rollout {
     pub(crate) hosts: Vec<RolloutHost>,
     /// The plan is refused unless this is empty.
     pub(crate) problems: Vec<Error>,
-    /// Empty without autolock.
+    /// The key that unlocks a restarted manager. It is empty without autolock.
     pub(crate) unlock_key: String,
     pub(crate) ssh: Ssh,
     client: Client,
     restart: Restart,
     pub(crate) timeout: Duration,
+}
+
+/// The result of one poll in a wait.
+pub(crate) enum Progress {
+    /// The goal is reached.
+    Reached,
+    /// The text tells the user what is still in the way.
+    Waiting(String),
+}
+
+impl Progress {
+    /// Returns [`Self::Reached`] if there is no obstacle.
+    fn unless(obstacle: Option<String>) -> Self {
+        obstacle.map_or(Self::Reached, Self::Waiting)
+    }
 }
 
 impl Rollout {
@@ -85,50 +104,33 @@ impl Rollout {
     ) -> Result<Self, Error> {
         let all = list_nodes(client).await?;
         options.locator.check(&all)?;
-        let mut nodes = if names.is_empty() { all.clone() } else { Vec::new() };
-        for name in names {
-            let path = format!("/nodes/{}", resolve(client, name).await?);
-            let node: Node = client.get(path, "inspect the node").fetch().await?;
-            if nodes.iter().all(|named| named.id != node.id) {
-                nodes.push(node);
+        let mut selected = if names.is_empty() {
+            all.clone()
+        } else {
+            named_nodes(client, names).await?
+        };
+        spare::sort(&mut selected);
+        let mut problems = unfinished_maintenance(&all, &selected);
+        let mut present = Vec::new();
+        for node in selected {
+            match spare::absence(&node) {
+                None => present.push(node),
+                Some(_) if names.is_empty() && is_turned_off_worker(&node) => {
+                    let name = &node.description.hostname;
+                    note(&format!("WARNING: {name} is drained and down, so it is left out"));
+                }
+                Some(absence) => {
+                    let hint = "first bring it back, unlock it if it is locked, or retire it";
+                    problems.push(Error::usage(absence, hint));
+                }
             }
         }
-        spare::sort(&mut nodes);
-        let mut problems = Vec::new();
-        let is_named = |node: &Node| nodes.iter().any(|named| named.id == node.id);
-        for other in all
-            .iter()
-            .filter(|node| spare::is_in_maintenance(node) && !is_named(node))
-        {
-            let name = &other.description.hostname;
-            let hint = format!("finish it with `shoal node reboot {name}`, or remove the node's label {MAINTENANCE}");
-            problems.push(Error::usage(format!("node {name} is still in maintenance"), hint));
-        }
-        nodes.retain(|node| {
-            let Some(absence) = spare::absence(node) else {
-                return true;
-            };
-            let is_turned_off =
-                node.spec.availability == NodeAvailability::Drain && node.status.state == NodeState::Down;
-            if names.is_empty() && is_turned_off && node.manager_status.is_none() {
-                note(&format!(
-                    "WARNING: {} is drained and down, so it is left out",
-                    node.description.hostname
-                ));
-            } else {
-                problems.push(Error::usage(
-                    absence,
-                    "first bring it back, unlock it if it is locked, or retire it",
-                ));
-            }
-            false
-        });
         let ssh = Ssh::new(&client.endpoint().config)?;
-        let logins = join_all(nodes.iter().map(|node| options.locator.connect(&ssh, client, node))).await;
+        let logins = join_all(present.iter().map(|node| options.locator.connect(&ssh, client, node))).await;
         let mut hosts = Vec::new();
-        for (node, login) in nodes.into_iter().zip(logins) {
+        for (node, login) in present.into_iter().zip(logins) {
             match login {
-                Ok((connection, daemon)) => hosts.push(RolloutHost {
+                Ok(NodeLogin { connection, daemon }) => hosts.push(RolloutHost {
                     node,
                     connection,
                     daemon,
@@ -149,7 +151,7 @@ impl Rollout {
         })
     }
 
-    /// Checks every host that has work. Fails with all problems.
+    /// Checks every host that has work, and fails with all problems. `preamble` is a first step for the plan's text.
     pub(crate) async fn plan(&mut self, preamble: Option<&str>) -> Result<RolloutPlan, Error> {
         let snapshot = snapshot(&self.client).await?;
         let survival = survival(&self.client).await?;
@@ -157,11 +159,11 @@ impl Rollout {
         let mut lines = vec![format!("Plan for {}, one at a time:", counted(count, "host"))];
         lines.extend(preamble.map(|text| format!("  {text}")));
         for host in &self.hosts {
-            let role = host
-                .node
-                .manager_status
-                .as_ref()
-                .map_or("worker", |it| if it.leader { "leader" } else { "manager" });
+            let role = match &host.node.manager_status {
+                Some(status) if status.leader => "leader",
+                Some(_) => "manager",
+                None => "worker",
+            };
             let work = host.work.as_deref().unwrap_or("already done");
             lines.push(format!(
                 "  {} ({role}, {}): {work}",
@@ -177,28 +179,33 @@ impl Rollout {
         Error::all(std::mem::take(&mut self.problems))?;
         Ok(RolloutPlan {
             lines,
-            warnings: snapshot.degraded().collect(),
+            warnings: snapshot.degraded_services(),
         })
     }
 
-    /// Gives each host that has work its turn. `act` ends with [`Self::await_node`].
+    /// Gives each host that has work its turn, and stops at the first that fails. `act` does the work, and must call
+    /// [`Turn::await_node`] after it has restarted the daemon.
     pub(crate) async fn run(
         &mut self,
-        mut act: impl AsyncFnMut(&mut Self, usize, &Snapshot) -> Result<(), Error>,
+        mut act: impl AsyncFnMut(&mut Turn<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        for index in 0..self.hosts.len() {
-            let Some(work) = &self.hosts[index].work else { continue };
-            let name = self.hosts[index].name().to_owned();
+        for position in 0..self.hosts.len() {
+            let host = &self.hosts[position];
+            let Some(work) = &host.work else { continue };
+            let name = host.name().to_owned();
             let started = Instant::now();
             print_line(&format!("{name}: {work}"))?;
-            let turn = async {
-                let before = self.check(index).await?;
-                act(self, index, &before).await?;
-                let obstacle = async || Ok(before.short_service(&list_services(self.manager(index)).await?));
-                self.wait("the services are as healthy as before", Duration::ZERO, obstacle)
-                    .await
+            let steps = async {
+                let before = self.check(&self.hosts[position]).await?;
+                let mut turn = Turn {
+                    rollout: self,
+                    position,
+                    before,
+                };
+                act(&mut turn).await?;
+                turn.await_services().await
             };
-            if let Err(error) = runner::apply(Operation::Hosts, turn).await {
+            if let Err(error) = runner::apply(Operation::Hosts, steps).await {
                 note(&format!(
                     "Stopped at {name}. To continue there, run the same command again."
                 ));
@@ -209,22 +216,24 @@ impl Rollout {
         Ok(())
     }
 
-    /// Returns a manager for a host's turn: another one if possible. The user's context may lead to the host itself.
-    pub(crate) fn manager(&self, index: usize) -> &Client {
-        let own = &self.hosts[index];
-        let others = self.hosts.iter().filter(|host| host.node.id != own.node.id);
-        let manager = others.chain([own]).find(|host| host.node.manager_status.is_some());
-        manager.map_or(&self.client, |host| &host.daemon)
+    /// Returns a manager for the requests about a host: another one if possible, since the host is about to restart.
+    /// The user's own client is the last resort, because its context may lead to that very host.
+    pub(crate) fn manager_for<'a>(&'a self, host: &'a RolloutHost) -> &'a Client {
+        let others = self.hosts.iter().filter(|other| other.node.id != host.node.id);
+        let manager = others
+            .chain([host])
+            .find(|candidate| candidate.node.manager_status.is_some());
+        manager.map_or(&self.client, |manager| &manager.daemon)
     }
 
-    /// Fails unless the swarm can spare the host now.
-    pub(crate) async fn check(&self, index: usize) -> Result<Snapshot, Error> {
-        let manager = self.manager(index);
+    /// Fails unless the swarm can spare the host now. Returns the state of the swarm.
+    pub(crate) async fn check(&self, host: &RolloutHost) -> Result<Snapshot, Error> {
+        let manager = self.manager_for(host);
         let snapshot = snapshot(manager).await?;
-        let verdict = self
-            .assess(manager, &snapshot, &survival(manager).await?, &self.hosts[index])
-            .await?;
-        Error::all(verdict.problems).map(|()| snapshot)
+        let survival = survival(manager).await?;
+        let verdict = self.assess(manager, &snapshot, &survival, host).await?;
+        Error::all(verdict.problems)?;
+        Ok(snapshot)
     }
 
     async fn assess(
@@ -238,68 +247,156 @@ impl Rollout {
         Ok(snapshot.assess(survival, &host.node, &tasks, self.restart))
     }
 
-    /// Unlocks the host's daemon if need be, and waits until it and every node that was healthy are so again. That must
-    /// last, because the managers notice a missing daemon only after its heartbeats have timed out.
-    pub(crate) async fn await_node(&self, index: usize, before: &Snapshot) -> Result<(), Error> {
-        let host = &self.hosts[index];
-        let obstacle = async || {
-            let info: SystemInfo = host.daemon.get("/info", "reach the daemon").fetch().await?;
-            if info.swarm.local_node_state == LocalNodeState::Locked {
-                let key = UnlockRequest {
-                    unlock_key: self.unlock_key.clone(),
-                };
-                host.daemon
-                    .post("/swarm/unlock", "unlock the manager")
-                    .json(&key)
-                    .done()
-                    .await?;
-            }
-            if info.swarm.local_node_state != LocalNodeState::Active || !info.swarm.error.is_empty() {
-                return Ok(Some(format!(
-                    "its daemon has not rejoined the swarm: {}",
-                    info.swarm.error
-                )));
-            }
-            Ok(before.missing_node(&list_nodes(self.manager(index)).await?))
-        };
-        self.wait(&format!("{} is back in the swarm", host.name()), STABLE_FOR, obstacle)
-            .await
-    }
-
-    /// Polls until there has been no obstacle for the time `hold`. An error is an obstacle too.
+    /// Polls until the goal is reached. `goal` completes "waiting until". A poll that fails is tried again.
     pub(crate) async fn wait(
         &self,
         goal: &str,
+        poll: impl AsyncFnMut() -> Result<Progress, Error>,
+    ) -> Result<(), Error> {
+        self.wait_until_stable(goal, Duration::ZERO, poll).await
+    }
+
+    /// Like [`Self::wait`], but every poll must find the goal reached for the time `hold`.
+    pub(crate) async fn wait_until_stable(
+        &self,
+        goal: &str,
         hold: Duration,
-        mut obstacle: impl AsyncFnMut() -> Result<Option<String>, Error>,
+        mut poll: impl AsyncFnMut() -> Result<Progress, Error>,
     ) -> Result<(), Error> {
         let mut follow = runner::follow()?;
         let started = Instant::now();
-        let mut clear_since = None;
-        let mut shown = String::new();
+        let mut reached_since = None;
+        let mut shown_obstacle = String::new();
         loop {
-            let found = match timeout(CONNECT_TIMEOUT, obstacle()).await {
-                Ok(outcome) => outcome.unwrap_or_else(|error| Some(chain(&error))),
-                Err(_) => Some("there is no response".to_owned()),
+            let progress = match timeout(CONNECT_TIMEOUT, poll()).await {
+                Ok(outcome) => outcome.unwrap_or_else(|error| Progress::Waiting(chain(&error))),
+                Err(_elapsed) => Progress::Waiting("there is no response".to_owned()),
             };
-            if let Some(found) = found {
-                clear_since = None;
-                if started.elapsed() >= self.timeout {
-                    let limit = Nanoseconds(self.timeout.as_nanos().try_into().unwrap_or(i64::MAX));
-                    let message = format!("gave up after {limit} waiting until {goal}: {found}");
-                    let hint = "`shoal status`, and `journalctl -u shoald` on the host, show more".to_owned();
-                    return Err(Error::Task { message, hint });
+            match progress {
+                Progress::Reached => {
+                    let since = reached_since.get_or_insert_with(Instant::now);
+                    if since.elapsed() >= hold {
+                        return Ok(());
+                    }
                 }
-                if started.elapsed() >= STABLE_FOR && found != shown {
-                    note(&format!("  waiting until {goal}: {found}"));
-                    shown = found;
+                Progress::Waiting(obstacle) => {
+                    reached_since = None;
+                    if started.elapsed() >= self.timeout {
+                        return Err(self.timed_out(goal, &obstacle));
+                    }
+                    let is_slow = started.elapsed() >= STABLE_FOR;
+                    if is_slow && obstacle != shown_obstacle {
+                        note(&format!("  waiting until {goal}: {obstacle}"));
+                        shown_obstacle = obstacle;
+                    }
                 }
-            } else if clear_since.get_or_insert_with(Instant::now).elapsed() >= hold {
-                return Ok(());
             }
             follow.pause_for(HOST_POLL_INTERVAL).await?;
         }
     }
+
+    fn timed_out(&self, goal: &str, obstacle: &str) -> Error {
+        let limit = Nanoseconds(self.timeout.as_nanos().try_into().unwrap_or(i64::MAX));
+        Error::Task {
+            message: format!("gave up after {limit} waiting until {goal}: {obstacle}"),
+            hint: "`shoal status`, and `journalctl -u shoald` on the host, show more".to_owned(),
+        }
+    }
+}
+
+/// The work on one host of a rollout.
+pub(crate) struct Turn<'a> {
+    pub(crate) rollout: &'a mut Rollout,
+    /// The host's index in the rollout.
+    position: usize,
+    /// The swarm just before the turn. It must become as healthy again.
+    before: Snapshot,
+}
+
+impl Turn<'_> {
+    pub(crate) fn host(&self) -> &RolloutHost {
+        &self.rollout.hosts[self.position]
+    }
+
+    /// Returns the manager for this turn's requests.
+    pub(crate) fn manager(&self) -> &Client {
+        self.rollout.manager_for(self.host())
+    }
+
+    /// Replaces the login that a reboot has ended.
+    pub(crate) fn replace_login(&mut self, login: NodeLogin) {
+        let host = &mut self.rollout.hosts[self.position];
+        host.daemon = login.daemon;
+        host.connection = login.connection;
+    }
+
+    /// Unlocks the host's daemon if need be, and waits until it and every node that was healthy are so again. That must
+    /// last, because the managers notice a missing daemon only after its heartbeats have timed out.
+    pub(crate) async fn await_node(&self) -> Result<(), Error> {
+        let host = self.host();
+        let poll = async || {
+            let SystemInfo { swarm, .. } = host.daemon.get("/info", "reach the daemon").fetch().await?;
+            if swarm.local_node_state == LocalNodeState::Locked {
+                let request = UnlockRequest {
+                    unlock_key: self.rollout.unlock_key.clone(),
+                };
+                host.daemon
+                    .post("/swarm/unlock", "unlock the manager")
+                    .json(&request)
+                    .done()
+                    .await?;
+            }
+            if swarm.local_node_state != LocalNodeState::Active || !swarm.error.is_empty() {
+                let obstacle = format!("its daemon has not rejoined the swarm: {}", swarm.error);
+                return Ok(Progress::Waiting(obstacle));
+            }
+            let nodes = list_nodes(self.manager()).await?;
+            Ok(Progress::unless(self.before.missing_node(&nodes)))
+        };
+        let goal = format!("{} is back in the swarm", host.name());
+        self.rollout.wait_until_stable(&goal, STABLE_FOR, poll).await
+    }
+
+    async fn await_services(&self) -> Result<(), Error> {
+        let poll = async || {
+            let services = list_services(self.manager()).await?;
+            Ok(Progress::unless(self.before.short_service(&services)))
+        };
+        self.rollout.wait("the services are as healthy as before", poll).await
+    }
+}
+
+/// Fetches the nodes with these names or IDs, each only once.
+async fn named_nodes(client: &Client, names: &[String]) -> Result<Vec<Node>, Error> {
+    let mut nodes: Vec<Node> = Vec::new();
+    for name in names {
+        let node = inspect_node(client, &resolve(client, name).await?).await?;
+        if nodes.iter().all(|earlier| earlier.id != node.id) {
+            nodes.push(node);
+        }
+    }
+    Ok(nodes)
+}
+
+/// Returns an error for each node that an earlier run has left in maintenance, unless this run will finish it.
+fn unfinished_maintenance(all: &[Node], selected: &[Node]) -> Vec<Error> {
+    let mut problems = Vec::new();
+    for node in all {
+        let is_selected = selected.iter().any(|chosen| chosen.id == node.id);
+        if spare::is_in_maintenance(node) && !is_selected {
+            let name = &node.description.hostname;
+            let hint = format!("finish it with `shoal node reboot {name}`, or remove the node's label {MAINTENANCE}");
+            problems.push(Error::usage(format!("node {name} is still in maintenance"), hint));
+        }
+    }
+    problems
+}
+
+/// Returns whether the node is a worker that someone has drained and shut down.
+fn is_turned_off_worker(node: &Node) -> bool {
+    node.manager_status.is_none()
+        && node.spec.availability == NodeAvailability::Drain
+        && node.status.state == NodeState::Down
 }
 
 async fn snapshot(manager: &Client) -> Result<Snapshot, Error> {
@@ -317,6 +414,7 @@ async fn list_services(manager: &Client) -> Result<Vec<Service>, Error> {
         .await
 }
 
+/// Asks the managers what the loss of each host would cost.
 async fn survival(manager: &Client) -> Result<Survival, Error> {
     manager
         .get("/shoal/survive", "check which hosts the swarm can spare")

@@ -18,7 +18,8 @@ use crate::limits::MEMBERSHIP_TIMEOUT;
 /// Fails with the error of a step, or with [`Error::Interrupted`].
 pub async fn apply<T>(operation: Operation, steps: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     tokio::select! {
-        // Ctrl-C also ends the `ssh` processes and the waits, whose errors no step may react to.
+        // Ctrl-C also ends the `ssh` processes and the waits. It is polled first, so that no step reacts to their
+        // errors.
         biased;
         _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(operation)),
         outcome = Box::pin(steps) => outcome,
@@ -33,7 +34,8 @@ pub fn follow() -> Result<Follow, Error> {
     Follow::new(Operation::Steps, Screen::Quiet)
 }
 
-/// Repeats `is_done` until it returns true. It outlasts an election and concurrent updates.
+/// Repeats `is_done` until it returns true. It also tries again after a transient error, as in an election, and after a
+/// conflict with a concurrent update.
 ///
 /// # Errors
 /// Fails with any other error, and after a minute. `goal` completes "gave up waiting until".
@@ -47,13 +49,7 @@ pub async fn wait_until(goal: &str, is_done: impl AsyncFn() -> Result<bool, Erro
                 message: format!("gave up waiting until {goal}"),
                 hint: "`shoal node ls` and `shoal doctor` show why; then run the command again".to_owned(),
             },
-            Err(
-                error @ Error::Api {
-                    code: Some(ErrorCode::OutOfSequence),
-                    ..
-                },
-            ) => error,
-            Err(error) if error.is_transient() => error,
+            Err(error) if is_version_conflict(&error) || error.is_transient() => error,
             Err(error) => return Err(error),
         };
         if started.elapsed() > MEMBERSHIP_TIMEOUT {
@@ -63,6 +59,16 @@ pub async fn wait_until(goal: &str, is_done: impl AsyncFn() -> Result<bool, Erro
     }
 }
 
+fn is_version_conflict(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Api {
+            code: Some(ErrorCode::OutOfSequence),
+            ..
+        }
+    )
+}
+
 /// Returns the results of a step that has run on several hosts at once.
 ///
 /// # Errors
@@ -70,7 +76,8 @@ pub async fn wait_until(goal: &str, is_done: impl AsyncFn() -> Result<bool, Erro
 pub fn collect<T>(outcomes: Vec<Result<T, Error>>) -> Result<Vec<T>, Error> {
     let mut failures = Vec::new();
     let results = keep_failures(outcomes, &mut failures);
-    Error::all(failures).map(|()| results)
+    Error::all(failures)?;
+    Ok(results)
 }
 
 /// Like [`collect`], but adds the errors to `failures` and returns the other results.

@@ -1,9 +1,13 @@
 //! Decides without I/O in which order hosts restart, whether the swarm can spare one, and whether it has recovered.
+//!
+//! The managers' survival analysis ([`Survival`]) says what the loss of each host would cost. A planned restart differs
+//! from such a loss: the tasks that have data on the host wait for it, and the others move first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{
-    Mount, MountType, Node, NodeAvailability, NodeState, Reachability, Service, ServiceLoss, Survival, Task,
+    DomainSurvival, Mount, MountType, Node, NodeAvailability, NodeState, Reachability, Service, ServiceLoss, Survival,
+    Task,
 };
 use shoal_console::error::Error;
 use shoal_console::order::natural;
@@ -35,52 +39,62 @@ pub(crate) struct Verdict {
     pub(crate) problems: Vec<Error>,
 }
 
+/// Returns whether `node reboot` has begun to restart the node, and has not finished.
 pub(crate) fn is_in_maintenance(node: &Node) -> bool {
     node.spec.labels.get(MAINTENANCE).is_some_and(|value| value == "true")
 }
 
-/// Sorts nodes as followers, the leader and workers, so that there is one election and no worker is newer than its
-/// leader. A node at which an earlier run has stopped comes first.
+/// The roles in the order of their restarts, so that there is one election and no worker is newer than its leader.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum RestartOrder {
+    Follower,
+    Leader,
+    Worker,
+}
+
+/// Sorts nodes by their [`RestartOrder`], and then by name. A node at which an earlier run has stopped comes first.
 pub(crate) fn sort(nodes: &mut [Node]) {
-    let rank = |node: &Node| {
-        let role = node.manager_status.as_ref().map_or(2, |status| u8::from(status.leader));
-        (!is_in_maintenance(node), role)
+    let order = |node: &Node| match &node.manager_status {
+        Some(status) if status.leader => RestartOrder::Leader,
+        Some(_) => RestartOrder::Follower,
+        None => RestartOrder::Worker,
     };
     nodes.sort_by(|left, right| {
-        rank(left)
-            .cmp(&rank(right))
+        let unfinished_first = is_in_maintenance(right).cmp(&is_in_maintenance(left));
+        unfinished_first
+            .then(order(left).cmp(&order(right)))
             .then(natural(&left.description.hostname, &right.description.hostname))
     });
 }
 
-/// Says why the node takes no part in the swarm, or in its quorum.
+/// Says why the node takes no part in the swarm, or in its quorum. Returns `None` for a healthy node.
 pub(crate) fn absence(node: &Node) -> Option<String> {
     let name = &node.description.hostname;
     if node.status.state != NodeState::Ready {
         return Some(format!("node {name} is not ready"));
     }
-    let reachability = node.manager_status.as_ref()?.reachability;
-    (reachability != Reachability::Reachable).then(|| format!("manager {name} is unreachable"))
+    if node.manager_status.as_ref()?.reachability != Reachability::Reachable {
+        return Some(format!("manager {name} is unreachable"));
+    }
+    None
 }
 
 impl Snapshot {
-    /// Judges the restart of a node with these tasks.
+    /// Judges the restart of a node that runs these tasks.
     pub(crate) fn assess(&self, survival: &Survival, node: &Node, tasks: &[Task], restart: Restart) -> Verdict {
         let name = &node.description.hostname;
         let mut verdict = Verdict::default();
-        let Some(domain) = survival
-            .domains
-            .iter()
-            .find(|it| it.hosts.iter().any(|host| host.node_id == node.id))
-        else {
+        let has_node = |domain: &&DomainSurvival| domain.hosts.iter().any(|host| host.node_id == node.id);
+        let Some(domain) = survival.domains.iter().find(has_node) else {
             verdict.problems.push(Error::NotFound {
                 kind: "node",
                 name: name.clone(),
             });
             return verdict;
         };
-        if domain.loses_quorum && survival.managers <= 2 {
-            verdict.notes.push(format!(
+        let needs_every_manager = survival.managers <= 2;
+        if domain.loses_quorum && needs_every_manager {
+            verdict.announce(format!(
                 "with only {}, the swarm has no quorum meanwhile: it takes no changes, and at-most-one tasks may stop",
                 counted(survival.managers, "manager")
             ));
@@ -89,24 +103,19 @@ impl Snapshot {
             verdict.refuse(message, "first bring back the unreachable managers, or demote them");
         }
         if !domain.whole || domain.left_out > 0 {
-            verdict
-                .notes
-                .push("not all services were checked, because the analysis reached its limit".to_owned());
+            verdict.announce("not all services were checked, because the analysis reached its limit".to_owned());
         }
-        let with_tasks: BTreeSet<&str> = tasks.iter().map(|task| task.service_id.as_str()).collect();
-        for service in self
-            .services
-            .iter()
-            .filter(|service| with_tasks.contains(service.id.as_str()))
-        {
-            let loss = domain.losses.iter().find(|loss| loss.service_id == service.id);
-            if service.job_status.is_none() {
+        let services_here: BTreeSet<&str> = tasks.iter().map(|task| task.service_id.as_str()).collect();
+        for service in &self.services {
+            if services_here.contains(service.id.as_str()) && !is_job(service) {
+                let loss = domain.losses.iter().find(|loss| loss.service_id == service.id);
                 self.assess_service(service, loss, node, restart, &mut verdict);
             }
         }
         verdict
     }
 
+    /// Judges what the restart does to one service. `loss` is set if other nodes cannot take all its tasks.
     fn assess_service(
         &self,
         service: &Service,
@@ -117,57 +126,59 @@ impl Snapshot {
     ) {
         let host = &node.description.hostname;
         let name = &service.spec.name;
-        let waits = has_local_data(service);
-        let (running, desired) = task_counts(service);
-        if (waits || loss.is_some()) && (1..desired).contains(&running) {
+        let waits_for_host = has_local_data(service);
+        let running = running_tasks(service);
+        let desired = desired_tasks(service);
+        let depends_on_host = waits_for_host || loss.is_some();
+        let is_partly_up = running > 0 && running < desired;
+        if depends_on_host && is_partly_up {
             let message = format!("service {name} has only {running} of {desired} tasks, and cannot spare {host}");
-            return verdict.refuse(
+            verdict.refuse(
                 message,
                 &format!("`shoal explain {name}` shows why; fix it, or scale it down"),
             );
+            return;
         }
         if restart == Restart::Daemon {
             return;
         }
-        let is_drained = node.spec.availability == NodeAvailability::Drain;
-        match loss {
-            Some(_) if is_drained => {
-                let message = format!("{host} is drained, so the task of {name} that it still runs would not return");
-                verdict.refuse(
-                    message,
-                    &format!("first run `shoal node update --availability active {host}`"),
-                );
-            }
-            _ if waits => verdict
-                .notes
-                .push(format!("{name} has data here, so it stops and waits for this host")),
-            Some(loss) if loss.after == 0 && !self.is_confined(service, node) => {
-                verdict.refuse(
-                    format!("without {host}, service {name} would stop: {}", loss.reason),
-                    &loss.remedy,
-                );
-            }
-            Some(loss) => {
-                let all = counted(loss.before, "task");
-                verdict.notes.push(format!(
-                    "{name} keeps {} of {all} meanwhile: no other node can take more",
-                    loss.after
-                ));
-            }
-            None => {}
+        if loss.is_some() && node.spec.availability == NodeAvailability::Drain {
+            let message = format!("{host} is drained, so the task of {name} that it still runs would not return");
+            verdict.refuse(
+                message,
+                &format!("first run `shoal node update --availability active {host}`"),
+            );
+            return;
+        }
+        if waits_for_host {
+            verdict.announce(format!("{name} has data here, so it stops and waits for this host"));
+            return;
+        }
+        let Some(loss) = loss else { return };
+        if loss.after == 0 && !self.is_confined(service, node) {
+            let message = format!("without {host}, service {name} would stop: {}", loss.reason);
+            verdict.refuse(message, &loss.remedy);
+        } else {
+            let kept = loss.after;
+            let all = counted(loss.before, "task");
+            verdict.announce(format!(
+                "{name} keeps {kept} of {all} meanwhile: no other node can take more"
+            ));
         }
     }
 
     /// Returns whether it may be the user's choice that no other node runs the service.
     fn is_confined(&self, service: &Service, node: &Node) -> bool {
-        let is_other = |other: &Node| other.id != node.id && other.spec.availability == NodeAvailability::Active;
         let placement = service.spec.task_template.placement.as_ref();
-        placement.is_some_and(|placement| !placement.constraints.is_empty()) || !self.nodes.iter().any(is_other)
+        let has_constraints = placement.is_some_and(|placement| !placement.constraints.is_empty());
+        let is_alternative = |other: &Node| other.id != node.id && other.spec.availability == NodeAvailability::Active;
+        has_constraints || !self.nodes.iter().any(is_alternative)
     }
 
-    /// Names a node that was healthy and is not among `nodes` now, unless it has been removed.
+    /// Describes a node that was healthy in this snapshot, and is not healthy in `nodes`. A removed node does not
+    /// count.
     pub(crate) fn missing_node(&self, nodes: &[Node]) -> Option<String> {
-        let healthy: BTreeSet<&str> = self
+        let were_healthy: BTreeSet<&str> = self
             .nodes
             .iter()
             .filter(|node| absence(node).is_none())
@@ -175,41 +186,55 @@ impl Snapshot {
             .collect();
         nodes
             .iter()
-            .filter(|node| healthy.contains(node.id.as_str()))
+            .filter(|node| were_healthy.contains(node.id.as_str()))
             .find_map(absence)
     }
 
     /// Describes the services that lack tasks, as after a run that stopped. A new run does not wait for those.
-    pub(crate) fn degraded(&self) -> impl Iterator<Item = String> {
-        self.services
-            .iter()
-            .filter(|service| service.job_status.is_none())
-            .filter_map(|service| {
-                let (running, desired) = task_counts(service);
-                (running < desired)
-                    .then(|| format!("service {} has only {running} of {desired} tasks", service.spec.name))
-            })
+    pub(crate) fn degraded_services(&self) -> Vec<String> {
+        let mut descriptions = Vec::new();
+        for service in self.services.iter().filter(|service| !is_job(service)) {
+            let running = running_tasks(service);
+            let desired = desired_tasks(service);
+            if running < desired {
+                descriptions.push(format!(
+                    "service {} has only {running} of {desired} tasks",
+                    service.spec.name
+                ));
+            }
+        }
+        descriptions
     }
 
-    /// Names a service that has fewer running tasks than it had, and than it now wants.
+    /// Describes one of `services` that has fewer running tasks than it had in this snapshot, and than it now wants.
     pub(crate) fn short_service(&self, services: &[Service]) -> Option<String> {
-        let earlier: BTreeMap<&str, u64> = self
+        let running_before: BTreeMap<&str, u64> = self
             .services
             .iter()
-            .map(|service| (service.id.as_str(), task_counts(service).0))
+            .map(|service| (service.id.as_str(), running_tasks(service)))
             .collect();
-        services
-            .iter()
-            .filter(|service| service.job_status.is_none())
-            .find_map(|service| {
-                let (running, desired) = task_counts(service);
-                let expected = desired.min(*earlier.get(service.id.as_str())?);
-                (running < expected).then(|| format!("service {} has {running} of {expected} tasks", service.spec.name))
-            })
+        for service in services.iter().filter(|service| !is_job(service)) {
+            let Some(&before) = running_before.get(service.id.as_str()) else {
+                continue;
+            };
+            let running = running_tasks(service);
+            let expected = desired_tasks(service).min(before);
+            if running < expected {
+                return Some(format!(
+                    "service {} has {running} of {expected} tasks",
+                    service.spec.name
+                ));
+            }
+        }
+        None
     }
 }
 
 impl Verdict {
+    fn announce(&mut self, note: String) {
+        self.notes.push(note);
+    }
+
     fn refuse(&mut self, message: String, hint: &str) {
         self.problems.push(Error::Task {
             message,
@@ -218,12 +243,16 @@ impl Verdict {
     }
 }
 
-/// Returns the running and the desired tasks.
-fn task_counts(service: &Service) -> (u64, u64) {
-    service
-        .service_status
-        .as_ref()
-        .map_or((0, 0), |status| (status.running_tasks, status.desired_tasks))
+fn is_job(service: &Service) -> bool {
+    service.job_status.is_some()
+}
+
+fn running_tasks(service: &Service) -> u64 {
+    service.service_status.as_ref().map_or(0, |status| status.running_tasks)
+}
+
+fn desired_tasks(service: &Service) -> u64 {
+    service.service_status.as_ref().map_or(0, |status| status.desired_tasks)
 }
 
 /// Returns whether the mount is a path of the host in which a task can leave data.
@@ -233,34 +262,40 @@ pub(crate) fn writes_to_host(mount: &Mount) -> bool {
 
 /// Predicts whether the managers keep the service's tasks on a node in maintenance.
 fn has_local_data(service: &Service) -> bool {
-    let is_local = |mount: &Mount| match mount.kind {
-        Some(MountType::Bind) => writes_to_host(mount),
-        Some(MountType::Volume) | None => {
-            let driver = mount
-                .volume_options
-                .as_ref()
-                .and_then(|options| options.driver_config.as_ref());
-            let is_plugin = driver.is_some_and(|driver| !matches!(driver.name.as_str(), "" | "local"));
-            let kind = driver.and_then(|driver| driver.options.get("type"));
-            let is_share = kind.is_some_and(|kind| kind.starts_with("nfs") || kind == "cifs");
-            !mount.source.is_empty() && !is_plugin && !is_share
-        }
-        Some(MountType::Tmpfs | MountType::Npipe | MountType::Cluster | MountType::Image) => false,
-    };
-    let mut mounts = service
-        .spec
+    let spec = &service.spec;
+    if spec.mode.global.is_some() {
+        return false;
+    }
+    let has_home = spec.labels.get(HOME).is_some_and(|value| value == "true");
+    let mut mounts = spec
         .task_template
         .container_spec
         .iter()
         .flat_map(|container| &container.mounts);
-    let has_home = service.spec.labels.get(HOME).is_some_and(|value| value == "true");
-    service.spec.mode.global.is_none() && (has_home || mounts.any(|mount| !mount.read_only && is_local(mount)))
+    has_home || mounts.any(writes_local_data)
+}
+
+/// Returns whether a task can write through the mount to something that only its own host has.
+fn writes_local_data(mount: &Mount) -> bool {
+    match mount.kind {
+        Some(MountType::Bind) => writes_to_host(mount),
+        Some(MountType::Volume) | None => {
+            let options = mount.volume_options.as_ref();
+            let driver = options.and_then(|options| options.driver_config.as_ref());
+            let is_plugin = driver.is_some_and(|driver| !matches!(driver.name.as_str(), "" | "local"));
+            let kind = driver.and_then(|driver| driver.options.get("type"));
+            let is_share = kind.is_some_and(|kind| kind.starts_with("nfs") || kind == "cifs");
+            let is_named = !mount.source.is_empty();
+            !mount.read_only && is_named && !is_plugin && !is_share
+        }
+        Some(MountType::Tmpfs | MountType::Npipe | MountType::Cluster | MountType::Image) => false,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, from_value, json};
-    use shoal_api::types::{DomainSurvival, HostName};
+    use shoal_api::types::HostName;
 
     use super::*;
 
@@ -280,7 +315,7 @@ mod tests {
             .unwrap()
     }
 
-    /// The analysis of the node `a`.
+    /// Returns the analysis for the node `a`. `after` is the number of tasks that the service keeps, if it loses one.
     fn survival(managers: u64, loses_quorum: bool, after: Option<u64>) -> Survival {
         let hosts = vec![HostName {
             node_id: "a".to_owned(),

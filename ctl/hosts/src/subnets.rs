@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 
-/// A route with a shorter prefix is wider than any pool, and so is a VPN's default route.
+/// A route with a shorter prefix is wider than any pool. It is taken for a default route, such as a VPN's 0.0.0.0/1.
 const POOL_PREFIX_MIN: u8 = 8;
 
 /// Parses `ADDRESS[/LENGTH]`. Returns `None` for anything else, including IPv6.
@@ -15,7 +15,7 @@ pub fn parse(text: &str) -> Option<Ipv4Net> {
         .or_else(|| text.parse::<Ipv4Addr>().ok().map(Ipv4Net::from))
 }
 
-/// Returns whether a host's route overlaps a subnet.
+/// Returns whether a host's route overlaps a subnet. A default route does not count.
 #[must_use]
 pub fn collide(route: Ipv4Net, subnet: Ipv4Net) -> bool {
     let overlaps = route.contains(&subnet.addr()) || subnet.contains(&route.addr());

@@ -1,5 +1,7 @@
-//! Collects the facts about a host that the plan needs. Only a temporary directory is written.
+//! Collects the facts about a host that the plan needs: first a survey of its system, and then a trial of the uploaded
+//! package. Nothing is written on the host but the upload's temporary directory.
 
+use std::io::ErrorKind;
 use std::time::UNIX_EPOCH;
 
 use shoal_api::types::{DoctorReport, SystemInfo};
@@ -7,32 +9,20 @@ use shoal_client::Client;
 use shoal_client::limits::CONNECT_TIMEOUT;
 use shoal_client::ssh::quote;
 use shoal_console::error::Error;
+use tokio::time::timeout;
 
 use crate::addresses::is_public;
+use crate::connection::Connection;
+use crate::destination::Destination;
 use crate::facts::{Facts, Trial};
-use crate::firewall::{self, Port};
-use crate::package::{Packages, Upload};
-use crate::probe::{Prober, Target};
-use crate::ssh::{Connection, Destination, Ssh};
+use crate::firewall::{DETECT_FIREWALL, Port};
+use crate::package::Packages;
+use crate::probe::{ProbeTarget, Prober};
+use crate::script;
+use crate::ssh::Ssh;
+use crate::upload::Upload;
 
-/// Prints one fact on each line. It does not touch the API's socket, which would start a stopped daemon.
-const SURVEY: &str = r#"
-has_swarm_data() {
-    root=$(grep -v '^ *//' "/etc/$1/daemon.json" 2>/dev/null | sed -n 's/.*"data-root" *: *"\([^"]*\)".*/\1/p')
-    [ -e "${root:-/var/lib/$1}/swarm/state.json" ]
-}
-command -v ip >/dev/null || { echo "the program ip is missing; install iproute2" >&2; exit 1; }
-[ -d /run/systemd/system ] || { echo "systemd is not running; install Shoal and join by hand" >&2; exit 1; }
-echo "time $(date +%s)"
-echo "name $(uname -n)"
-echo "groups $(id -Gn -- "$user")"
-echo "version $(shoald --version 2>/dev/null)"
-ip -o address show up scope global | sed 's/^/address /'
-ip -o -4 route show | sed 's/^/route /'
-if systemctl is-active --quiet shoald.service; then echo running; fi
-if has_swarm_data shoal; then echo shoal-swarm; fi
-if has_swarm_data docker; then echo docker-swarm; fi
-"#;
+const SURVEY: &str = include_str!("../scripts/survey.sh");
 
 /// A host that the command has logged in to.
 #[derive(Debug)]
@@ -42,6 +32,7 @@ pub struct SurveyedHost {
     pub(crate) daemon: Option<Client>,
     /// Set only by `migrate`, if dockerd runs.
     pub docker: Option<Client>,
+    /// Set from the trial of the package until its installation, as is the upload.
     pub(crate) prober: Option<Prober>,
     pub(crate) upload: Option<Upload>,
     pub connection: Connection,
@@ -54,38 +45,15 @@ impl SurveyedHost {
     /// Fails if the login fails, the host lacks systemd or `ip`, or its daemon does not answer.
     pub async fn survey(ssh: &Ssh, destination: &Destination) -> Result<Self, Error> {
         let connection = ssh.connect(destination).await?;
-        let now = || UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let start = now();
-        let script = format!("user={}{SURVEY}{}", quote(&connection.user), firewall::DETECT);
-        let output = connection.run("check the system", &script).await?;
-        let mut facts = Facts::parse(&output, &connection.user, start, now());
-        facts.destination = destination.to_string();
-        if let Some(index) = facts
-            .addresses
-            .iter()
-            .position(|address| Some(*address) == connection.address)
-        {
-            facts.addresses.swap(0, index);
-        }
-        // A cloud host behind NAT does not have its public address on an interface.
-        let public = destination
-            .0
-            .name
-            .parse()
-            .ok()
-            .filter(|it| is_public(*it) && !facts.addresses.contains(it));
-        facts.addresses.extend(public);
+        let mut facts = read_facts(&connection).await?;
         let mut daemon = None;
         if facts.swarm.is_some() {
-            let ask = async {
-                let client = daemon.insert(connection.client().await?);
-                client.get("/info", "ask the host's daemon").fetch::<SystemInfo>().await
+            let Ok(answer) = timeout(CONNECT_TIMEOUT, ask_daemon(&connection)).await else {
+                return Err(connection.failure("ask the daemon")(ErrorKind::TimedOut.into()));
             };
-            let info = tokio::time::timeout(CONNECT_TIMEOUT, ask).await;
-            facts.swarm = Some(
-                info.map_err(|late| connection.failure("ask the daemon")(late.into()))??
-                    .swarm,
-            );
+            let (client, info) = answer?;
+            facts.swarm = Some(info.swarm);
+            daemon = Some(client);
         }
         Ok(Self {
             facts,
@@ -119,23 +87,24 @@ impl SurveyedHost {
         })
     }
 
-    /// Returns the uploaded `shoald`, or else the one that runs, quoted for a script.
+    /// Returns the command for a `shoald` on the host: the uploaded one, or else the installed one if its daemon runs.
     pub fn shoald(&self) -> Option<String> {
-        let uploaded = self.upload.as_ref().map(|upload| upload.program("shoald"));
-        uploaded.or_else(|| self.daemon.is_some().then(|| "shoald".to_owned()))
+        match &self.upload {
+            Some(upload) => Some(upload.program("shoald")),
+            None if self.daemon.is_some() => Some("shoald".to_owned()),
+            None => None,
+        }
     }
 
     /// Uploads the package, runs its `doctor`, and starts to listen on `ports`.
     pub(crate) async fn try_package(&mut self, packages: &Packages, ports: &[Port]) -> Result<(), Error> {
         let connection = &self.connection;
-        let upload = packages.choose(connection).await?.upload(connection).await?;
-        let report = connection
-            .run("run shoald doctor", &format!("{} doctor", upload.program("shoald")))
-            .await?;
-        let report: DoctorReport =
-            serde_json::from_str(&report).map_err(|error| connection.failure("run shoald doctor")(error.into()))?;
-        let started = Prober::start(connection, &upload, ports).await;
-        let (prober, ports_in_use) = started.map_err(connection.failure("test the ports with the package's client"))?;
+        let upload = Upload::send(packages, connection).await?;
+        let report = run_doctor(connection, &upload).await?;
+        let failed = connection.failure("test the ports with the package's client");
+        let mut prober = Prober::start(connection, &upload).await.map_err(failed)?;
+        // The directory's random name serves as the host's token.
+        let ports_in_use = prober.listen(&upload.directory, ports).await.map_err(failed)?;
         self.facts.trial = Some(Trial {
             package: upload.package.name.clone(),
             version: upload.package.version.clone(),
@@ -150,14 +119,14 @@ impl SurveyedHost {
     }
 
     /// Returns every combination of an address and a port on which the host listens for probes.
-    pub(crate) fn targets(&self, ports: &[Port]) -> Vec<Target> {
+    pub(crate) fn targets(&self, ports: &[Port]) -> Vec<ProbeTarget> {
         let (Some(upload), Some(trial)) = (&self.upload, &self.facts.trial) else {
             return Vec::new();
         };
         let mut targets = Vec::new();
         for &address in &self.facts.addresses {
             for &port in ports.iter().filter(|port| !trial.ports_in_use.contains(port)) {
-                targets.push(Target {
+                targets.push(ProbeTarget {
                     host: self.facts.name.clone(),
                     address,
                     port,
@@ -169,11 +138,11 @@ impl SurveyedHost {
     }
 
     /// Records which targets on other hosts this one does not reach.
-    pub(crate) async fn probe(&mut self, targets: &[Target]) -> Result<(), Error> {
+    pub(crate) async fn probe(&mut self, targets: &[ProbeTarget]) -> Result<(), Error> {
         let (Some(prober), Some(trial)) = (&mut self.prober, &mut self.facts.trial) else {
             return Ok(());
         };
-        let others: Vec<Target> = targets
+        let others: Vec<ProbeTarget> = targets
             .iter()
             .filter(|target| target.host != self.facts.name)
             .cloned()
@@ -184,4 +153,41 @@ impl SurveyedHost {
             .map_err(self.connection.failure("test the ports"))?;
         Ok(())
     }
+}
+
+async fn read_facts(connection: &Connection) -> Result<Facts, Error> {
+    let survey = script::render(SURVEY, &[("LOGIN_USER", &connection.user)]) + &script::render(DETECT_FIREWALL, &[]);
+    let now = || UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let start = now();
+    let output = connection.run("check the system", &survey).await?;
+    let mut facts = Facts::parse(&output, &connection.user, start, now());
+    facts.destination = connection.destination.to_string();
+
+    // The address at which the login has arrived becomes the first, which wins among equals.
+    let mut addresses = facts.addresses.iter();
+    if let Some(index) = addresses.position(|address| Some(*address) == connection.address) {
+        facts.addresses.swap(0, index);
+    }
+    // A cloud host behind NAT does not have its public address on an interface.
+    if let Ok(address) = connection.destination.host.name.parse()
+        && is_public(address)
+        && !facts.addresses.contains(&address)
+    {
+        facts.addresses.push(address);
+    }
+    Ok(facts)
+}
+
+/// Connects to the host's daemon, and asks for its state.
+async fn ask_daemon(connection: &Connection) -> Result<(Client, SystemInfo), Error> {
+    let client = connection.client().await?;
+    let info = client.get("/info", "ask the host's daemon").fetch().await?;
+    Ok((client, info))
+}
+
+async fn run_doctor(connection: &Connection, upload: &Upload) -> Result<DoctorReport, Error> {
+    const ACTION: &str = "run shoald doctor";
+    let command = format!("{} doctor", quote(&upload.program("shoald")));
+    let output = connection.run(ACTION, &command).await?;
+    serde_json::from_str(&output).map_err(|error| connection.failure(ACTION)(error.into()))
 }

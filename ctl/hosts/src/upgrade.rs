@@ -2,6 +2,8 @@
 //!
 //! A host is current if its installed programs are those of the package, byte for byte, and its daemon runs them.
 
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
@@ -14,36 +16,30 @@ use shoal_fs::chain;
 use time::OffsetDateTime;
 
 use crate::limits::CONCURRENT_LOGINS_MAX;
-use crate::package::{Packages, Upload, version_numbers};
-use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan};
-use crate::spare::{Restart, Snapshot};
+use crate::package::{Packages, version_numbers};
+use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
+use crate::script;
+use crate::spare::Restart;
+use crate::upload::Upload;
 
-/// Sets `daemon` to the running daemon's directory in /proc. The proxy is the same program, in a container.
-const FIND_DAEMON: &str = r#"
-daemon=
-for name in $(grep -lx shoald /proc/[0-9]*/comm 2>/dev/null); do
-    if [ -z "$daemon" ] && [ "${name%comm}ns/mnt" -ef /proc/1/ns/mnt ]; then daemon=${name%/comm}; fi
-done
-if [ -z "$daemon" ] || ! systemctl --quiet is-active shoald.service; then
-    echo "shoald does not run as the systemd unit shoald.service, so this host must be upgraded by hand" >&2
-    exit 1
-fi
-"#;
+const FIND_DAEMON: &str = include_str!("../scripts/find-daemon.sh");
+const VALIDATE_DAEMON: &str = include_str!("../scripts/validate-daemon.sh");
+const RUNS_INSTALLED_DAEMON: &str = include_str!("../scripts/runs-installed-daemon.sh");
 
 /// The upgrade of all hosts.
 #[derive(Debug)]
 pub struct Upgrade {
     client: Client,
     rollout: Rollout,
-    /// For each host, unless it is current.
-    uploads: Vec<Option<Upload>>,
+    /// The packages on the hosts that are not current, by their nodes' IDs.
+    uploads: BTreeMap<String, Upload>,
     /// Where the swarm's backup goes.
     backup: PathBuf,
 }
 
 impl Upgrade {
-    /// Uploads a package to each host, and checks the host's settings with it. `packages` are release files, or directories
-    /// of them. It installs nothing.
+    /// Uploads a package to each host, and checks the host's settings with it. `packages` are release files, or
+    /// directories of them. It installs nothing.
     ///
     /// # Errors
     /// Fails if a release file is damaged, or the swarm cannot be read.
@@ -55,17 +51,17 @@ impl Upgrade {
             .buffered(CONCURRENT_LOGINS_MAX)
             .collect()
             .await;
-        let mut uploads = Vec::new();
+        let mut uploads = BTreeMap::new();
         for (host, outcome) in rollout.hosts.iter_mut().zip(outcomes) {
-            let upload = outcome.unwrap_or_else(|problem| {
-                rollout.problems.push(problem);
-                None
-            });
-            let version = &host.node.description.engine.engine_version;
-            host.work = upload
-                .as_ref()
-                .map(|upload| format!("install {} over {version}", upload.package.name));
-            uploads.push(upload);
+            match outcome {
+                Ok(Preparation::Current) => {}
+                Ok(Preparation::Uploaded(upload)) => {
+                    let version = &host.node.description.engine.engine_version;
+                    host.work = Some(format!("install {} over {version}", upload.package.name));
+                    uploads.insert(host.node.id.clone(), *upload);
+                }
+                Err(problem) => rollout.problems.push(problem),
+            }
         }
         let name = format!("swarm-{}.backup", OffsetDateTime::now_utc().unix_timestamp());
         let backup = client.endpoint().config.backups().join(name);
@@ -80,7 +76,7 @@ impl Upgrade {
     /// Returns whether every host is known to run this release.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.rollout.problems.is_empty() && self.uploads.iter().all(Option::is_none)
+        self.rollout.problems.is_empty() && self.uploads.is_empty()
     }
 
     /// Checks that the swarm can spare each daemon.
@@ -119,22 +115,30 @@ impl Upgrade {
             .create(&directory)
             .map_err(Error::file("create", &directory))?;
         save_backup(&client, backup, rollout.unlock_key.clone()).await?;
-        let act = async |rollout: &mut Rollout, index: usize, before: &Snapshot| match uploads[index].take() {
-            Some(upload) => install(rollout, index, upload, before).await,
+        let act = async |turn: &mut Turn<'_>| match uploads.remove(&turn.host().node.id) {
+            Some(upload) => install(turn, upload).await,
             None => Ok(()),
         };
         rollout.run(act).await
     }
 }
 
-/// Uploads the host's package, and checks the host's settings with it. Returns `None` if the host is current.
-async fn prepare(host: &RolloutHost, packages: &Packages) -> Result<Option<Upload>, Error> {
+/// What a host needs.
+enum Preparation {
+    /// The host already runs the package's programs.
+    Current,
+    /// The package is on the host, and accepts its settings.
+    Uploaded(Box<Upload>),
+}
+
+/// Uploads the host's package, and checks the host's settings with it.
+async fn prepare(host: &RolloutHost, packages: &Packages) -> Result<Preparation, Error> {
     let connection = &host.connection;
-    let package = packages.choose(connection).await?;
-    let upload = package.upload(connection).await?;
+    let upload = Upload::send(packages, connection).await?;
     if runs_installed_program(host).await? && upload.is_installed(connection).await? {
-        return Ok(None);
+        return Ok(Preparation::Current);
     }
+    let package = &upload.package;
     let installed = &host.node.description.engine.engine_version;
     if may_downgrade(installed, &package.version, env!("CARGO_PKG_VERSION")) {
         return Err(Error::Task {
@@ -146,31 +150,38 @@ async fn prepare(host: &RolloutHost, packages: &Packages) -> Result<Option<Uploa
             hint: "name a newer release with --package; a downgrade takes a restore of a backup".to_owned(),
         });
     }
-    // The unit may give the daemon flags.
-    let program = upload.program("shoald");
-    let script =
-        format!(r#"{FIND_DAEMON}cd "$daemon/cwd"; tail -z -n +2 "$daemon/cmdline" | xargs -0 {program} --validate"#);
+    let shoald = upload.program("shoald");
+    let validate = script::render(FIND_DAEMON, &[]) + &script::render(VALIDATE_DAEMON, &[("SHOALD", &shoald)]);
     connection
-        .run("validate the settings with the new shoald", &script)
+        .run("validate the settings with the new shoald", &validate)
         .await
         .map_err(|error| Error::Task {
             message: chain(&error),
             hint: "correct /etc/shoal/daemon.json or the flags of shoald.service on that host".to_owned(),
         })?;
-    Ok(Some(upload))
+    Ok(Preparation::Uploaded(Box::new(upload)))
 }
 
-/// Earlier releases have shared version numbers, so a different build with the same number must be of this client's time.
+/// Returns whether the `offered` version may be older than the `installed` one. Different builds of earlier releases
+/// have shared a number. So a package with the installed number is trusted only if it is at least as new as this
+/// `client`.
 fn may_downgrade(installed: &str, offered: &str, client: &str) -> bool {
-    let [installed, offered, client] = [installed, offered, client].map(version_numbers);
-    offered < installed || (offered == installed && offered < client)
+    let offered = version_numbers(offered);
+    match offered.cmp(&version_numbers(installed)) {
+        Ordering::Less => true,
+        Ordering::Equal => offered < version_numbers(client),
+        Ordering::Greater => false,
+    }
 }
 
-async fn install(rollout: &Rollout, index: usize, upload: Upload, before: &Snapshot) -> Result<(), Error> {
-    let host = &rollout.hosts[index];
-    let installation = tokio::time::timeout(rollout.timeout, upload.install(&host.connection)).await;
-    installation.map_err(|elapsed| host.connection.failure("install the package")(elapsed.into()))??;
-    rollout.await_node(index, before).await?;
+/// Installs the package, and waits until the new daemon is back in the swarm.
+async fn install(turn: &Turn<'_>, upload: Upload) -> Result<(), Error> {
+    let host = turn.host();
+    match tokio::time::timeout(turn.rollout.timeout, upload.install(&host.connection)).await {
+        Ok(outcome) => outcome?,
+        Err(elapsed) => return Err(host.connection.failure("install the package")(elapsed.into())),
+    }
+    turn.await_node().await?;
     if runs_installed_program(host).await? {
         return Ok(());
     }
@@ -183,15 +194,11 @@ async fn install(rollout: &Rollout, index: usize, upload: Upload, before: &Snaps
     })
 }
 
-/// An installation replaces the file, so a daemon that has not restarted since has another inode.
+/// Returns whether the daemon has restarted since the last installation.
 async fn runs_installed_program(host: &RolloutHost) -> Result<bool, Error> {
-    let compare =
-        r#"for file in /usr/bin/shoald /usr/local/bin/shoald; do [ ! "$daemon/exe" -ef $file ] || echo yes; done"#;
-    Ok(!host
-        .connection
-        .run("find the daemon", &format!("{FIND_DAEMON}{compare}"))
-        .await?
-        .is_empty())
+    let check = script::render(FIND_DAEMON, &[]) + &script::render(RUNS_INSTALLED_DAEMON, &[]);
+    let output = host.connection.run("find the daemon", &check).await?;
+    Ok(!output.is_empty())
 }
 
 #[cfg(test)]

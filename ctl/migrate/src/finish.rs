@@ -7,33 +7,20 @@ use shoal_api::types::{LocalNodeState, SystemInfo};
 use shoal_client::ssh::DOCKER;
 use shoal_console::error::{Error, Operation};
 use shoal_console::streams::note;
-use shoal_hosts::{Findings, SurveyedHost, runner};
+use shoal_hosts::{Findings, SurveyedHost, runner, script};
 
 use crate::fleet::Fleet;
 use crate::groups::{self, Group};
 use crate::inventory::Inventory;
+use crate::objects::Copies;
 use crate::settings::SOCKET_MARKER;
 use crate::state::{self, Lock, Record};
-use crate::{cutover, objects, obstacles, secrets};
+use crate::{cutover, obstacles, secrets};
 
-/// The mask keeps an upgrade of Docker's package from starting it. A unit in /etc/systemd/system cannot be masked.
-const REPLACE_DOCKER: &str = r#"
-trap '' HUP PIPE
-for unit in docker.socket docker.service; do
-    if [ ! -L "/etc/systemd/system/$unit" ] && systemctl cat "$unit" >/dev/null 2>&1; then
-        systemctl --quiet disable --now "$unit"
-        [ -e "/etc/systemd/system/$unit" ] || systemctl --quiet mask "$unit"
-    fi
-done
-if [ "$(readlink /var/run/docker.sock)" != shoal.sock ] && $docker version >/dev/null 2>&1; then
-    echo "dockerd does not belong to docker.service; stop and disable it, and run this command again" >&2
-    exit 1
-fi
-echo host >"$marker"
-sync "$marker"
-ln -sfn shoal.sock /var/run/docker.sock
-rm -f /etc/systemd/system/docker.service.d/shoal.conf /etc/shoal/accept-bridges.sh
-"#;
+const REPLACE_DOCKER: &str = include_str!("../scripts/replace-docker.sh");
+
+/// Docker's data root, if dockerd no longer runs and cannot be asked.
+const DEFAULT_DOCKER_ROOT: &str = "/var/lib/docker";
 
 /// The end of a migration. It holds the lock on every host.
 #[derive(Debug)]
@@ -59,7 +46,7 @@ impl<'a> Finish<'a> {
         let lock = state::lock(fleet).await?;
         let records = state::load(fleet).await?;
         let has_docker = fleet.hosts.iter().any(|host| host.docker.is_some());
-        if records.is_empty() && !has_docker && fleet.swarm().is_some() {
+        if records.is_empty() && !has_docker && fleet.existing_swarm().is_some() {
             return Ok(None);
         }
         let finish = Self {
@@ -68,7 +55,7 @@ impl<'a> Finish<'a> {
             _lock: lock,
         };
         if !finish.has_begun() {
-            check(fleet).await?;
+            check_all_moved(fleet).await?;
         }
         Ok(Some(finish))
     }
@@ -99,21 +86,25 @@ impl<'a> Finish<'a> {
     }
 }
 
-async fn check(fleet: &Fleet) -> Result<(), Error> {
+/// Fails unless Shoal has all that Docker has. Warns of the volumes that stay behind.
+async fn check_all_moved(fleet: &Fleet) -> Result<(), Error> {
     let begun = state::begun(fleet).await?;
     cutover::check_moved(fleet, &begun).await?;
     let moved: Vec<Group> = begun.into_iter().map(|record| record.group).collect();
     let inventory = Inventory::read(fleet).await?;
     let mut left = left_in_docker(&groups::groups(&inventory, &moved), &moved);
-    fleet.hosts.iter().try_for_each(|host| host.shoal().map(drop))?;
-    let uncopied = secrets::missing(fleet.swarm(), &inventory).await?;
+    // Each host's shoald must run, because it is about to take over.
+    for host in &fleet.hosts {
+        host.shoal()?;
+    }
+    let uncopied = secrets::missing(fleet.existing_swarm(), &inventory).await?;
     left.extend(uncopied.iter().map(|secret| format!("secret {}", secret.spec.name)));
-    let copied = objects::list(fleet.shoal()?, "config").await?;
-    let uncopied = inventory
-        .configs
-        .iter()
-        .filter(|config| !copied.contains_key(&config.spec.name));
-    left.extend(uncopied.map(|config| format!("config {}", config.spec.name)));
+    let copies = Copies::list(fleet.shoal()?, "config").await?;
+    for config in &inventory.configs {
+        if !copies.contains(&config.spec.name) {
+            left.push(format!("config {}", config.spec.name));
+        }
+    }
     if !left.is_empty() {
         return Err(Error::Task {
             message: format!("these have not moved to Shoal: {}", left.join(", ")),
@@ -127,39 +118,46 @@ async fn check(fleet: &Fleet) -> Result<(), Error> {
 
 /// Names what Docker has beyond the groups that have `moved`, including what was created since they did.
 pub(crate) fn left_in_docker(in_docker: &[Group], moved: &[Group]) -> Vec<String> {
-    let members = |groups: &[Group]| {
-        let mut all = BTreeSet::new();
-        for group in groups {
-            all.extend(
-                group
-                    .services
-                    .iter()
-                    .map(|it| (format!("service {}", it.name), it.id.clone())),
-            );
-            all.extend(
-                group
-                    .containers
-                    .iter()
-                    .map(|it| (format!("container {}", it.name), it.id.clone())),
-            );
-            // Without its task, each copy of a service's volume looks like the one in use.
-            all.extend(
-                group
-                    .volumes
-                    .iter()
-                    .map(|it| (format!("volume {}", it.name), String::new())),
-            );
-        }
-        all
-    };
-    members(in_docker)
-        .difference(&members(moved))
-        .map(|(name, _)| name.clone())
+    let in_docker = contents(in_docker);
+    let moved = contents(moved);
+    in_docker
+        .difference(&moved)
+        .map(|item| item.description.clone())
         .collect()
 }
 
+/// A service, a container or a volume of a group.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Item<'a> {
+    /// Its kind and its name.
+    description: String,
+    /// Tells a member from one that was created again with the same name.
+    id: Option<&'a str>,
+}
+
+fn contents(groups: &[Group]) -> BTreeSet<Item<'_>> {
+    let mut items = BTreeSet::new();
+    for group in groups {
+        items.extend(group.services.iter().map(|service| Item {
+            description: format!("service {}", service.name),
+            id: Some(&service.id),
+        }));
+        items.extend(group.containers.iter().map(|container| Item {
+            description: format!("container {}", container.name),
+            id: Some(&container.id),
+        }));
+        // A volume's host is not compared. Without its task, each copy of a service's volume looks like the one in use.
+        items.extend(group.volumes.iter().map(|volume| Item {
+            description: format!("volume {}", volume.name),
+            id: None,
+        }));
+    }
+    items
+}
+
+/// Takes the host out of Docker's swarm, stops its dockerd, and gives the socket to Shoal.
 async fn replace_docker(host: &SurveyedHost) -> Result<LeftVolumes, Error> {
-    let mut root = "/var/lib/docker".to_owned();
+    let mut root = DEFAULT_DOCKER_ROOT.to_owned();
     if let Some(docker) = &host.docker {
         let info: SystemInfo = docker.get("/info", "ask dockerd").fetch().await?;
         if info.swarm.local_node_state != LocalNodeState::Inactive {
@@ -173,8 +171,10 @@ async fn replace_docker(host: &SurveyedHost) -> Result<LeftVolumes, Error> {
         note(&format!("{}: stopping dockerd", host.name()));
         root = info.docker_root_dir;
     }
-    let script = format!("docker='{DOCKER}' marker={SOCKET_MARKER}{REPLACE_DOCKER}");
-    host.connection.run("replace dockerd", &script).await?;
+    let inputs = [("DOCKER_CLIENT", DOCKER), ("SOCKET_MARKER", SOCKET_MARKER)];
+    host.connection
+        .run("replace dockerd", &script::render(REPLACE_DOCKER, &inputs))
+        .await?;
     Ok(LeftVolumes {
         host: host.name().to_owned(),
         directory: format!("{root}/volumes"),

@@ -1,5 +1,7 @@
 //! Logs in to every host of Docker's swarm, and connects to both daemons on each.
 
+use std::net::SocketAddr;
+
 use futures_util::future::join_all;
 use shoal_api::types::{LocalNodeState, Node, SystemInfo};
 use shoal_client::Client;
@@ -8,6 +10,8 @@ use shoal_console::error::Error;
 use shoal_hosts::limits::HOSTS_AT_ONCE_MAX;
 use shoal_hosts::{Destination, Locator, Ssh, SurveyedHost, runner};
 use shoal_syntax::label::SSH;
+
+use crate::step::System;
 
 /// The hosts of one migration. They are identified by their host names, which are the same in both systems.
 #[derive(Debug)]
@@ -23,7 +27,8 @@ impl Fleet {
     /// Fails with every host that cannot be reached.
     pub async fn connect(ssh: &Ssh, destination: &Destination, locator: &Locator) -> Result<Self, Error> {
         let (fleet, unreached) = Self::connect_some(ssh, destination, locator).await?;
-        Error::all(unreached).map(|()| fleet)
+        Error::all(unreached)?;
+        Ok(fleet)
     }
 
     /// Returns the hosts that can be reached, and an error for each of the others.
@@ -44,30 +49,15 @@ impl Fleet {
                 hint: "drain and remove the others, and add them with `shoal node add` afterwards".to_owned(),
             });
         }
-        let reach = async |node: &Node| {
-            let name = &node.description.hostname;
-            let failed = |problem: String| Error::Task {
-                message: format!("node {name}: {problem}"),
-                hint: "say how ssh reaches it with --ssh NODE=DESTINATION, or remove a lost node with `docker node rm`"
-                    .to_owned(),
-            };
-            let destination = locator.destination(first.docker().or(first.shoal())?, node)?;
-            let host = survey(ssh, &destination)
-                .await
-                .map_err(|error| failed(error.to_string()))?;
-            if host.name() != name {
-                return Err(failed(format!("{destination} has the host name {}", host.name())));
-            }
-            Ok(host)
-        };
         let others = nodes.iter().filter(|node| node.description.hostname != first.name());
-        let outcomes = join_all(others.map(reach)).await;
+        let outcomes = join_all(others.map(|node| survey_node(ssh, locator, &first, node))).await;
         let mut hosts = vec![first];
         let mut unreached = Vec::new();
         hosts.extend(runner::keep_failures(outcomes, &mut unreached));
         Ok((Self { hosts }, unreached))
     }
 
+    /// Returns the host with this host name.
     pub(crate) fn host(&self, name: &str) -> Result<&SurveyedHost, Error> {
         let found = self.hosts.iter().find(|host| host.name() == name);
         found.ok_or_else(|| Error::NotFound {
@@ -76,19 +66,29 @@ impl Fleet {
         })
     }
 
+    /// Returns the host that the user has named, which is a manager in both systems.
+    pub(crate) fn first_host(&self) -> &SurveyedHost {
+        &self.hosts[0]
+    }
+
+    /// Returns a manager of one of the two systems.
+    pub(crate) fn manager(&self, system: System) -> Result<&Client, Error> {
+        daemon(self.first_host(), system)
+    }
+
     /// Returns a manager of Docker's swarm, or the single host's dockerd.
     pub(crate) fn docker(&self) -> Result<&Client, Error> {
-        self.hosts[0].docker()
+        self.manager(System::Docker)
     }
 
     /// Returns a manager of Shoal's swarm.
     pub(crate) fn shoal(&self) -> Result<&Client, Error> {
-        self.hosts[0].shoal()
+        self.manager(System::Shoal)
     }
 
     /// Like [`Self::shoal`], but `None` if there was no swarm when the command logged in.
-    pub(crate) fn swarm(&self) -> Option<&Client> {
-        if is_manager(&self.hosts[0]) {
+    pub(crate) fn existing_swarm(&self) -> Option<&Client> {
+        if is_shoal_manager(self.first_host()) {
             self.shoal().ok()
         } else {
             None
@@ -96,15 +96,24 @@ impl Fleet {
     }
 }
 
-fn is_manager(host: &SurveyedHost) -> bool {
+/// Returns a client of the host's dockerd or shoald.
+pub(crate) fn daemon(host: &SurveyedHost, system: System) -> Result<&Client, Error> {
+    match system {
+        System::Docker => host.docker(),
+        System::Shoal => host.shoal(),
+    }
+}
+
+fn is_shoal_manager(host: &SurveyedHost) -> bool {
     host.facts.swarm.as_ref().is_some_and(|swarm| swarm.control_available)
 }
 
+/// Surveys the host, and connects to its dockerd if one runs.
 async fn survey(ssh: &Ssh, destination: &Destination) -> Result<SurveyedHost, Error> {
     let mut host = SurveyedHost::survey(ssh, destination).await?;
     if let Ok(docker) = host.connection.docker_client().await {
         let info: SystemInfo = docker.get("/info", "ask dockerd").fetch().await?;
-        // Only shoald reports a format version.
+        // After `finish`, Docker's socket leads to shoald. Only shoald reports a format version.
         if info.format_version == 0 {
             host.docker = Some(docker);
         }
@@ -112,22 +121,39 @@ async fn survey(ssh: &Ssh, destination: &Destination) -> Result<SurveyedHost, Er
     Ok(host)
 }
 
-/// Returns the nodes of Docker's swarm or, once that is gone, of Shoal's. Each has the destination that Shoal has stored.
+/// Surveys the host of a node that the `first` host has listed, and checks that it is the right one.
+async fn survey_node(ssh: &Ssh, locator: &Locator, first: &SurveyedHost, node: &Node) -> Result<SurveyedHost, Error> {
+    let name = &node.description.hostname;
+    let failed = |problem: String| Error::Task {
+        message: format!("node {name}: {problem}"),
+        hint: "say how ssh reaches it with --ssh NODE=DESTINATION, or remove a lost node with `docker node rm`"
+            .to_owned(),
+    };
+    // Either client tells the locator as which user the first login was made.
+    let client = first.docker().or(first.shoal())?;
+    let destination = locator.destination(client, node)?;
+    let host = survey(ssh, &destination)
+        .await
+        .map_err(|error| failed(error.to_string()))?;
+    if host.name() != name {
+        return Err(failed(format!("{destination} has the host name {}", host.name())));
+    }
+    Ok(host)
+}
+
+/// Returns the nodes of Docker's swarm or, once that is gone, of Shoal's. A single Docker host has none.
 async fn nodes_of(host: &SurveyedHost) -> Result<Vec<Node>, Error> {
-    let in_shoal = if is_manager(host) {
+    let has_shoal_swarm = is_shoal_manager(host);
+    let in_shoal = if has_shoal_swarm {
         list_nodes(host.shoal()?).await?
     } else {
         Vec::new()
     };
-    if is_manager(host) && host.docker.is_none() {
+    if has_shoal_swarm && host.docker.is_none() {
         return Ok(in_shoal);
     }
-    let swarm = host
-        .docker()?
-        .get("/info", "ask dockerd")
-        .fetch::<SystemInfo>()
-        .await?
-        .swarm;
+    let docker = host.docker()?;
+    let SystemInfo { swarm, .. } = docker.get("/info", "ask dockerd").fetch().await?;
     if swarm.local_node_state == LocalNodeState::Inactive {
         return Ok(in_shoal);
     }
@@ -137,26 +163,31 @@ async fn nodes_of(host: &SurveyedHost) -> Result<Vec<Node>, Error> {
             hint: "name a host on which `docker node ls` works".to_owned(),
         });
     }
-    let mut nodes = match list_nodes(host.docker()?).await {
+    let mut in_docker = match list_nodes(docker).await {
+        Ok(nodes) => nodes,
         // An interrupted `finish` may have cost Docker its quorum.
-        Err(_) if is_manager(host) => return Ok(in_shoal),
-        outcome => outcome?,
+        Err(_) if has_shoal_swarm => return Ok(in_shoal),
+        Err(error) => return Err(error),
     };
-    for node in &mut nodes {
-        // The status of a leader can have the address 0.0.0.0.
-        let manager = node
-            .manager_status
-            .as_ref()
-            .and_then(|status| status.addr.parse::<std::net::SocketAddr>().ok());
-        if let Some(address) = manager {
-            node.status.addr = address.ip().to_string();
-        }
-        let twin = in_shoal
-            .iter()
-            .find(|twin| twin.description.hostname == node.description.hostname);
-        if let Some(destination) = twin.and_then(|twin| twin.spec.labels.get(SSH)) {
-            node.spec.labels.insert(SSH.to_owned(), destination.clone());
-        }
+    for node in &mut in_docker {
+        complete_destination(node, &in_shoal);
     }
-    Ok(nodes)
+    Ok(in_docker)
+}
+
+/// Gives one of Docker's nodes what a [`Locator`] needs: a real address, and the destination that Shoal has stored for
+/// it.
+fn complete_destination(node: &mut Node, in_shoal: &[Node]) {
+    // The status of a leader can have the address 0.0.0.0.
+    if let Some(status) = &node.manager_status
+        && let Ok(address) = status.addr.parse::<SocketAddr>()
+    {
+        node.status.addr = address.ip().to_string();
+    }
+    let twin = in_shoal
+        .iter()
+        .find(|twin| twin.description.hostname == node.description.hostname);
+    if let Some(destination) = twin.and_then(|twin| twin.spec.labels.get(SSH)) {
+        node.spec.labels.insert(SSH.to_owned(), destination.clone());
+    }
 }

@@ -1,53 +1,65 @@
-//! Gives Shoal the images before any group stops.
+//! Decides which of Docker's images Shoal needs, and how much space they take. `copy` gives them to Shoal, before any
+//! group stops.
 //!
-//! An image with a digest is pulled, because a copy from Docker would lose the digest. Any other is copied and pinned to
-//! its ID. Every manager gets those, since a deploy through a manager that lacks one would remove the pin.
+//! A service's image with a digest is pulled, because a copy from Docker would lose the digest. Any other is copied,
+//! and the service is pinned to its ID. Every manager gets those, since a deploy through a manager that lacks one would
+//! remove the pin. The images of standalone containers are copied on their own hosts.
+
+mod copy;
 
 use std::collections::BTreeSet;
 
-use futures_util::future::{join_all, try_join_all};
-use shoal_api::types::{ImageInspect, ImageSummary, Platform};
-use shoal_client::images::{pull_image, with_tag};
-use shoal_client::ssh::{DOCKER, SHOAL, quote};
-use shoal_console::error::Error;
-use shoal_console::human::short_id;
-use shoal_console::screen::Screen;
-use shoal_console::streams::note;
-use shoal_hosts::SurveyedHost;
+use shoal_api::types::ImageSummary;
+use shoal_client::images::with_tag;
 
-use crate::fleet::Fleet;
-use crate::inventory::{DockerHost, Inventory, READER};
-use crate::translate::Translator;
+use crate::inventory::{DockerHost, Inventory, SECRET_READER};
 
-/// Returns the hosts on which Docker has an image, with their copies.
-pub(crate) fn holders<'a>(
-    inventory: &'a Inventory,
-    reference: &'a str,
-) -> impl Iterator<Item = (&'a DockerHost, &'a ImageSummary)> {
+pub(crate) use copy::copy;
+
+/// Shoal stores each layer twice: unpacked, and as an archive.
+const COPIES_OF_A_LAYER: u64 = 2;
+
+/// An image in one host's Docker.
+#[derive(Clone, Copy)]
+pub(crate) struct HostImage<'a> {
+    pub(crate) host: &'a DockerHost,
+    pub(crate) image: &'a ImageSummary,
+}
+
+/// Returns the image that a reference names on each host that has one. A tag may name different images on different
+/// hosts.
+pub(crate) fn find<'a>(inventory: &'a Inventory, reference: &str) -> Vec<HostImage<'a>> {
     let digest = reference.split_once('@').map(|(_, digest)| digest);
     let tag = with_tag(
         reference
             .trim_start_matches("docker.io/")
             .trim_start_matches("library/"),
     );
-    let matches = move |image: &ImageSummary| match digest {
+    let matches = |image: &&ImageSummary| match digest {
         Some(digest) => image.repo_digests.iter().any(|known| known.ends_with(digest)),
         None => image.id == reference || image.repo_tags.contains(&tag),
     };
-    inventory
-        .hosts
-        .iter()
-        .filter_map(move |host| Some((host, host.images.iter().find(|image| matches(image))?)))
+    let mut found = Vec::new();
+    for host in &inventory.hosts {
+        if let Some(image) = host.images.iter().find(matches) {
+            found.push(HostImage { host, image });
+        }
+    }
+    found
 }
 
-pub(crate) fn has_one_architecture(inventory: &Inventory, reference: &str) -> bool {
-    holders(inventory, reference)
-        .map(|(host, _)| &host.info.architecture)
-        .collect::<BTreeSet<_>>()
-        .len()
-        == 1
+/// Returns the image that was built last.
+pub(crate) fn newest<'a>(images: &[HostImage<'a>]) -> Option<HostImage<'a>> {
+    images.iter().copied().max_by_key(|found| found.image.created)
 }
 
+/// Returns whether all these hosts have one architecture, so that one image can serve them all.
+pub(crate) fn have_one_architecture(images: &[HostImage<'_>]) -> bool {
+    let architectures: BTreeSet<&String> = images.iter().map(|found| &found.host.info.architecture).collect();
+    architectures.len() == 1
+}
+
+/// Returns the image references in the specs of all services.
 pub(crate) fn of_services(inventory: &Inventory) -> BTreeSet<&str> {
     let containers = inventory
         .services
@@ -65,192 +77,38 @@ fn tags(image: &ImageSummary) -> Vec<String> {
         .collect()
 }
 
-/// Returns the images of a host's containers, and the named ones that no registry could supply again.
-fn of_host(host: &DockerHost) -> impl Iterator<Item = &ImageSummary> {
+/// Returns the images of a host's standalone containers, and the tagged ones that no registry could supply again.
+fn of_host(host: &DockerHost) -> Vec<&ImageSummary> {
     // In containerd's store, built images have digests too.
-    let has_containerd = host
-        .info
-        .driver_status
+    let driver_status = &host.info.driver_status;
+    let has_containerd = driver_status
         .iter()
         .any(|[_, value]| value.starts_with("io.containerd.snapshotter"));
-    host.images.iter().filter(move |image| {
-        let is_only_here = (has_containerd || image.repo_digests.is_empty()) && !tags(image).is_empty();
-        let is_reader = image.repo_tags.contains(&with_tag(READER));
-        (is_only_here && !is_reader) || host.containers.iter().any(|container| container.image == image.id)
-    })
+    let is_needed = |image: &&ImageSummary| {
+        let may_be_built_here = has_containerd || image.repo_digests.is_empty();
+        let is_reader = image.repo_tags.contains(&with_tag(SECRET_READER));
+        let is_irreplaceable = may_be_built_here && !tags(image).is_empty() && !is_reader;
+        let is_in_use = host.containers.iter().any(|container| container.image == image.id);
+        is_irreplaceable || is_in_use
+    };
+    host.images.iter().filter(is_needed).collect()
 }
 
-/// Returns an upper bound of the space for a host's images. Shoal stores each layer unpacked and as an archive.
-pub(crate) fn bytes(inventory: &Inventory, name: &str) -> u64 {
-    let Some(host) = inventory.host(name) else { return 0 };
-    let mut images: Vec<&ImageSummary> = of_host(host).collect();
+/// Returns an upper bound of the space that the images take in the named host's Shoal.
+pub(crate) fn bytes(inventory: &Inventory, host_name: &str) -> u64 {
+    let Some(host) = inventory.host(host_name) else {
+        return 0;
+    };
+    let mut images = of_host(host);
     for reference in of_services(inventory) {
-        let takes_all = host.info.swarm.control_available && !reference.contains('@');
-        let found = holders(inventory, reference).find(|(holder, _)| takes_all || holder.name == name);
-        images.extend(found.map(|(_, image)| image));
+        // A manager gets every image without a digest, even if only other hosts have it.
+        let takes_from_any_host = host.is_manager() && !reference.contains('@');
+        let mut sources = find(inventory, reference).into_iter();
+        if let Some(source) = sources.find(|source| takes_from_any_host || source.host.name == host_name) {
+            images.push(source.image);
+        }
     }
     let distinct: BTreeSet<(&String, i64)> = images.iter().map(|image| (&image.id, image.size)).collect();
-    distinct
-        .iter()
-        .map(|(_, size)| 2 * u64::try_from(*size).unwrap_or(0))
-        .sum()
-}
-
-pub(crate) async fn copy(fleet: &Fleet, inventory: &Inventory, translator: &mut Translator) -> Result<(), Error> {
-    for reference in of_services(inventory) {
-        let pin = for_service(fleet, inventory, reference).await?;
-        translator.pins.extend(pin.map(|pin| (reference.to_owned(), pin)));
-    }
-    let on_host = async |docker: &DockerHost| {
-        let host = fleet.host(&docker.name)?;
-        let mut names = Vec::new();
-        for image in of_host(docker) {
-            let id = transfer(host, host, &image.id, &tags(image)).await?.id;
-            for container in docker.containers.iter().filter(|container| container.image == image.id) {
-                // The tag may have moved on since the container was created.
-                let is_same = inspect(host, &container.config.image)
-                    .await?
-                    .is_some_and(|tagged| tagged.id == id);
-                let name = if is_same { &container.config.image } else { &id };
-                names.push((container.id.clone(), (name.clone(), id.clone())));
-            }
-        }
-        Ok::<_, Error>(names)
-    };
-    translator.container_images.extend(
-        try_join_all(inventory.hosts.iter().map(on_host))
-            .await?
-            .into_iter()
-            .flatten(),
-    );
-    Ok(())
-}
-
-/// Returns the ID and the platform to which services with this image are pinned, unless their image stays as it is.
-async fn for_service(
-    fleet: &Fleet,
-    inventory: &Inventory,
-    reference: &str,
-) -> Result<Option<(String, Platform)>, Error> {
-    let mut found = Vec::new();
-    for (holder, image) in holders(inventory, reference) {
-        found.push((fleet.host(&holder.name)?, image));
-    }
-    let Some(&(source, newest)) = found.iter().max_by_key(|(_, image)| image.created) else {
-        return Ok(None);
-    };
-    let (name, digest) = reference.split_once('@').unwrap_or((reference, ""));
-    if !digest.is_empty() {
-        let outcomes = join_all(found.iter().map(|(host, _)| pull(host, reference))).await;
-        // The nodes share an image that one of them has.
-        let Some(Err(error)) = outcomes.into_iter().max_by_key(Result::is_ok) else {
-            return Ok(None);
-        };
-        note(&format!(
-            "WARNING: copying {name} from Docker, without its digest: {}\nfix: if it is still in its registry, the \
-             next deploy restarts its tasks; to avoid that, run `shoal login` before its group moves",
-            shoal_fs::chain(&error)
-        ));
-    }
-    let tags = if name.starts_with("sha256:") {
-        Vec::new()
-    } else {
-        vec![with_tag(name)]
-    };
-    if !has_one_architecture(inventory, reference) {
-        try_join_all(found.iter().map(|(host, image)| transfer(host, host, &image.id, &tags))).await?;
-        return Ok(None);
-    }
-    let architecture = |host: &SurveyedHost| inventory.host(host.name()).map(|docker| &docker.info.architecture);
-    let mut copied = transfer(source, source, &newest.id, &tags).await?;
-    for host in fleet
-        .hosts
-        .iter()
-        .filter(|host| architecture(host) == architecture(source))
-    {
-        let own = found.iter().find(|(holder, _)| holder.name() == host.name());
-        let is_manager = inventory
-            .host(host.name())
-            .is_some_and(|docker| docker.info.swarm.control_available);
-        if host.name() != source.name() && (own.is_some() || is_manager) {
-            let from = if own.is_some_and(|(_, image)| image.id == newest.id) {
-                host
-            } else {
-                source
-            };
-            copied = transfer(from, host, &newest.id, &tags).await?;
-        }
-    }
-    // As in the Docker CLI, 32-bit ARM is not constrained.
-    let architecture = if copied.architecture == "arm" {
-        String::new()
-    } else {
-        copied.architecture
-    };
-    Ok(Some((
-        copied.id,
-        Platform {
-            architecture,
-            os: copied.os,
-        },
-    )))
-}
-
-async fn pull(host: &SurveyedHost, reference: &str) -> Result<(), Error> {
-    if inspect(host, reference).await?.is_some() {
-        return Ok(());
-    }
-    note(&format!("{}: pulling {reference}", host.name()));
-    pull_image(host.shoal()?, reference, None, Screen::new(true)).await
-}
-
-async fn inspect(host: &SurveyedHost, name: &str) -> Result<Option<ImageInspect>, Error> {
-    match host
-        .shoal()?
-        .get(format!("/images/{name}/json"), "inspect the image")
-        .fetch()
-        .await
-    {
-        Err(Error::Api { status: 404, .. }) => Ok(None),
-        outcome => outcome.map(Some),
-    }
-}
-
-/// Copies an image from one host's Docker to a host's Shoal, unless that has it, and adds the tags that are free.
-async fn transfer(from: &SurveyedHost, to: &SurveyedHost, id: &str, tags: &[String]) -> Result<ImageInspect, Error> {
-    let mut image = inspect(to, id).await?;
-    if image.is_none() {
-        let name = tags.first().map_or(short_id(id), String::as_str);
-        note(&format!("{}: copying the image {name}", to.name()));
-        let output = save_and_load(from, to, id)
-            .await
-            .map_err(to.connection.failure(&format!("copy image {name}")))?;
-        // With containerd's image store, Docker's ID is another digest.
-        image = inspect(to, output.split_whitespace().last().unwrap_or(id)).await?;
-    }
-    let image = image.ok_or_else(|| Error::NotFound {
-        kind: "image",
-        name: id.to_owned(),
-    })?;
-    for tag in tags {
-        if inspect(to, tag).await?.is_none() {
-            let (repository, tag) = tag.rsplit_once(':').unwrap_or((tag, "latest"));
-            let call = to.shoal()?.post(format!("/images/{}/tag", image.id), "tag the image");
-            call.query("repo", repository).query("tag", tag).done().await?;
-        }
-    }
-    Ok(image)
-}
-
-/// Returns the output of `load`, which ends with the image's ID.
-async fn save_and_load(from: &SurveyedHost, to: &SurveyedHost, id: &str) -> std::io::Result<String> {
-    let save = format!("{DOCKER} save -- {}", quote(id));
-    let load = format!("{SHOAL} load --quiet");
-    if from.name() == to.name() {
-        return to.connection.start(&format!("{save} | {load}")).await?.finish().await;
-    }
-    let mut saving = from.connection.start(&save).await?;
-    let mut loading = to.connection.start(&load).await?;
-    tokio::io::copy_buf(&mut saving.0, &mut loading.0).await?;
-    loading.finish().await
+    let unpacked: u64 = distinct.iter().map(|(_, size)| u64::try_from(*size).unwrap_or(0)).sum();
+    COPIES_OF_A_LAYER * unpacked
 }

@@ -1,22 +1,33 @@
-//! Reads what Docker has. Everything in it is untrusted text.
+//! Reads what Docker has: its swarm's objects, and each host's containers, networks, volumes and images.
+//!
+//! The [`Inventory`] is read once, and the plan is made from it without further requests. All its text is untrusted.
 
 use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
+use ipnet::Ipv4Net;
 use serde::Deserialize;
 use shoal_api::types::{
     ClusterInfo, Config, ContainerInspect, ContainerSummary, ImageSummary, MountPoint, NetworkResource, Node, Secret,
     Service, SystemInfo, Task, TaskState, Volume, VolumeListResponse,
 };
+use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
-use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
-use shoal_hosts::SurveyedHost;
+use shoal_hosts::{SurveyedHost, subnets};
 
 use crate::fleet::Fleet;
+use crate::requests::{filter, optional};
+
+/// The name of the temporary service that reads the secrets, and of its empty image. Neither is moved.
+pub(crate) const SECRET_READER: &str = "shoal-migrate-secrets";
 
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
+/// Docker names an anonymous volume with this many hexadecimal digits.
+const ANONYMOUS_NAME_LENGTH: usize = 64;
+
+/// All that Docker has.
 #[derive(Debug, Default)]
 pub(crate) struct Inventory {
     /// `None` for a single host, which has only `hosts`.
@@ -24,11 +35,12 @@ pub(crate) struct Inventory {
     pub(crate) nodes: Vec<Node>,
     /// The networks with the scope "swarm".
     pub(crate) networks: Vec<NetworkResource>,
-    /// Without their data.
+    /// The secrets, without their values.
     pub(crate) secrets: Vec<Secret>,
     pub(crate) configs: Vec<Config>,
-    /// In the order of their IDs.
+    /// Sorted by ID.
     pub(crate) services: Vec<DockerService>,
+    /// In the order of the fleet's hosts.
     pub(crate) hosts: Vec<DockerHost>,
 }
 
@@ -49,7 +61,7 @@ pub(crate) struct DockerTask {
     pub(crate) state: TaskState,
     /// The ID of its container's image.
     pub(crate) image: String,
-    /// Its container's, with templates expanded and with anonymous volumes.
+    /// Its container's mounts, with templates expanded and with anonymous volumes.
     pub(crate) mounts: Vec<MountPoint>,
 }
 
@@ -64,11 +76,19 @@ pub(crate) struct DockerHost {
     /// By name. Those with data on this host have `usage_data`.
     pub(crate) volumes: BTreeMap<String, Volume>,
     pub(crate) images: Vec<ImageSummary>,
-    /// The image and the mounts of each task's container, by the task's ID.
-    pub(crate) tasks: BTreeMap<String, (String, Vec<MountPoint>)>,
+    /// The containers of tasks, by the task's ID.
+    pub(crate) task_containers: BTreeMap<String, TaskContainer>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TaskContainer {
+    /// The image's ID.
+    pub(crate) image: String,
+    pub(crate) mounts: Vec<MountPoint>,
 }
 
 impl Inventory {
+    /// Asks the dockerd of every host, and the manager of their swarm if there is one.
     pub(crate) async fn read(fleet: &Fleet) -> Result<Self, Error> {
         let hosts = try_join_all(fleet.hosts.iter().map(DockerHost::read)).await?;
         let mut inventory = Self {
@@ -85,41 +105,61 @@ impl Inventory {
         inventory.secrets = docker.get("/secrets", "list Docker's secrets").fetch().await?;
         inventory.configs = docker.get("/configs", "list Docker's configs").fetch().await?;
         let mut services: Vec<Service> = docker.get("/services", "list Docker's services").fetch().await?;
-        services.retain(|service| service.spec.name != READER);
+        services.retain(|service| service.spec.name != SECRET_READER);
         services.sort_by_key(|service| service.id.clone());
-        for mut service in services {
-            // A list of all tasks, with their history, would take the most memory by far.
-            let filters = Filters::from([("service".to_owned(), [(service.id.clone(), true)].into())]);
-            let tasks: Vec<Task> = docker
-                .get("/tasks", "list Docker's tasks")
-                .filters(&filters)
-                .fetch()
-                .await?;
-            let is_live =
-                |task: &Task| task.status.state <= TaskState::Running && task.desired_state <= TaskState::Complete;
-            let is_busy = tasks.iter().any(is_live);
-            let tasks = inventory.last_tasks(tasks);
-            service.previous_spec = None;
-            for attachment in service.spec.task_template.networks.iter().chain(&service.spec.networks) {
-                // The list leaves out the swarm's own "host" and "bridge".
-                if inventory.network(&attachment.target).is_none() {
-                    let call = docker.get(format!("/networks/{}", attachment.target), "inspect Docker's network");
-                    inventory.networks.push(call.query("scope", "swarm").fetch().await?);
-                }
-            }
-            inventory.services.push(DockerService {
-                service,
-                tasks,
-                is_busy,
-            });
+        for service in services {
+            inventory.add_service(docker, service).await?;
         }
         Ok(inventory)
+    }
+
+    /// Adds a service with its tasks, and those of its networks that are not known yet.
+    async fn add_service(&mut self, docker: &Client, mut service: Service) -> Result<(), Error> {
+        // A list of all services' tasks, with their history, would take the most memory by far.
+        let of_service = filter("service", [&service.id]);
+        let tasks: Vec<Task> = docker
+            .get("/tasks", "list Docker's tasks")
+            .filters(&of_service)
+            .fetch()
+            .await?;
+        let is_live =
+            |task: &Task| task.status.state <= TaskState::Running && task.desired_state <= TaskState::Complete;
+        let is_busy = tasks.iter().any(is_live);
+        let tasks = last_tasks(tasks).filter_map(|task| self.locate_task(&task)).collect();
+        service.previous_spec = None;
+        for attachment in service.spec.task_template.networks.iter().chain(&service.spec.networks) {
+            // The list leaves out the swarm's own "host" and "bridge".
+            if self.network(&attachment.target).is_none() {
+                let call = docker.get(format!("/networks/{}", attachment.target), "inspect Docker's network");
+                self.networks.push(call.query("scope", "swarm").fetch().await?);
+            }
+        }
+        self.services.push(DockerService {
+            service,
+            tasks,
+            is_busy,
+        });
+        Ok(())
+    }
+
+    /// Adds what the task's host knows of its container. Returns `None` if that host is not among ours.
+    fn locate_task(&self, task: &Task) -> Option<DockerTask> {
+        let host = self.hosts.iter().find(|host| host.info.swarm.node_id == task.node_id)?;
+        let container = host.task_containers.get(&task.id).cloned().unwrap_or_default();
+        Some(DockerTask {
+            slot: task.slot,
+            host: host.name.clone(),
+            state: task.status.state,
+            image: container.image,
+            mounts: container.mounts,
+        })
     }
 
     pub(crate) fn host(&self, name: &str) -> Option<&DockerHost> {
         self.hosts.iter().find(|host| host.name == name)
     }
 
+    /// Finds a network of the swarm by its ID or its name.
     pub(crate) fn network(&self, reference: &str) -> Option<&NetworkResource> {
         self.networks
             .iter()
@@ -134,54 +174,75 @@ impl Inventory {
         self.services.get(index)
     }
 
+    /// Finds a standalone container by its host's name and its ID.
     pub(crate) fn container(&self, host: &str, id: &str) -> Option<(&DockerHost, &ContainerInspect)> {
         let host = self.host(host)?;
         Some((host, host.containers.iter().find(|container| container.id == id)?))
     }
 
-    fn last_tasks(&self, tasks: Vec<Task>) -> Vec<DockerTask> {
-        let rank = |task: &Task| (task.status.state == TaskState::Running, task.created_at);
-        let mut last: BTreeMap<(u64, String), Task> = BTreeMap::new();
-        for task in tasks {
-            let has_container = task
-                .status
-                .container_status
-                .as_ref()
-                .is_some_and(|it| !it.container_id.is_empty());
-            let key = (
-                task.slot,
-                if task.slot == 0 {
-                    task.node_id.clone()
-                } else {
-                    String::new()
-                },
-            );
-            if has_container && last.get(&key).is_none_or(|other| rank(other) < rank(&task)) {
-                last.insert(key, task);
-            }
-        }
+    /// Returns the local networks of all hosts.
+    pub(crate) fn local_networks(&self) -> impl Iterator<Item = &NetworkResource> {
+        self.hosts.iter().flat_map(|host| &host.networks)
+    }
+
+    /// Returns the IPv4 subnets of all networks, and the pools from which the hosts take more.
+    pub(crate) fn subnets(&self) -> Vec<Ipv4Net> {
         let mut found = Vec::new();
-        for task in last.into_values() {
-            let Some(host) = self.hosts.iter().find(|it| it.info.swarm.node_id == task.node_id) else {
-                continue;
-            };
-            let (image, mounts) = host.tasks.get(&task.id).cloned().unwrap_or_default();
-            found.push(DockerTask {
-                slot: task.slot,
-                host: host.name.clone(),
-                state: task.status.state,
-                image,
-                mounts,
-            });
+        for network in self.local_networks().chain(&self.networks) {
+            found.extend(
+                network
+                    .ipam
+                    .config
+                    .iter()
+                    .filter_map(|config| subnets::parse(&config.subnet)),
+            );
+        }
+        for host in &self.hosts {
+            found.extend(
+                host.info
+                    .default_address_pools
+                    .iter()
+                    .filter_map(|pool| subnets::parse(&pool.base)),
+            );
         }
         found
     }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct DiskUsage {
-    volumes: Vec<Volume>,
+/// The place of a task, which its replacement takes over.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum TaskPlace {
+    /// The ID of the node, for a task of a global service.
+    Node(String),
+    Slot(u64),
+}
+
+impl TaskPlace {
+    pub(crate) fn of(task: &Task) -> Self {
+        match task.slot {
+            0 => Self::Node(task.node_id.clone()),
+            slot => Self::Slot(slot),
+        }
+    }
+}
+
+/// Returns the ID of the task's container, if it has or had one.
+pub(crate) fn container_id(task: &Task) -> Option<&str> {
+    let id = &task.status.container_status.as_ref()?.container_id;
+    if id.is_empty() { None } else { Some(id) }
+}
+
+/// Returns the running task in each place, or else the last one that had a container.
+fn last_tasks(tasks: Vec<Task>) -> impl Iterator<Item = Task> {
+    let rank = |task: &Task| (task.status.state == TaskState::Running, task.created_at);
+    let mut last: BTreeMap<TaskPlace, Task> = BTreeMap::new();
+    for task in tasks.into_iter().filter(|task| container_id(task).is_some()) {
+        let place = TaskPlace::of(&task);
+        if last.get(&place).is_none_or(|best| rank(best) < rank(&task)) {
+            last.insert(place, task);
+        }
+    }
+    last.into_values()
 }
 
 impl DockerHost {
@@ -194,45 +255,61 @@ impl DockerHost {
             images: docker.get("/images/json", "list Docker's images").fetch().await?,
             ..Self::default()
         };
-        let list = docker
-            .get("/containers/json", "list Docker's containers")
-            .query("all", "1");
-        for container in list.fetch::<Vec<ContainerSummary>>().await? {
-            if let Some(task) = container.labels.get(TASK_LABEL) {
-                found.tasks.insert(task.clone(), (container.image_id, container.mounts));
+        found.read_containers(docker).await?;
+        found.read_volumes(docker).await?;
+        Ok(found)
+    }
+
+    async fn read_containers(&mut self, docker: &Client) -> Result<(), Error> {
+        let list = docker.get("/containers/json", "list Docker's containers");
+        let summaries: Vec<ContainerSummary> = list.query("all", "1").fetch().await?;
+        for summary in summaries {
+            if let Some(task_id) = summary.labels.get(TASK_LABEL) {
+                let container = TaskContainer {
+                    image: summary.image_id,
+                    mounts: summary.mounts,
+                };
+                self.task_containers.insert(task_id.clone(), container);
                 continue;
             }
-            let inspect = docker.get(
-                format!("/containers/{}/json", container.id),
-                "inspect Docker's container",
-            );
-            match inspect.query("size", "1").fetch().await {
-                Ok(container) => found.containers.push(container),
-                Err(Error::Api { status: 404, .. }) => {}
-                Err(error) => return Err(error),
+            let inspect = docker.get(format!("/containers/{}/json", summary.id), "inspect Docker's container");
+            // The container may have been removed since it was listed.
+            if let Some(container) = optional(inspect.query("size", "1").fetch().await)? {
+                self.containers.push(container);
             }
         }
+        Ok(())
+    }
+
+    async fn read_volumes(&mut self, docker: &Client) -> Result<(), Error> {
         let listed: VolumeListResponse = docker.get("/volumes", "list Docker's volumes").fetch().await?;
-        let measure = docker
-            .get("/system/df", "measure Docker's volumes")
-            .query("type", "volume");
-        let measured = if listed.volumes.is_empty() {
-            DiskUsage::default()
-        } else {
-            measure.fetch().await?
-        };
-        found.volumes = listed
-            .volumes
-            .into_iter()
-            .map(|volume| (volume.name.clone(), volume))
-            .collect();
+        if listed.volumes.is_empty() {
+            return Ok(());
+        }
+        for volume in listed.volumes {
+            self.volumes.insert(volume.name.clone(), volume);
+        }
+        let measure = docker.get("/system/df", "measure Docker's volumes");
+        let measured: VolumeUsage = measure.query("type", "volume").fetch().await?;
         for Volume { name, usage_data, .. } in measured.volumes {
-            if let Some(volume) = found.volumes.get_mut(&name) {
+            if let Some(volume) = self.volumes.get_mut(&name) {
                 volume.usage_data = usage_data;
             }
         }
-        Ok(found)
+        Ok(())
     }
+
+    /// Returns whether the host is a manager of Docker's swarm.
+    pub(crate) fn is_manager(&self) -> bool {
+        self.info.swarm.control_available
+    }
+}
+
+/// The part of the response to `/system/df` that has the sizes of the volumes.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct VolumeUsage {
+    volumes: Vec<Volume>,
 }
 
 async fn list_networks(docker: &Client, scope: &str) -> Result<Vec<NetworkResource>, Error> {
@@ -241,5 +318,29 @@ async fn list_networks(docker: &Client, scope: &str) -> Result<Vec<NetworkResour
     Ok(networks)
 }
 
-/// The name of the temporary service that reads the secrets, and of its empty image. Neither is moved.
-pub(crate) const READER: &str = "shoal-migrate-secrets";
+/// Returns the names of the volumes among a container's mounts.
+pub(crate) fn volume_names(mounts: &[MountPoint]) -> impl Iterator<Item = &str> {
+    mounts
+        .iter()
+        .filter(|mount| mount.kind == "volume")
+        .map(|mount| mount.name.as_str())
+}
+
+/// Returns whether the volume's data is in the daemon's own directory, unlike that of a share, a device or a plugin.
+pub(crate) fn has_data(volume: &Volume) -> bool {
+    let has_device = volume
+        .options
+        .as_ref()
+        .is_some_and(|options| options.contains_key("device"));
+    volume.driver == "local" && !has_device
+}
+
+/// Returns whether a volume's name is one that Docker has generated.
+pub(crate) fn is_anonymous(volume: &str) -> bool {
+    volume.len() == ANONYMOUS_NAME_LENGTH && volume.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+/// Returns whether dockerd creates a network of this name by itself.
+pub(crate) fn is_predefined(network: &str) -> bool {
+    ["bridge", "host", "none", "docker_gwbridge"].contains(&network)
+}

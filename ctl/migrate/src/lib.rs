@@ -1,14 +1,24 @@
 //! Moves a Docker swarm, or a single Docker host, to Shoal on the same hosts.
 //!
-//! A [`Fleet`] has the logins, and `inventory` reads what Docker has. `groups`, `obstacles` and `translate` decide without
-//! I/O, and a [`Migration`] has the result. It forms the swarm, which `objects`, `secrets` and `images` fill. `cutover` then
-//! moves the groups by the decisions of `step`, and `state` stores where each one is. [`Finish`] ends Docker.
+//! Both systems run side by side during a migration. Services and standalone containers move in *groups*, whose
+//! *members* share networks or data and so must move together. A group can move back until the migration is finished.
+//!
+//! - A [`Fleet`] has the logins on all hosts, and `inventory` reads what Docker has.
+//! - `groups`, `obstacles` and `translate` decide without I/O. `host_checks` and `admission` ask the hosts for further
+//!   obstacles. A [`Migration`] has the resulting plan.
+//! - Applying the plan writes the hosts' `settings` and forms Shoal's swarm, which `objects`, `secrets` and `images` fill.
+//! - `cutover` then moves the groups by the decisions of `step`, and `state` stores where each one is.
+//! - [`Finish`] ends Docker.
+//!
+//! The shell scripts that run on the hosts are in the folder `scripts`.
 
 mod admission;
 mod cutover;
+mod description;
 mod finish;
 mod fleet;
 mod groups;
+mod host_checks;
 mod images;
 mod inventory;
 mod limits;
@@ -16,6 +26,7 @@ mod objects;
 mod obstacles;
 mod options;
 mod plan;
+mod requests;
 mod secrets;
 mod settings;
 mod state;

@@ -10,12 +10,14 @@ pub(crate) const UNCOPIED_BYTES_WARNED: i64 = 1 << 20;
 pub(crate) const CUTOVER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a group may take to stop. The daemons kill it after its grace period, so this only ends a hang.
 pub(crate) const CUTOVER_STOP_TIMEOUT: Duration = Duration::from_mins(15);
-/// Each stop takes a session until it ends, and sshd allows ten for a login.
+/// The containers that are stopped in parallel. Each stop takes an SSH session until it ends, and sshd allows ten for a
+/// login.
 pub(crate) const CONTAINER_STOPS_AT_ONCE: usize = 3;
-/// Copies of a volume while its group serves. Under a steady load, more do not get shorter.
+/// How often a volume is copied while its group serves. Under a steady load, further copies would not be shorter.
 pub(crate) const LIVE_COPIES_MAX: usize = 4;
 /// After a copy as short as this, another would not shorten the final one.
 pub(crate) const SHORT_COPY: Duration = Duration::from_millis(500);
-/// A migration's own part of a group's pause, and Docker's default time between SIGTERM and SIGKILL.
+/// The part of a group's pause that the migration itself takes, for the plan's estimate.
 pub(crate) const HANDOVER_SECONDS: i64 = 3;
+/// Docker's default time between SIGTERM and SIGKILL, for the same estimate.
 pub(crate) const STOP_GRACE_SECONDS: i64 = 10;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_api::types::{Config, NetworkResource, Secret, Timestamp};
+use shoal_api::types::{NetworkResource, Secret, Timestamp};
 use shoal_client::nodes::list_nodes;
 use shoal_client::{Client, registry_auth};
 use shoal_console::error::Error;
@@ -14,62 +14,41 @@ use crate::options::StartOptions;
 use crate::translate::{self, Translator};
 use crate::{images, secrets};
 
+/// Copies the objects. Returns a translator that knows their IDs in Shoal.
 pub(crate) async fn copy(fleet: &Fleet, inventory: &Inventory, options: &StartOptions) -> Result<Translator, Error> {
     let shoal = fleet.shoal()?;
     let mut translator = Translator::new(inventory);
     for node in list_nodes(shoal).await? {
-        let twin = inventory
-            .nodes
-            .iter()
-            .find(|twin| twin.description.hostname == node.description.hostname);
-        translator.ids.extend(twin.map(|twin| (twin.id.clone(), node.id)));
+        let mut in_docker = inventory.nodes.iter();
+        if let Some(twin) = in_docker.find(|twin| twin.description.hostname == node.description.hostname) {
+            translator.ids.insert(twin.id.clone(), node.id);
+        }
     }
+
     note("Copying the networks, configs and secrets.");
     for host in &inventory.hosts {
         copy_networks(fleet.host(&host.name)?.shoal()?, &host.networks).await?;
     }
     copy_networks(shoal, &inventory.networks).await?;
-    let known = list(shoal, "config").await?;
-    for config in inventory
-        .configs
-        .iter()
-        .filter(|config| !known.contains_key(&config.spec.name))
-    {
-        shoal
-            .post("/configs/create", "create the config")
-            .json(&config.spec)
-            .done()
-            .await?;
-    }
+    copy_configs(shoal, inventory).await?;
     secrets::copy(fleet, inventory, &options.secret_files).await?;
-    let configs = inventory.configs.iter().map(
-        |Config {
-             id, created_at, spec, ..
-         }| (id, *created_at, &spec.name),
-    );
-    let secrets = inventory.secrets.iter().map(
-        |Secret {
-             id, created_at, spec, ..
-         }| (id, *created_at, &spec.name),
-    );
-    for (kind, originals) in [("config", configs.collect::<Vec<_>>()), ("secret", secrets.collect())] {
-        let copies = list(shoal, kind).await?;
-        for (id, created_at, name) in originals {
-            let Some((copy, _)) = copies.get(name).filter(|(_, copied_at)| created_at <= *copied_at) else {
-                return Err(Error::Task {
-                    message: format!("{kind} {name} was created again in Docker after it was copied"),
-                    hint: format!("remove the copy with `shoal {kind} rm` on a manager, and run this command again"),
-                });
-            };
-            translator.ids.insert(id.clone(), copy.clone());
-        }
+
+    let configs = Copies::list(shoal, "config").await?;
+    for config in &inventory.configs {
+        let copy_id = configs.current_id(&config.spec.name, config.created_at)?;
+        translator.ids.insert(config.id.clone(), copy_id);
     }
+    let secrets = Copies::list(shoal, "secret").await?;
+    for secret in &inventory.secrets {
+        let copy_id = secrets.current_id(&secret.spec.name, secret.created_at)?;
+        translator.ids.insert(secret.id.clone(), copy_id);
+    }
+
     images::copy(fleet, inventory, &mut translator).await?;
     if options.stores_credentials {
-        let registries = images::of_services(inventory)
-            .into_iter()
-            .map(registry_auth::registry_of);
-        for registry in registries.collect::<BTreeSet<_>>() {
+        let references = images::of_services(inventory).into_iter();
+        let registries: BTreeSet<&str> = references.map(registry_auth::registry_of).collect();
+        for registry in registries {
             let header = registry_auth::for_registry(shoal, registry)?.to_header();
             translator.credentials.insert(registry.to_owned(), header);
         }
@@ -77,18 +56,58 @@ pub(crate) async fn copy(fleet: &Fleet, inventory: &Inventory, options: &StartOp
     Ok(translator)
 }
 
-/// Returns the ID and the creation time of each secret or config, by its name. The two have the same fields.
-pub(crate) async fn list(shoal: &Client, kind: &str) -> Result<BTreeMap<String, (String, Timestamp)>, Error> {
-    let all: Vec<Secret> = shoal
-        .get(format!("/{kind}s"), "list the secrets and configs")
-        .fetch()
-        .await?;
-    Ok(all
-        .into_iter()
-        .map(|object| (object.spec.name, (object.id, object.created_at)))
-        .collect())
+/// The secrets or the configs that Shoal has.
+pub(crate) struct Copies {
+    /// `secret` or `config`.
+    kind: &'static str,
+    /// A config is decoded as a secret, because the two have the same fields.
+    by_name: BTreeMap<String, Secret>,
 }
 
+impl Copies {
+    /// `kind` is `secret` or `config`.
+    pub(crate) async fn list(shoal: &Client, kind: &'static str) -> Result<Self, Error> {
+        let all: Vec<Secret> = shoal
+            .get(format!("/{kind}s"), "list the secrets and configs")
+            .fetch()
+            .await?;
+        let by_name = all.into_iter().map(|copy| (copy.spec.name.clone(), copy)).collect();
+        Ok(Self { kind, by_name })
+    }
+
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.by_name.contains_key(name)
+    }
+
+    /// Returns the ID of an object's copy. Fails if the copy is older than Docker's original, whose data may then
+    /// differ.
+    fn current_id(&self, name: &str, original_created_at: Timestamp) -> Result<String, Error> {
+        let kind = self.kind;
+        match self.by_name.get(name) {
+            Some(copy) if original_created_at <= copy.created_at => Ok(copy.id.clone()),
+            Some(_) | None => Err(Error::Task {
+                message: format!("{kind} {name} was created again in Docker after it was copied"),
+                hint: format!("remove the copy with `shoal {kind} rm` on a manager, and run this command again"),
+            }),
+        }
+    }
+}
+
+async fn copy_configs(shoal: &Client, inventory: &Inventory) -> Result<(), Error> {
+    let copies = Copies::list(shoal, "config").await?;
+    for config in &inventory.configs {
+        if !copies.contains(&config.spec.name) {
+            shoal
+                .post("/configs/create", "create the config")
+                .json(&config.spec)
+                .done()
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+/// Creates the networks that this daemon lacks. Config-only networks come first, because others may refer to them.
 async fn copy_networks(shoal: &Client, networks: &[NetworkResource]) -> Result<(), Error> {
     let known: Vec<NetworkResource> = shoal.get("/networks", "list the networks").fetch().await?;
     let known: BTreeSet<String> = known.into_iter().map(|network| network.name).collect();

@@ -1,20 +1,22 @@
 //! Finds what keeps the groups from moving, and what will be different afterwards. Does no I/O.
 //!
-//! The hosts' own problems come from `shoal_hosts::Setup` and `settings`, and those of the specs from `admission`.
+//! This module looks only at Docker's inventory. The hosts' own problems come from `shoal_hosts::Setup` and
+//! `host_checks`, and the specs that Shoal would refuse come from `admission`.
 
 use std::path::Path;
 
 use shoal_api::types::{
-    ContainerInspect, LocalNodeState, MountPoint, MountType, NodeState, ServiceSpec, TaskState, UpdateState,
+    ContainerInspect, ContainerSpec, EndpointSettings, LocalNodeState, MountPoint, MountType, NodeState, TaskState,
+    UpdateState,
 };
 use shoal_hosts::Findings;
 use shoal_syntax::human::byte_size;
 
-use crate::groups::{Group, GroupService, is_anonymous, uncopied_volumes};
+use crate::groups::{Group, GroupService, uncopied_volumes};
 use crate::images;
-use crate::inventory::{DockerHost, DockerService, DockerTask, Inventory};
+use crate::inventory::{DockerHost, DockerService, DockerTask, Inventory, is_anonymous};
 use crate::limits::UNCOPIED_BYTES_WARNED;
-use crate::translate::{BRIDGE_NAME, constrained_node};
+use crate::translate::{self, BRIDGE_NAME, constrained_node};
 
 /// Warns of the volumes that none of the groups takes along.
 pub(crate) fn warn_of_uncopied_volumes(inventory: &Inventory, groups: &[&Group], findings: &mut Findings) {
@@ -25,11 +27,8 @@ pub(crate) fn warn_of_uncopied_volumes(inventory: &Inventory, groups: &[&Group],
             volume.host,
             byte_size(volume.bytes)
         );
-        findings.warn(
-            &subject,
-            "not in use there, and not copied",
-            "save what you need before you delete Docker's data",
-        );
+        let fix = "save what you need before you delete Docker's data";
+        findings.warn(&subject, "not in use there, and not copied", fix);
     }
 }
 
@@ -37,202 +36,207 @@ pub(crate) fn warn_of_uncopied_volumes(inventory: &Inventory, groups: &[&Group],
 pub(crate) fn find(inventory: &Inventory, groups: &[&Group]) -> Findings {
     let mut findings = Findings::default();
     check_swarm(inventory, &mut findings);
-    inventory
-        .hosts
-        .iter()
-        .for_each(|host| check_host(inventory, host, &mut findings));
+    for host in &inventory.hosts {
+        check_dockerd(inventory, host, &mut findings);
+        check_volumes_and_networks(host, &mut findings);
+    }
     for member in groups.iter().flat_map(|group| &group.services) {
-        inventory
-            .service(&member.id)
-            .into_iter()
-            .for_each(|it| check_service(inventory, member, it, &mut findings));
+        if let Some(docker) = inventory.service(&member.id) {
+            let subject = format!("service {}", member.name);
+            let check = ServiceCheck {
+                inventory,
+                member,
+                docker,
+                subject,
+            };
+            check.run(&mut findings);
+        }
     }
     for member in groups.iter().flat_map(|group| &group.containers) {
-        let Some((host, container)) = inventory.container(&member.host, &member.id) else {
-            continue;
-        };
-        check_container(
-            host,
-            container,
-            &format!("container {} on {}", member.name, host.name),
-            &mut findings,
-        );
+        if let Some((host, container)) = inventory.container(&member.host, &member.id) {
+            let subject = format!("container {} on {}", member.name, host.name);
+            check_container(host, container, &subject, &mut findings);
+        }
     }
     findings
 }
 
 fn check_swarm(inventory: &Inventory, findings: &mut Findings) {
     let Some(cluster) = &inventory.cluster else { return };
-    for node in inventory
-        .nodes
-        .iter()
-        .filter(|node| node.status.state != NodeState::Ready)
-    {
-        let subject = format!("node {}", node.description.hostname);
-        findings.refuse(
-            &subject,
-            "not ready in Docker",
-            "bring it back, or remove it with `docker node rm`",
-        );
+    for node in &inventory.nodes {
+        if node.status.state != NodeState::Ready {
+            let subject = format!("node {}", node.description.hostname);
+            let fix = "bring it back, or remove it with `docker node rm`";
+            findings.refuse(&subject, "not ready in Docker", fix);
+        }
     }
     if cluster.spec.encryption_config.auto_lock_managers {
         let fix = "store the key that `shoal swarm unlock-key` prints on a manager, before one restarts";
         findings.warn("the swarm", "Shoal's managers will be locked too, with a new key", fix);
     }
     if !cluster.spec.ca_config.external_cas.is_empty() {
+        let problem = "Shoal starts with its own CA instead of the external one";
         let fix = "afterwards, run `shoal swarm ca --rotate` with your CA";
-        findings.warn(
-            "the swarm",
-            "Shoal starts with its own CA instead of the external one",
-            fix,
-        );
+        findings.warn("the swarm", problem, fix);
     }
 }
 
-fn check_host(inventory: &Inventory, host: &DockerHost, findings: &mut Findings) {
-    if host
-        .info
+fn check_dockerd(inventory: &Inventory, host: &DockerHost, findings: &mut Findings) {
+    let info = &host.info;
+    if info
         .security_options
         .iter()
         .any(|option| option.contains("name=userns"))
     {
+        let problem = "dockerd uses userns-remap, which shifts the owners of all files";
         let fix = "copy its data by hand, with the owners shifted back, to a swarm from `shoal swarm create`";
-        findings.refuse(
-            &host.name,
-            "dockerd uses userns-remap, which shifts the owners of all files",
-            fix,
-        );
+        findings.refuse(&host.name, problem, fix);
     }
-    if host.info.http_proxy.contains('@') || host.info.https_proxy.contains('@') {
+    if info.http_proxy.contains('@') || info.https_proxy.contains('@') {
         let fix = "unless Docker's daemon.json has it, set proxies in /etc/shoal/daemon.json";
         findings.warn(&host.name, "dockerd hides the password of its proxy", fix);
     }
-    let is_node = inventory.nodes.iter().any(|node| node.id == host.info.swarm.node_id);
-    if !is_node && (inventory.cluster.is_some() || host.info.swarm.local_node_state != LocalNodeState::Inactive) {
+    let is_node = inventory.nodes.iter().any(|node| node.id == info.swarm.node_id);
+    let is_single_host = inventory.cluster.is_none() && info.swarm.local_node_state == LocalNodeState::Inactive;
+    if !is_node && !is_single_host {
         let fix = "check `docker node ls`, and name the right host with --ssh NODE=DESTINATION";
         findings.refuse(&host.name, "its dockerd is not a working node of this swarm", fix);
     }
+}
+
+fn check_volumes_and_networks(host: &DockerHost, findings: &mut Findings) {
     for volume in host.volumes.values() {
-        if volume
-            .options
-            .iter()
-            .filter_map(|options| options.get("device"))
-            .any(|path| is_in_a_volume(host, path))
-        {
+        let device = volume.options.as_ref().and_then(|options| options.get("device"));
+        if device.is_some_and(|path| is_in_a_volume(host, path)) {
+            let subject = format!("volume {} on {}", volume.name, host.name);
             let problem = "its device is in another volume, and stays behind when that is copied";
-            findings.refuse(
-                &format!("volume {} on {}", volume.name, host.name),
-                problem,
-                "mount that volume instead",
-            );
+            findings.refuse(&subject, problem, "mount that volume instead");
         }
     }
-    for network in host.networks.iter().filter(|it| it.options.contains_key(BRIDGE_NAME)) {
-        if crate::translate::network(network).is_some() {
+    for network in &host.networks {
+        if network.options.contains_key(BRIDGE_NAME) && translate::is_copied(network) {
+            let subject = format!("network {}", network.name);
             let fix = "update the firewall rules that name it";
-            findings.warn(
-                &format!("network {}", network.name),
-                "its bridge gets another interface name",
-                fix,
-            );
+            findings.warn(&subject, "its bridge gets another interface name", fix);
         }
     }
 }
 
-fn check_service(inventory: &Inventory, member: &GroupService, docker: &DockerService, findings: &mut Findings) {
-    let DockerService { service, tasks, .. } = docker;
-    let ServiceSpec {
-        mode,
-        task_template: task,
-        ..
-    } = &service.spec;
-    let subject = &format!("service {}", member.name);
-    let replicas = mode.replicated.as_ref().and_then(|replicated| replicated.replicas);
-    let update = service.update_status.as_ref().and_then(|status| status.state);
-    if matches!(update, Some(UpdateState::Updating | UpdateState::RollbackStarted)) {
-        findings.refuse(
-            subject,
-            "an update is in progress",
-            "wait until it ends, or roll it back",
-        );
-    }
-    if mode.replicated_job.is_some() || mode.global_job.is_some() {
-        if !member.is_completed {
-            findings.refuse(
-                subject,
-                "the job is running, and would start again",
-                "wait until it ends, or remove it",
-            );
-        }
-    } else if !member.is_completed && replicas != Some(0) && tasks.iter().all(|task| task.state != TaskState::Running) {
-        let fix = "repair it, remove it, or scale it to 0";
-        findings.warn(
-            subject,
-            "no task runs, and its group goes back to Docker unless one does in Shoal",
-            fix,
-        );
-    }
-    if task
-        .placement
-        .iter()
-        .flat_map(|it| &it.constraints)
-        .any(|constraint| constrained_node(constraint).is_some())
-    {
-        findings.warn(
-            subject,
-            "the nodes get new IDs",
-            "constrain node.hostname instead of node.id in its file",
-        );
-    }
-    let Some(container) = &task.container_spec else { return };
-    if container
-        .mounts
-        .iter()
-        .any(|mount| mount.kind == Some(MountType::Cluster))
-    {
-        let fix = "remove the service, and create it and its volume in Shoal afterwards";
-        findings.refuse(subject, "a cluster volume cannot change its swarm", fix);
-    }
-    for field in [".Node.ID", ".Service.ID"] {
-        if container.mounts.iter().any(|mount| mount.source.contains(field)) {
-            let fix = "name it after .Node.Hostname or .Service.Name instead, and move its data there";
-            findings.refuse(subject, format!("a mount is named after {field}, which changes"), fix);
-        }
-    }
-    let names_slot = container.mounts.iter().any(|mount| mount.source.contains(".Task.Slot"));
-    if names_slot && member.slots.keys().any(|slot| *slot > replicas.unwrap_or(u64::MAX)) {
-        let problem = "its mounts are named after slots, and Shoal would close the gaps between their numbers";
-        findings.refuse(
-            subject,
-            problem,
-            "scale it up to its highest slot, which `docker service ps` shows",
-        );
-    }
-    let newest = images::holders(inventory, &container.image)
-        .map(|(_, image)| image)
-        .max_by_key(|it| it.created);
-    let differs = |task: &DockerTask| task.state == TaskState::Running && newest.is_some_and(|it| it.id != task.image);
-    if tasks.iter().any(differs) && images::has_one_architecture(inventory, &container.image) {
-        let problem = format!(
-            "a task runs an older image than the newest {}, which Shoal will run",
-            container.image
-        );
-        findings.warn(
-            subject,
-            problem,
-            "to keep the older one, give it the tag again on every host",
-        );
-    }
-    for task in tasks {
-        let Some(host) = inventory.host(&task.host) else {
-            continue;
+/// The checks of one service.
+struct ServiceCheck<'a> {
+    inventory: &'a Inventory,
+    member: &'a GroupService,
+    docker: &'a DockerService,
+    /// Names the service in a finding.
+    subject: String,
+}
+
+impl ServiceCheck<'_> {
+    fn run(&self, findings: &mut Findings) {
+        self.check_state(findings);
+        self.check_constraints(findings);
+        let Some(container) = &self.docker.service.spec.task_template.container_spec else {
+            return;
         };
-        check_binds(host, &task.mounts, subject, findings);
-        for mount in task
+        self.check_mounts(container, findings);
+        self.check_image(&container.image, findings);
+        for task in &self.docker.tasks {
+            if let Some(host) = self.inventory.host(&task.host) {
+                check_binds(host, &task.mounts, &self.subject, findings);
+                self.check_anonymous_volumes(host, task, findings);
+            }
+        }
+    }
+
+    /// Returns `None` unless the service is a replicated one.
+    fn replicas(&self) -> Option<u64> {
+        self.docker.service.spec.mode.replicated.as_ref()?.replicas
+    }
+
+    fn check_state(&self, findings: &mut Findings) {
+        let DockerService { service, tasks, .. } = self.docker;
+        let update = service.update_status.as_ref().and_then(|status| status.state);
+        if matches!(update, Some(UpdateState::Updating | UpdateState::RollbackStarted)) {
+            let fix = "wait until it ends, or roll it back";
+            findings.refuse(&self.subject, "an update is in progress", fix);
+        }
+        if self.member.is_completed {
+            return;
+        }
+        let is_job = service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some();
+        let has_running_task = tasks.iter().any(|task| task.state == TaskState::Running);
+        if is_job {
+            let fix = "wait until it ends, or remove it";
+            findings.refuse(&self.subject, "the job is running, and would start again", fix);
+        } else if !has_running_task && self.replicas() != Some(0) {
+            let problem = "no task runs, and its group goes back to Docker unless one does in Shoal";
+            findings.warn(&self.subject, problem, "repair it, remove it, or scale it to 0");
+        }
+    }
+
+    fn check_constraints(&self, findings: &mut Findings) {
+        let Some(placement) = &self.docker.service.spec.task_template.placement else {
+            return;
+        };
+        if placement
+            .constraints
+            .iter()
+            .any(|constraint| constrained_node(constraint).is_some())
+        {
+            let fix = "constrain node.hostname instead of node.id in its file";
+            findings.warn(&self.subject, "the nodes get new IDs", fix);
+        }
+    }
+
+    /// Refuses cluster volumes, and mounts whose templates would name something else in Shoal.
+    fn check_mounts(&self, container: &ContainerSpec, findings: &mut Findings) {
+        let subject = &self.subject;
+        if container
             .mounts
             .iter()
-            .filter(|mount| mount.kind == "volume" && is_anonymous(&mount.name))
+            .any(|mount| mount.kind == Some(MountType::Cluster))
         {
+            let fix = "remove the service, and create it and its volume in Shoal afterwards";
+            findings.refuse(subject, "a cluster volume cannot change its swarm", fix);
+        }
+        let is_named_after = |field: &str| container.mounts.iter().any(|mount| mount.source.contains(field));
+        for field in [".Node.ID", ".Service.ID"] {
+            if is_named_after(field) {
+                let fix = "name it after .Node.Hostname or .Service.Name instead, and move its data there";
+                findings.refuse(subject, format!("a mount is named after {field}, which changes"), fix);
+            }
+        }
+        let slots = &self.member.slots;
+        let has_gaps = self
+            .replicas()
+            .is_some_and(|replicas| slots.keys().any(|slot| *slot > replicas));
+        if is_named_after(".Task.Slot") && has_gaps {
+            let problem = "its mounts are named after slots, and Shoal would close the gaps between their numbers";
+            let fix = "scale it up to its highest slot, which `docker service ps` shows";
+            findings.refuse(subject, problem, fix);
+        }
+    }
+
+    /// Warns if the service will be pinned to another image than the one that some task runs.
+    fn check_image(&self, reference: &str, findings: &mut Findings) {
+        let in_docker = images::find(self.inventory, reference);
+        let Some(newest) = images::newest(&in_docker) else {
+            return;
+        };
+        let runs_older_image = |task: &DockerTask| task.state == TaskState::Running && task.image != newest.image.id;
+        if self.docker.tasks.iter().any(runs_older_image) && images::have_one_architecture(&in_docker) {
+            let problem = format!("a task runs an older image than the newest {reference}, which Shoal will run");
+            let fix = "to keep the older one, give it the tag again on every host";
+            findings.warn(&self.subject, problem, fix);
+        }
+    }
+
+    /// Reports a task's anonymous volumes. One that seems to have the data of a running service is an obstacle.
+    fn check_anonymous_volumes(&self, host: &DockerHost, task: &DockerTask, findings: &mut Findings) {
+        for mount in &task.mounts {
+            if mount.kind != "volume" || !is_anonymous(&mount.name) {
+                continue;
+            }
             let problem = format!(
                 "its anonymous volume at {} would be deleted, as in an update",
                 mount.destination
@@ -242,10 +246,11 @@ fn check_service(inventory: &Inventory, member: &GroupService, docker: &DockerSe
                 .volumes
                 .get(&mount.name)
                 .and_then(|volume| volume.usage_data.as_ref());
-            if !member.is_completed && usage.is_some_and(|usage| usage.size > UNCOPIED_BYTES_WARNED) {
-                findings.refuse(subject, problem, fix);
+            let has_data = usage.is_some_and(|usage| usage.size > UNCOPIED_BYTES_WARNED);
+            if has_data && !self.member.is_completed {
+                findings.refuse(&self.subject, problem, fix);
             } else {
-                findings.warn(subject, problem, fix);
+                findings.warn(&self.subject, problem, fix);
             }
         }
     }
@@ -253,80 +258,62 @@ fn check_service(inventory: &Inventory, member: &GroupService, docker: &DockerSe
 
 fn check_container(host: &DockerHost, container: &ContainerInspect, subject: &str, findings: &mut Findings) {
     if container.host_config.auto_remove {
-        findings.refuse(
-            subject,
-            "Docker removes it when it stops, so it could not go back",
-            "stop it first",
-        );
+        let problem = "Docker removes it when it stops, so it could not go back";
+        findings.refuse(subject, problem, "stop it first");
     }
     if container.state.paused {
         findings.refuse(subject, "paused", "run `docker unpause` or `docker stop`");
     }
     for (name, endpoint) in &container.network_settings.networks {
-        let is_fixed = endpoint
-            .ipam_config
+        let is_bridge = host
+            .networks
             .iter()
-            .any(|it| !it.ipv4_address.is_empty() || !it.ipv6_address.is_empty());
-        if is_fixed
-            && host
-                .networks
-                .iter()
-                .any(|network| network.name == *name && network.driver == "bridge")
-        {
+            .any(|network| network.name == *name && network.driver == "bridge");
+        if is_bridge && has_fixed_address(endpoint) {
             let problem = format!("a fixed address on bridge {name}, whose subnet Docker keeps during the move");
-            findings.refuse(
-                subject,
-                problem,
-                "create it again without the address, and use its name instead",
-            );
+            let fix = "create it again without the address, and use its name instead";
+            findings.refuse(subject, problem, fix);
         }
     }
     if container.size_rw.is_some_and(|bytes| bytes > UNCOPIED_BYTES_WARNED) {
+        let problem = "the files that it has written outside of volumes are not copied";
         let fix = "if `docker diff` shows data that you need, put it in a volume first";
-        findings.warn(
-            subject,
-            "the files that it has written outside of volumes are not copied",
-            fix,
-        );
+        findings.warn(subject, problem, fix);
     }
     check_binds(host, &container.mounts, subject, findings);
 }
 
+fn has_fixed_address(endpoint: &EndpointSettings) -> bool {
+    let config = endpoint.ipam_config.as_ref();
+    config.is_some_and(|config| !config.ipv4_address.is_empty() || !config.ipv6_address.is_empty())
+}
+
+/// Returns whether the path is in the directory of one of Docker's volumes. The directory of all volumes is not.
 fn is_in_a_volume(host: &DockerHost, path: &str) -> bool {
     let below = Path::new(path).strip_prefix(Path::new(&host.info.docker_root_dir).join("volumes"));
     below.is_ok_and(|below| below.iter().next().is_some())
 }
 
+/// Reports the bind mounts of Docker's own socket and directories.
 fn check_binds(host: &DockerHost, mounts: &[MountPoint], subject: &str, findings: &mut Findings) {
+    let docker_root = &host.info.docker_root_dir;
     for mount in mounts.iter().filter(|mount| mount.kind == "bind") {
         let source = Path::new(&mount.source);
         if source.ends_with("docker.sock") {
+            let problem = "uses Docker's socket, and will get Shoal's at the same path";
             let fix = "if it deploys, scales or restarts anything, stop it until the move is finished";
-            findings.warn(
-                subject,
-                "uses Docker's socket, and will get Shoal's at the same path",
-                fix,
-            );
-        } else if ["/run", "/var/run"]
-            .iter()
-            .any(|directory| source == Path::new(directory))
-        {
+            findings.warn(subject, problem, fix);
+        } else if source == Path::new("/run") || source == Path::new("/var/run") {
+            let problem = format!("mounts {}, which has Docker's socket", mount.source);
             let fix = "if it uses docker.sock there, restart it after `shoal migrate finish`";
-            findings.warn(
-                subject,
-                format!("mounts {}, which has Docker's socket", mount.source),
-                fix,
-            );
+            findings.warn(subject, problem, fix);
         } else if is_in_a_volume(host, &mount.source) {
             let problem = format!("mounts {}, which stays behind when the volume is copied", mount.source);
             findings.refuse(subject, problem, "mount the volume by its name");
-        } else if !host.info.docker_root_dir.is_empty() && source.starts_with(&host.info.docker_root_dir) {
+        } else if !docker_root.is_empty() && source.starts_with(docker_root) {
+            let problem = format!("mounts {}, which Shoal does not write to", mount.source);
             let fix = "afterwards, read logs through the socket, and mount volumes by name";
-            findings.warn(
-                subject,
-                format!("mounts {}, which Shoal does not write to", mount.source),
-                fix,
-            );
+            findings.warn(subject, problem, fix);
         }
     }
 }

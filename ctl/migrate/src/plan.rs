@@ -1,34 +1,38 @@
-//! Makes the plan of a migration with every obstacle, and carries it out.
+//! Makes the plan of a migration with every obstacle, and carries it out: `shoal migrate plan` and `shoal migrate
+//! start`.
+//!
+//! A [`Migration`] is gathered from the hosts and from Docker, without changing either. The caller shows it, checks it,
+//! and applies it. A second run finds the groups that have already left Docker, and plans only for the others.
 
 use futures_util::future::try_join_all;
 use shoal_api::types::SwarmSpec;
 use shoal_console::error::{Error, Operation};
 use shoal_console::streams::note;
-use shoal_console::table::aligned;
 use shoal_hosts::{Findings, Setup, Ssh, Takeover, runner};
-use shoal_syntax::human::{byte_size, counted};
+use shoal_syntax::human::counted;
 
 use crate::cutover::{self, Originals};
 use crate::fleet::Fleet;
 use crate::groups::{self, Group};
 use crate::inventory::Inventory;
-use crate::limits::{HANDOVER_SECONDS, STOP_GRACE_SECONDS};
 use crate::options::{Purpose, StartOptions};
-use crate::settings::{self, Settings};
+use crate::settings::Settings;
 use crate::state::{self, Lock, Record};
 use crate::step::Phase;
-use crate::{admission, objects, obstacles, secrets};
+use crate::{admission, description, host_checks, objects, obstacles, secrets};
 
 /// The plan for the hosts and for the groups that have yet to move.
 #[derive(Debug)]
 pub struct Migration<'a> {
     options: &'a StartOptions,
+    /// The plan that makes the hosts a swarm of Shoal's. It owns the logins.
     setup: Setup<'a>,
-    /// For each host.
+    /// One entry for each of the setup's hosts.
     settings: Vec<Settings>,
     inventory: Inventory,
+    /// All groups, as Docker shows them now.
     groups: Vec<Group>,
-    /// Those that this command would move.
+    /// The groups that this command would move.
     pending: Vec<Group>,
     findings: Findings,
     unread_secrets: usize,
@@ -44,6 +48,7 @@ impl<'a> Migration<'a> {
     pub async fn gather(ssh: &'a Ssh, options: &'a StartOptions, purpose: Purpose) -> Result<Self, Error> {
         note("Checking the hosts.");
         let (mut fleet, mut problems) = Fleet::connect_some(ssh, &options.destination, &options.locator).await?;
+        // Nothing can be read without the first host's dockerd. Any other host without one is only left out.
         fleet.docker()?;
         problems.extend(fleet.hosts.iter().filter_map(|host| host.docker().err()));
         fleet.hosts.retain(|host| host.docker.is_some());
@@ -54,44 +59,33 @@ impl<'a> Migration<'a> {
         let inventory = Inventory::read(&fleet).await?;
         let begun = begun_groups(&fleet).await?;
         let groups = groups::groups(&inventory, &begun);
-        let has_begun = |name: &str| begun.iter().any(|group| group.name == name);
-        let in_docker: Vec<&Group> = groups.iter().filter(|group| !has_begun(&group.name)).collect();
-        let mut pending = in_docker.clone();
-        if let Some(name) = &options.group {
-            pending.retain(|group| group.name == *name);
-            if pending.is_empty() && !has_begun(name) {
-                return Err(Error::NotFound {
-                    kind: "group",
-                    name: name.clone(),
-                });
-            }
-        }
+        let pending = pending_groups(&groups, &begun, options.group.as_deref())?;
 
         let mut findings = obstacles::find(&inventory, &pending);
-        let known: Vec<&Group> = begun.iter().chain(in_docker).collect();
-        obstacles::warn_of_uncopied_volumes(&inventory, &known, &mut findings);
+        let still_in_docker = groups.iter().filter(|group| !has_group(&begun, &group.name));
+        let all_groups: Vec<&Group> = begun.iter().chain(still_in_docker).collect();
+        obstacles::warn_of_uncopied_volumes(&inventory, &all_groups, &mut findings);
         let unread_secrets = check_secrets(&fleet, &inventory, options, purpose, &mut findings).await?;
-        settings::check_access(&fleet.hosts, options.ignores_docker_firewall, &mut findings).await?;
+        host_checks::check_access(&fleet.hosts, options, &mut findings).await?;
 
         let mut takeover = takeover(&inventory);
         let hosts = fleet.hosts.iter().zip(&inventory.hosts);
-        let settings =
-            try_join_all(hosts.map(|(host, docker)| Settings::read(host, docker, &takeover.subnets))).await?;
+        let readings = hosts.map(|(host, docker)| Settings::for_host(host, docker, &takeover.subnets));
+        let settings = try_join_all(readings).await?;
         takeover.subnets.extend(settings.iter().flat_map(Settings::pools));
         let mut setup = Setup::beside_docker(ssh, &options.setup, takeover, fleet.hosts).await?;
         setup.make_plan().await;
 
-        let stored: Vec<&Group> = begun.iter().chain(pending.iter().copied()).collect();
-        problems.extend(
-            settings::check(&setup.hosts, &settings, &inventory, &stored, &mut findings)
-                .await
-                .err(),
-        );
-        problems.extend(
-            admission::check(&setup.hosts[0], &inventory, &pending, &mut findings)
-                .await
-                .err(),
-        );
+        // The remaining checks use the package that the setup has uploaded.
+        let in_shoal_afterwards: Vec<&Group> = begun.iter().chain(pending.iter().copied()).collect();
+        let readiness =
+            host_checks::check_readiness(&setup.hosts, &settings, &inventory, &in_shoal_afterwards, &mut findings);
+        if let Err(problem) = readiness.await {
+            problems.push(problem);
+        }
+        if let Err(problem) = admission::check(&setup.hosts[0], &inventory, &pending, &mut findings).await {
+            problems.push(problem);
+        }
         setup.problems.extend(problems);
         let pending = pending.into_iter().cloned().collect();
         Ok(Self {
@@ -110,7 +104,7 @@ impl<'a> Migration<'a> {
     /// Returns the tables of the hosts and of the groups.
     #[must_use]
     pub fn describe(&self) -> String {
-        let groups = describe(&self.inventory, &Vec::from_iter(&self.pending));
+        let groups = description::describe(&self.inventory, &Vec::from_iter(&self.pending));
         self.setup.describe().unwrap_or_default() + &groups
     }
 
@@ -119,9 +113,8 @@ impl<'a> Migration<'a> {
     /// # Errors
     /// Fails with all obstacles.
     pub fn check(&mut self) -> Result<(), Error> {
-        self.setup
-            .problems
-            .extend(std::mem::take(&mut self.findings).sorted().report());
+        let obstacles = std::mem::take(&mut self.findings).sorted().report();
+        self.setup.problems.extend(obstacles);
         self.setup.check()
     }
 
@@ -146,14 +139,8 @@ impl<'a> Migration<'a> {
             ..
         } = self;
         let steps = async {
-            try_join_all(
-                setup
-                    .hosts
-                    .iter()
-                    .zip(&settings)
-                    .map(|(host, settings)| settings.write(host)),
-            )
-            .await?;
+            let hosts = setup.hosts.iter().zip(&settings);
+            try_join_all(hosts.map(|(host, settings)| settings.write(host))).await?;
             setup.apply(&options.locator).await?;
             let fleet = Fleet { hosts: setup.hosts };
             let translator = objects::copy(&fleet, &inventory, options).await?;
@@ -183,7 +170,26 @@ async fn begun_groups(fleet: &Fleet) -> Result<Vec<Group>, Error> {
     Ok(begun)
 }
 
-/// Returns the number of secrets whose values must be read from Docker.
+fn has_group(groups: &[Group], name: &str) -> bool {
+    groups.iter().any(|group| group.name == name)
+}
+
+/// Returns the groups that have not `begun` to move, or `only` that one of them. Fails if no group has that name.
+fn pending_groups<'a>(groups: &'a [Group], begun: &[Group], only: Option<&str>) -> Result<Vec<&'a Group>, Error> {
+    let mut pending: Vec<&Group> = groups.iter().filter(|group| !has_group(begun, &group.name)).collect();
+    if let Some(name) = only {
+        pending.retain(|group| group.name == name);
+        if pending.is_empty() && !has_group(begun, name) {
+            return Err(Error::NotFound {
+                kind: "group",
+                name: name.to_owned(),
+            });
+        }
+    }
+    Ok(pending)
+}
+
+/// Adds the obstacles among the secrets. Returns the number of secrets whose values must be read from Docker.
 async fn check_secrets(
     fleet: &Fleet,
     inventory: &Inventory,
@@ -192,20 +198,17 @@ async fn check_secrets(
     findings: &mut Findings,
 ) -> Result<usize, Error> {
     let files = &options.secret_files;
-    let missing = secrets::missing(fleet.swarm(), inventory).await?;
+    let missing = secrets::missing(fleet.existing_swarm(), inventory).await?;
     secrets::check(inventory, &missing, files, findings);
     let unread = missing
         .iter()
         .filter(|secret| secrets::needs_reading(secret, files))
         .count();
-    if unread > 0
-        && matches!(
-            purpose,
-            Purpose::Start {
-                may_read_secrets: false
-            }
-        )
-    {
+    let lacks_consent = purpose
+        == Purpose::Start {
+            may_read_secrets: false,
+        };
+    if unread > 0 && lacks_consent {
         let fix = "add --copy-secrets, or name their files with --secret NAME=FILE";
         findings.refuse(
             &counted(unread, "secret"),
@@ -216,107 +219,30 @@ async fn check_secrets(
     Ok(unread)
 }
 
+/// Returns what Shoal's swarm takes over from Docker's, and what it must avoid.
 fn takeover(inventory: &Inventory) -> Takeover {
-    let mut takeover = Takeover {
-        subnets: settings::docker_subnets(inventory),
-        ..Takeover::default()
-    };
+    let subnets = inventory.subnets();
     let Some(cluster) = &inventory.cluster else {
-        return takeover;
+        return Takeover {
+            subnets,
+            ..Takeover::default()
+        };
     };
-    let SwarmSpec {
-        labels,
-        orchestration,
-        task_defaults,
-        encryption_config,
-        ca_config,
-        ..
-    } = cluster.spec.clone();
-    takeover.spec = SwarmSpec {
-        labels,
-        orchestration,
-        task_defaults,
-        encryption_config,
+    let of_docker = cluster.spec.clone();
+    let mut spec = SwarmSpec {
+        labels: of_docker.labels,
+        orchestration: of_docker.orchestration,
+        task_defaults: of_docker.task_defaults,
+        encryption_config: of_docker.encryption_config,
         ..SwarmSpec::default()
     };
-    takeover.spec.ca_config.node_cert_expiry = ca_config.node_cert_expiry;
-    takeover.nodes.clone_from(&inventory.nodes);
-    takeover.data_port = Some(u16::try_from(cluster.data_path_port).unwrap_or(0));
-    takeover.is_encrypted = inventory
-        .networks
-        .iter()
-        .any(|it| it.ingress && it.options.contains_key("encrypted"));
-    takeover
-}
-
-pub(crate) fn describe(inventory: &Inventory, groups: &[&Group]) -> String {
-    if groups.is_empty() {
-        return String::new();
+    spec.ca_config.node_cert_expiry = of_docker.ca_config.node_cert_expiry;
+    let mut ingress_networks = inventory.networks.iter().filter(|network| network.ingress);
+    Takeover {
+        nodes: inventory.nodes.clone(),
+        spec,
+        data_port: Some(u16::try_from(cluster.data_path_port).unwrap_or(0)),
+        is_encrypted: ingress_networks.any(|network| network.options.contains_key("encrypted")),
+        subnets,
     }
-    let mut rows = vec![["GROUP", "DATA", "PAUSE", "MEMBERS"].map(str::to_owned).to_vec()];
-    for group in groups {
-        let services = group.services.iter().map(|service| {
-            if service.is_completed {
-                format!("{} (completed)", service.name)
-            } else {
-                service.name.clone()
-            }
-        });
-        let mut members: Vec<String> = services
-            .chain(group.containers.iter().map(|it| it.name.clone()))
-            .collect();
-        if members.is_empty() {
-            members.extend(
-                group
-                    .volumes
-                    .iter()
-                    .map(|volume| format!("volume {} on {}", volume.name, volume.host)),
-            );
-        }
-        let bytes: u64 = group.volumes.iter().map(|volume| volume.bytes).sum();
-        let data = format!("{} in {}", byte_size(bytes), counted(group.volumes.len(), "volume"));
-        let data = if group.volumes.is_empty() {
-            "none".to_owned()
-        } else {
-            data
-        };
-        rows.push(vec![
-            group.name.clone(),
-            data,
-            pause(inventory, group),
-            members.join(", "),
-        ]);
-    }
-    let remark = "A pause also lasts as long as the programs take to start. Change nothing in Docker during the move.\n\
-                  Where dockerd manages iptables, the FORWARD chain gets a rule that accepts Shoal's bridges.";
-    format!("\n{}{remark}\n", aligned(&rows))
-}
-
-/// Returns the handover's own time, and what it becomes if the members use their grace periods and health intervals.
-fn pause(inventory: &Inventory, group: &Group) -> String {
-    let seconds = |nanoseconds: i64| nanoseconds / 1_000_000_000;
-    let mut delays = Vec::new();
-    for docker in group
-        .services
-        .iter()
-        .filter(|it| !it.is_completed)
-        .filter_map(|it| inventory.service(&it.id))
-    {
-        let Some(container) = &docker.service.spec.task_template.container_spec else {
-            continue;
-        };
-        let health = container
-            .healthcheck
-            .as_ref()
-            .map_or(0, |check| seconds(check.interval));
-        delays.push(container.stop_grace_period.map_or(STOP_GRACE_SECONDS, seconds) + health);
-    }
-    for member in group.containers.iter().filter(|member| member.is_running) {
-        let Some((_, container)) = inventory.container(&member.host, &member.id) else {
-            continue;
-        };
-        delays.push(container.config.stop_timeout.unwrap_or(STOP_GRACE_SECONDS).max(0));
-    }
-    let range = |longest: i64| format!("{HANDOVER_SECONDS} to {} s", longest.saturating_add(HANDOVER_SECONDS));
-    delays.into_iter().max().map_or_else(|| "none".to_owned(), range)
 }

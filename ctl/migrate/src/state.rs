@@ -1,6 +1,7 @@
 //! Stores the state of a migration in Shoal's swarm, and keeps two runs from acting at once.
 //!
-//! Each group has a config, with its record as JSON in a label. A label can change without rotating the config.
+//! Each group has a config, with its [`Record`] as JSON in a label, because a config's labels can change and its data
+//! cannot. The [`Lock`] is a file lock on every host, which ends with the SSH session that holds it.
 
 use std::collections::BTreeMap;
 
@@ -8,21 +9,25 @@ use futures_util::future::{LocalBoxFuture, select_all};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use shoal_api::types::{Config, ConfigSpec, RestartPolicyConfig, TaskState};
-use shoal_client::Filters;
 use shoal_console::error::Error;
-use shoal_hosts::{Session, SurveyedHost};
+use shoal_hosts::{Session, SurveyedHost, script};
 
 use crate::fleet::Fleet;
 use crate::groups::Group;
 use crate::inventory::Inventory;
+use crate::requests::{filter, optional};
 use crate::step::Phase;
 
-const PREFIX: &str = "shoal-migration-";
-const LABEL: &str = "state";
+/// The start of each config's name.
+const CONFIG_PREFIX: &str = "shoal-migration-";
+/// The bytes of the hash of a group's name that follow that prefix.
+const NAME_HASH_BYTES: usize = 8;
+/// The config's label that has the record.
+const RECORD_LABEL: &str = "state";
 
-/// The wait covers the end of the session of a client that was just killed.
-const LOCK: &str = "flock -w 5 -E 0 /run/shoal-migrate.lock sh -c 'echo locked; exec cat'; echo busy";
+const LOCK: &str = include_str!("../scripts/lock.sh");
 
+/// Where a group is, and what a later run must know to continue or to undo its move.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Record {
@@ -56,10 +61,8 @@ impl Record {
             if group.containers.iter().any(|member| member.id == container.id) {
                 let state = &container.state;
                 let is_healthy = state.health.as_ref().is_none_or(|health| health.status != "unhealthy");
-                record.ready.insert(
-                    container.id.clone(),
-                    usize::from(state.running && !state.restarting && is_healthy),
-                );
+                let is_ready = state.running && !state.restarting && is_healthy;
+                record.ready.insert(container.id.clone(), usize::from(is_ready));
                 record
                     .policies
                     .insert(container.id.clone(), container.host_config.restart_policy.clone());
@@ -68,48 +71,40 @@ impl Record {
         Self { group, ..record }
     }
 
-    /// Not every group's name is valid for a config.
+    /// Uses a hash, because not every group's name is valid for a config.
     fn config_name(&self) -> String {
         let digest = Sha256::digest(&self.group.name);
-        digest[..8]
-            .iter()
-            .fold(PREFIX.to_owned(), |name, byte| format!("{name}{byte:02x}"))
+        format!(
+            "{CONFIG_PREFIX}{}",
+            shoal_syntax::hex::encode(&digest[..NAME_HASH_BYTES])
+        )
     }
 
-    /// The caller must hold the lock.
+    /// Creates or updates the group's config. The caller must hold the [`Lock`].
     pub(crate) async fn store(&self, fleet: &Fleet) -> Result<(), Error> {
         const ACTION: &str = "store the migration's state";
         let shoal = fleet.shoal()?;
         let text = serde_json::to_string(self).map_err(|source| Error::Encode { action: ACTION, source })?;
         let spec = ConfigSpec {
             name: self.config_name(),
-            labels: [(LABEL.to_owned(), text)].into(),
+            labels: [(RECORD_LABEL.to_owned(), text)].into(),
             data: b"See `shoal migrate status`.\n".to_vec().into(),
             templating: None,
         };
-        let call = match shoal
-            .get(format!("/configs/{}", spec.name), ACTION)
-            .fetch::<Config>()
-            .await
-        {
-            Ok(Config { id, version, .. }) => shoal
+        let stored: Option<Config> = optional(shoal.get(format!("/configs/{}", spec.name), ACTION).fetch().await)?;
+        let call = match stored {
+            Some(Config { id, version, .. }) => shoal
                 .post(format!("/configs/{id}/update"), ACTION)
                 .query("version", version.index.to_string()),
-            Err(Error::Api { status: 404, .. }) => shoal.post("/configs/create", ACTION),
-            Err(error) => return Err(error),
+            None => shoal.post("/configs/create", ACTION),
         };
         call.json(&spec).done().await
     }
 
+    /// Removes the group's config.
     pub(crate) async fn remove(&self, fleet: &Fleet) -> Result<(), Error> {
-        fleet
-            .shoal()?
-            .delete(
-                format!("/configs/{}", self.config_name()),
-                "remove the migration's state",
-            )
-            .done()
-            .await
+        let path = format!("/configs/{}", self.config_name());
+        fleet.shoal()?.delete(path, "remove the migration's state").done().await
     }
 }
 
@@ -117,12 +112,15 @@ impl Record {
 pub(crate) async fn load(fleet: &Fleet) -> Result<Vec<Record>, Error> {
     const ACTION: &str = "read the migration's state";
     let shoal = fleet.shoal()?;
-    let filters = Filters::from([("name".to_owned(), [(PREFIX.to_owned(), true)].into())]);
+    let filters = filter("name", [CONFIG_PREFIX]);
     let configs: Vec<Config> = shoal.get("/configs", ACTION).filters(&filters).fetch().await?;
     let mut records = BTreeMap::new();
-    // A stack's configs, which a deployer can create, have an underscore.
+    // A user who may only deploy stacks must not be able to forge a record. The name of a stack's config has an
+    // underscore.
     for Config { spec, .. } in configs.iter().filter(|config| !config.spec.name.contains('_')) {
-        let Some(text) = spec.labels.get(LABEL) else { continue };
+        let Some(text) = spec.labels.get(RECORD_LABEL) else {
+            continue;
+        };
         let invalid = |error: serde_json::Error| Error::InvalidResponse {
             action: ACTION,
             source: error.into(),
@@ -135,7 +133,7 @@ pub(crate) async fn load(fleet: &Fleet) -> Result<Vec<Record>, Error> {
 
 /// Returns the records of the groups that have left Docker, or are on their way. Without a swarm, there are none.
 pub(crate) async fn begun(fleet: &Fleet) -> Result<Vec<Record>, Error> {
-    let mut records = if fleet.swarm().is_some() {
+    let mut records = if fleet.existing_swarm().is_some() {
         load(fleet).await?
     } else {
         Vec::new()
@@ -144,15 +142,17 @@ pub(crate) async fn begun(fleet: &Fleet) -> Result<Vec<Record>, Error> {
     Ok(records)
 }
 
-/// Held until it is dropped, or the client ends in any way.
+/// The lock on every host. It is held until it is dropped, or the client ends in any way.
 #[derive(Debug, Default)]
 pub(crate) struct Lock {
     sessions: Vec<Session>,
 }
 
 impl Lock {
-    /// Ends the work if a host's lock is lost. `ssh` would log in again for the next session, and go on without it.
+    /// Runs `work`, and abandons it if a host's lock is lost. Otherwise, `ssh` would log in again for the next session,
+    /// and the work would go on without the lock.
     pub(crate) async fn hold(mut self, work: LocalBoxFuture<'_, Result<(), Error>>) -> Result<(), Error> {
+        // A lock's script prints nothing more while it has the lock, so a read completes only when that ends.
         let ends = self.sessions.iter_mut().map(|session| Box::pin(session.read_line()));
         tokio::select! {
             biased;
@@ -165,13 +165,14 @@ impl Lock {
     }
 }
 
-/// Locks a file on every host.
+/// Locks a file on every host. The hosts are locked in the order of their names, so that one of two runs gets them all.
 pub(crate) async fn lock(fleet: &Fleet) -> Result<Lock, Error> {
     let hosts: BTreeMap<&str, &SurveyedHost> = fleet.hosts.iter().map(|host| (host.name(), host)).collect();
+    let lock = script::render(LOCK, &[]);
     let mut sessions = Vec::new();
     for (name, host) in hosts {
         let failed = host.connection.failure("lock the migration");
-        let mut session = host.connection.start(LOCK).await.map_err(failed)?;
+        let mut session = host.connection.start(&lock).await.map_err(failed)?;
         if session.read_line().await.map_err(failed)? != "locked\n" {
             return Err(Error::Task {
                 message: format!("another `shoal migrate` is at work on {name}"),

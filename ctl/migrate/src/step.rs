@@ -1,5 +1,8 @@
 //! Decides the next step of a group's move, in either direction. Does no I/O.
 //!
+//! A move to Shoal passes through the phases `Docker`, `Stopping`, `Starting` and `Shoal`. A move back passes through
+//! `Returning` and `Restoring` to `Docker`. The *goal* is the system in which the group is to serve.
+//!
 //! Only the phase is stored. Every other step can be repeated, so a new run continues from the phase and from what both
 //! systems show. A system is started only after a final copy to it, or if the other has not run since it last did.
 
@@ -7,6 +10,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// One of the two orchestrators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum System {
     Docker,
@@ -28,19 +32,29 @@ impl fmt::Display for System {
     }
 }
 
-/// Shoal has the newest data in `Starting`, `Shoal` and `Returning`, and Docker in the others.
+/// Where a group is. Shoal has the newest data in `Starting`, `Shoal` and `Returning`, and Docker in the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Phase {
+    /// The group serves in Docker.
     #[default]
     Docker,
     /// Docker stops, and the last changes are copied.
     Stopping,
+    /// Shoal's members are created and started.
     Starting,
+    /// The group serves in Shoal.
     Shoal,
     /// Shoal stops, and the last changes are copied back.
     Returning,
     /// Shoal's members are removed, and Docker starts.
     Restoring,
+}
+
+impl Phase {
+    /// Returns whether the group serves in one of the systems. In the other phases, it may be down.
+    pub(crate) fn is_settled(self) -> bool {
+        matches!(self, Self::Docker | Self::Shoal)
+    }
 }
 
 /// What one system shows of a group.
@@ -53,11 +67,13 @@ pub(crate) struct Side {
     pub(crate) is_busy: bool,
     /// A service that was stopped still has a task.
     pub(crate) is_stopping: bool,
+    /// As many tasks and containers are ready as before the move.
     pub(crate) is_ready: bool,
-    /// A container that is no member mounts one of the volumes.
+    /// A *stranger* mounts one of the group's volumes. That is a container that belongs to no member.
     pub(crate) has_stranger: bool,
 }
 
+/// What both systems show of a group at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) docker: Side,
@@ -68,12 +84,14 @@ pub(crate) struct Seen {
     pub(crate) is_removed: bool,
 }
 
+/// One action on a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Stores the phase.
     Enter(Phase),
     /// Copies the volumes from this system, while it serves.
     CopyLive(System),
+    /// Copies the last changes from this system, after it has stopped.
     CopyFinal(System),
     Stop(System),
     AwaitStop(System),
@@ -84,63 +102,110 @@ pub(crate) enum Step {
     Done,
 }
 
+/// Why a move must not go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Conflict {
+    /// Someone has changed a member in Docker since the plan was made.
     Changed,
+    /// Docker no longer has a member that is to go back.
     Removed,
     /// Shoal has a service or a container with a member's name.
     NameTaken,
+    /// In this system, a container that belongs to no member mounts one of the volumes.
     Stranger(System),
     /// Someone has started the group in Docker, although Shoal has newer data.
     RunsInDocker,
 }
 
-/// `last` is the step that this run has just completed.
+/// Returns the next step towards `goal`. `last` is the step that this run has just completed.
 pub(crate) fn next(phase: Phase, goal: System, last: Option<Step>, seen: &Seen) -> Step {
     use System::{Docker, Shoal};
-    let Seen {
-        docker,
-        shoal,
-        is_changed,
-        is_removed,
-    } = *seen;
-    let stranger = [(Docker, docker), (Shoal, shoal)]
-        .into_iter()
-        .find(|(_, side)| side.has_stranger);
-    let stranger = stranger.map(|(system, _)| Step::Refuse(Conflict::Stranger(system)));
-    let then = |step: Step, phase: Phase| if last == Some(step) { Step::Enter(phase) } else { step };
-    let hand_over = |system: System, side: Side, phase: Phase| match side {
-        Side { is_enabled: true, .. } => Step::Stop(system),
-        Side { is_busy: true, .. } => Step::AwaitStop(system),
-        Side { .. } => then(Step::CopyFinal(system), phase),
-    };
+    if let Some(conflict) = conflict(phase, goal, seen) {
+        return Step::Refuse(conflict);
+    }
     match (phase, goal) {
-        (Phase::Docker, Docker) if docker.is_ready => Step::Done,
-        (Phase::Docker, Docker) => Step::AwaitReady(Docker),
-        (Phase::Docker | Phase::Stopping, Shoal) if is_changed => Step::Refuse(Conflict::Changed),
-        (Phase::Docker | Phase::Stopping, Shoal) if shoal.has_members => Step::Refuse(Conflict::NameTaken),
-        (Phase::Docker, Shoal) => stranger.unwrap_or(then(Step::CopyLive(Docker), Phase::Stopping)),
-        (Phase::Stopping, Shoal) => stranger.unwrap_or(hand_over(Docker, docker, Phase::Starting)),
-        // A new task must not share a volume with one that is still stopping.
-        (Phase::Stopping, Docker) if docker.is_stopping => Step::AwaitStop(Docker),
-        (Phase::Stopping, Docker) => then(Step::Start(Docker), Phase::Docker),
-        (Phase::Starting | Phase::Shoal | Phase::Returning, _) if docker.is_enabled || docker.is_busy => {
-            stranger.unwrap_or(Step::Refuse(Conflict::RunsInDocker))
-        }
-        (Phase::Starting | Phase::Shoal | Phase::Returning, Docker) if is_removed => Step::Refuse(Conflict::Removed),
-        (Phase::Starting, Docker) => Step::Enter(Phase::Returning),
-        (Phase::Starting, Shoal) if is_changed && !is_removed => Step::Refuse(Conflict::Changed),
-        (Phase::Starting, Shoal) => match last {
-            Some(Step::Start(Shoal) | Step::AwaitReady(Shoal)) if shoal.is_ready => Step::Enter(Phase::Shoal),
-            Some(Step::Start(Shoal) | Step::AwaitReady(Shoal)) => Step::AwaitReady(Shoal),
-            Some(_) | None => Step::Start(Shoal),
-        },
+        // Towards Shoal.
+        (Phase::Docker, Shoal) => once_then_enter(Step::CopyLive(Docker), Phase::Stopping, last),
+        (Phase::Stopping, Shoal) => hand_over(Docker, seen.docker, Phase::Starting, last),
+        (Phase::Starting, Shoal) => start_in_shoal(seen.shoal, last),
         (Phase::Shoal, Shoal) => Step::Done,
-        (Phase::Shoal, Docker) => stranger.unwrap_or(then(Step::CopyLive(Shoal), Phase::Returning)),
         (Phase::Returning, Shoal) => Step::Enter(Phase::Starting),
-        (Phase::Returning, Docker) => stranger.unwrap_or(hand_over(Shoal, shoal, Phase::Restoring)),
-        (Phase::Restoring, _) if shoal.has_members => Step::RemoveFromShoal,
-        (Phase::Restoring, _) => then(Step::Start(Docker), Phase::Docker),
+
+        // Towards Docker. `Restoring` is completed whatever the goal is, because Docker already has the newest data.
+        (Phase::Shoal, Docker) => once_then_enter(Step::CopyLive(Shoal), Phase::Returning, last),
+        (Phase::Starting, Docker) => Step::Enter(Phase::Returning),
+        (Phase::Returning, Docker) => hand_over(Shoal, seen.shoal, Phase::Restoring, last),
+        (Phase::Restoring, _) if seen.shoal.has_members => Step::RemoveFromShoal,
+        (Phase::Restoring, _) => once_then_enter(Step::Start(Docker), Phase::Docker, last),
+        // A new task must not share a volume with one that is still stopping.
+        (Phase::Stopping, Docker) if seen.docker.is_stopping => Step::AwaitStop(Docker),
+        (Phase::Stopping, Docker) => once_then_enter(Step::Start(Docker), Phase::Docker, last),
+        (Phase::Docker, Docker) if seen.docker.is_ready => Step::Done,
+        (Phase::Docker, Docker) => Step::AwaitReady(Docker),
+    }
+}
+
+/// Returns what forbids any further step towards `goal`. A stranger matters wherever a copy is about to be made.
+fn conflict(phase: Phase, goal: System, seen: &Seen) -> Option<Conflict> {
+    use System::{Docker, Shoal};
+    let runs_in_docker = seen.docker.is_enabled || seen.docker.is_busy;
+    match (phase, goal) {
+        (Phase::Docker | Phase::Stopping, Shoal) if seen.is_changed => Some(Conflict::Changed),
+        (Phase::Docker | Phase::Stopping, Shoal) if seen.shoal.has_members => Some(Conflict::NameTaken),
+        (Phase::Docker | Phase::Stopping, Shoal) => stranger(seen),
+        (Phase::Docker | Phase::Stopping, Docker) | (Phase::Restoring, _) => None,
+
+        // In the remaining phases, Shoal has the newest data.
+        (Phase::Starting | Phase::Shoal | Phase::Returning, _) if runs_in_docker => {
+            stranger(seen).or(Some(Conflict::RunsInDocker))
+        }
+        (Phase::Starting | Phase::Shoal | Phase::Returning, Docker) if seen.is_removed => Some(Conflict::Removed),
+        (Phase::Shoal | Phase::Returning, Docker) => stranger(seen),
+        // A removal counts as a change, but refusing would send the group back to a Docker that no longer has it.
+        (Phase::Starting, Shoal) if seen.is_changed && !seen.is_removed => Some(Conflict::Changed),
+        (Phase::Starting, _) | (Phase::Shoal | Phase::Returning, Shoal) => None,
+    }
+}
+
+fn stranger(seen: &Seen) -> Option<Conflict> {
+    if seen.docker.has_stranger {
+        Some(Conflict::Stranger(System::Docker))
+    } else if seen.shoal.has_stranger {
+        Some(Conflict::Stranger(System::Shoal))
+    } else {
+        None
+    }
+}
+
+/// Returns `step`, or enters `next_phase` if that step has just been completed.
+fn once_then_enter(step: Step, next_phase: Phase, last: Option<Step>) -> Step {
+    if last == Some(step) {
+        Step::Enter(next_phase)
+    } else {
+        step
+    }
+}
+
+/// Stops the group in the system that it leaves, copies the last changes, and enters `next_phase`.
+fn hand_over(from: System, side: Side, next_phase: Phase, last: Option<Step>) -> Step {
+    if side.is_enabled {
+        Step::Stop(from)
+    } else if side.is_busy {
+        Step::AwaitStop(from)
+    } else {
+        once_then_enter(Step::CopyFinal(from), next_phase, last)
+    }
+}
+
+/// Starts the group once in each run, and waits until it is ready.
+fn start_in_shoal(shoal: Side, last: Option<Step>) -> Step {
+    let is_started = matches!(last, Some(Step::Start(System::Shoal) | Step::AwaitReady(System::Shoal)));
+    if !is_started {
+        Step::Start(System::Shoal)
+    } else if shoal.is_ready {
+        Step::Enter(Phase::Shoal)
+    } else {
+        Step::AwaitReady(System::Shoal)
     }
 }
 

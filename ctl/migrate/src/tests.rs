@@ -6,13 +6,15 @@ use shoal_api::types::{Platform, TaskState, decode};
 
 use crate::groups::{Group, groups, uncopied_volumes};
 use crate::inventory::{DockerHost, DockerService, DockerTask, Inventory};
-use crate::translate::{self, Translator};
-use crate::{finish, obstacles, plan};
+use crate::translate::{self, PinnedImage, Translator};
+use crate::{description, finish, obstacles};
 
+/// Decodes JSON as if it were a response of the API.
 fn api<T: DeserializeOwned>(value: &Value) -> T {
     decode(value.to_string().as_bytes()).unwrap()
 }
 
+/// Returns a host with these volumes, of 2 KiB each.
 fn host(name: &str, volumes: &[&str]) -> DockerHost {
     let volume = |name: &&str| {
         let volume = json!({"Name": name, "Driver": "local", "Mountpoint": name, "UsageData": {"Size": 2048}});
@@ -25,7 +27,7 @@ fn host(name: &str, volumes: &[&str]) -> DockerHost {
     }
 }
 
-/// A service of the stack before the underscore, with a running task on h2.
+/// Returns a service with a running task on h2. If its name has an underscore, the part before that is its stack.
 fn service(name: &str, networks: &[&str], volumes: &[&str]) -> DockerService {
     let labels = name
         .split_once('_')
@@ -76,7 +78,7 @@ edge             2 KiB in 1 volume   3 to 13 s   backup, edge_traefik, shop_db, 
 metrics          none                3 to 13 s   metrics
 unused-volumes   2 KiB in 1 volume   none        volume old on h1
 ";
-    let table = plan::describe(&inventory, &groups.iter().collect::<Vec<_>>());
+    let table = description::describe(&inventory, &groups.iter().collect::<Vec<_>>());
     assert!(table.starts_with(expected), "{table}");
     assert_eq!(groups[1].volumes[0].host, "h2");
     assert_eq!(groups[1].services[2].slots, [(1, "h2".to_owned())].into());
@@ -101,7 +103,9 @@ fn a_volume_that_has_moved_is_not_unused_when_its_service_is_gone() {
 fn finish_accepts_stopped_groups_but_nothing_that_was_added_to_them() {
     let mut inventory = swarm();
     let moved = groups(&inventory, &[]);
-    inventory.services.iter_mut().for_each(|service| service.tasks.clear());
+    for service in &mut inventory.services {
+        service.tasks.clear();
+    }
     let names = |groups: &[Group]| groups.iter().map(|group| group.name.clone()).collect::<Vec<_>>();
     assert_eq!(names(&groups(&inventory, &[])), names(&moved));
     assert_eq!(finish::left_in_docker(&groups(&inventory, &[]), &moved), [""; 0]);
@@ -170,9 +174,11 @@ fn a_service_gets_shoals_ids_dockers_ports_and_the_pin_of_a_deploy() {
         architecture: "amd64".to_owned(),
         os: "linux".to_owned(),
     };
-    translator
-        .pins
-        .insert("app".to_owned(), ("sha256:ab".to_owned(), platform.clone()));
+    let pin = PinnedImage {
+        id: "sha256:ab".to_owned(),
+        platform: platform.clone(),
+    };
+    translator.pins.insert("app".to_owned(), pin);
     let expected = spec(
         ["proxy", "s2", "new", "app:latest@sha256:ab"],
         30_004,

@@ -1,54 +1,71 @@
 //! Turns Docker's objects into requests for Shoal. Does no I/O.
 //!
-//! A service's task spec becomes exactly what `docker stack deploy` will send to Shoal for the same file, so that such a
-//! deploy restarts nothing. Only placement and published ports may differ, because they do not replace tasks.
+//! A service's task spec becomes exactly what `docker stack deploy` will send to Shoal for the same file, so that such
+//! a deploy restarts nothing. Only placement and published ports may differ, because they do not replace tasks.
 
 use std::collections::BTreeMap;
 
 use shoal_api::types::{
-    ContainerCreateRequest, ContainerInspect, Ipam, Mount, MountType, NetworkCreateRequest, NetworkResource,
-    NetworkingConfig, Platform, PublishMode, Service, ServiceSpec,
+    ContainerConfig, ContainerCreateRequest, ContainerInspect, HostConfig, Ipam, Mount, MountType,
+    NetworkCreateRequest, NetworkResource, NetworkingConfig, Platform, PortConfig, PublishMode, Service, ServiceSpec,
+    TaskSpec,
 };
+use shoal_client::images::with_tag;
 use shoal_client::registry_auth::registry_of;
 use shoal_console::human::short_id;
 use shoal_syntax::label::{COMPLETED, STOPPED};
 
-use crate::groups::{is_anonymous, is_predefined};
-use crate::inventory::Inventory;
+use crate::inventory::{Inventory, is_anonymous, is_predefined};
 
-/// Docker's own bookkeeping, and the name of an interface that Docker still has.
+/// The network option that names a bridge's interface.
+pub(crate) const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
+
+/// The network options that are not copied: Docker's own bookkeeping, and the name of an interface that Docker still
+/// has.
 const DROPPED_OPTIONS: [&str; 4] = [
     "com.docker.network.driver.overlay.vxlanid_list",
     "com.docker.network.enable_ipv4",
     "com.docker.network.enable_ipv6",
     BRIDGE_NAME,
 ];
-pub(crate) const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 
 /// Compose creates a container again if this label is not the ID of its image.
 const COMPOSE_IMAGE: &str = "com.docker.compose.image";
 
+/// Knows what Docker's objects are called in Shoal. It is filled in as the objects are copied.
 #[derive(Debug, Default)]
 pub(crate) struct Translator {
-    /// By Docker's ID: the name of a network or a container, and Shoal's ID of a node, a secret or a config.
+    /// What replaces each of Docker's IDs: the name of a network or a container, or Shoal's ID of a node, a secret or a
+    /// config.
     pub(crate) ids: BTreeMap<String, String>,
-    /// By a service's image, for those that were copied from Docker: Shoal's ID and the platform.
-    pub(crate) pins: BTreeMap<String, (String, Platform)>,
-    /// By a container's ID: how to name its image, and that image's ID, in Shoal.
-    pub(crate) container_images: BTreeMap<String, (String, String)>,
-    /// By registry.
+    /// The services' images that were copied from Docker, by the reference in the spec.
+    pub(crate) pins: BTreeMap<String, PinnedImage>,
+    /// The images of standalone containers, by Docker's ID of the container.
+    pub(crate) container_images: BTreeMap<String, ContainerImage>,
+    /// The value of `X-Registry-Auth` for each registry.
     pub(crate) credentials: BTreeMap<String, String>,
 }
 
+/// The image in Shoal to which a service is pinned.
+#[derive(Debug)]
+pub(crate) struct PinnedImage {
+    pub(crate) id: String,
+    pub(crate) platform: Platform,
+}
+
+/// The image of a standalone container in Shoal.
+#[derive(Debug)]
+pub(crate) struct ContainerImage {
+    /// The container's tag if that still names this image, and otherwise the ID.
+    pub(crate) reference: String,
+    pub(crate) id: String,
+}
+
 impl Translator {
+    /// Starts with the names of the networks and containers, which are known before anything is copied.
     pub(crate) fn new(inventory: &Inventory) -> Self {
         let mut ids = BTreeMap::new();
-        for network in inventory
-            .hosts
-            .iter()
-            .flat_map(|host| &host.networks)
-            .chain(&inventory.networks)
-        {
+        for network in inventory.local_networks().chain(&inventory.networks) {
             ids.insert(network.id.clone(), network.name.clone());
         }
         for container in inventory.hosts.iter().flat_map(|host| &host.containers) {
@@ -59,66 +76,63 @@ impl Translator {
         Self { ids, ..Self::default() }
     }
 
+    /// Returns what replaces one of Docker's IDs. Any other text stays as it is.
     fn in_shoal(&self, id: &str) -> String {
         self.ids.get(id).map_or(id, String::as_str).to_owned()
     }
 
+    /// Returns the spec of an equal service, with the same published ports.
     pub(crate) fn service(&self, service: &Service) -> ServiceSpec {
         let mut spec = service.spec.clone();
-        let task = &mut spec.task_template;
-        let old_style = std::mem::take(&mut spec.networks);
-        if task.networks.is_empty() {
-            task.networks = old_style;
+        // Old clients put the networks in the service's spec instead of the task's.
+        let old_style_networks = std::mem::take(&mut spec.networks);
+        if spec.task_template.networks.is_empty() {
+            spec.task_template.networks = old_style_networks;
         }
+        self.replace_ids(&mut spec.task_template);
+        self.pin_image(&mut spec.task_template);
+        if let Some(endpoint) = &mut spec.endpoint_spec {
+            keep_assigned_ports(&mut endpoint.ports, &service.endpoint.ports);
+        }
+        spec
+    }
+
+    fn replace_ids(&self, task: &mut TaskSpec) {
         for network in &mut task.networks {
             network.target = self.in_shoal(&network.target);
         }
-        for constraint in task
-            .placement
-            .iter_mut()
-            .flat_map(|placement| &mut placement.constraints)
-        {
-            if let Some(id) = constrained_node(constraint) {
-                *constraint = constraint.replace(id, &self.in_shoal(id));
+        if let Some(placement) = &mut task.placement {
+            for constraint in &mut placement.constraints {
+                if let Some(id) = constrained_node(constraint) {
+                    *constraint = constraint.replace(id, &self.in_shoal(id));
+                }
             }
         }
         if let Some(container) = &mut task.container_spec {
-            container
-                .secrets
-                .iter_mut()
-                .for_each(|secret| secret.secret_id = self.in_shoal(&secret.secret_id));
-            container
-                .configs
-                .iter_mut()
-                .for_each(|config| config.config_id = self.in_shoal(&config.config_id));
-            if let Some((id, platform)) = self.pins.get(&container.image) {
-                let is_id = container.image.starts_with("sha256:");
-                let name = container.image.split('@').next().unwrap_or_default();
-                container.image = if is_id {
-                    id.clone()
-                } else {
-                    format!("{}@{id}", shoal_client::images::with_tag(name))
-                };
-                task.placement.get_or_insert_default().platforms = vec![platform.clone()];
+            for secret in &mut container.secrets {
+                secret.secret_id = self.in_shoal(&secret.secret_id);
+            }
+            for config in &mut container.configs {
+                config.config_id = self.in_shoal(&config.config_id);
             }
         }
-        let mut assigned = service.endpoint.ports.clone();
-        let ports = spec.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
-        let (dynamic, fixed): (Vec<_>, Vec<_>) = ports.partition(|port| port.published_port == 0);
-        assigned.retain(|it| !fixed.iter().any(|port| **port == *it));
-        for port in dynamic
-            .into_iter()
-            .filter(|port| port.publish_mode == PublishMode::Ingress)
-        {
-            let wanted = (port.target_port, port.protocol, port.publish_mode);
-            if let Some(index) = assigned
-                .iter()
-                .position(|it| (it.target_port, it.protocol, it.publish_mode) == wanted)
-            {
-                port.published_port = assigned.remove(index).published_port;
-            }
-        }
-        spec
+    }
+
+    /// Pins an image that was copied from Docker, as a deploy through a manager that has it would.
+    fn pin_image(&self, task: &mut TaskSpec) {
+        let Some(container) = &mut task.container_spec else {
+            return;
+        };
+        let Some(pin) = self.pins.get(&container.image) else {
+            return;
+        };
+        container.image = if container.image.starts_with("sha256:") {
+            pin.id.clone()
+        } else {
+            let name = container.image.split('@').next().unwrap_or_default();
+            format!("{}@{}", with_tag(name), pin.id)
+        };
+        task.placement.get_or_insert_default().platforms = vec![pin.platform.clone()];
     }
 
     /// Returns the value of `X-Registry-Auth` for a service, if the user has asked for one.
@@ -129,91 +143,133 @@ impl Translator {
 
     /// Returns the request for an equal container, on all its networks and with the same anonymous volumes.
     pub(crate) fn container(&self, container: &ContainerInspect) -> ContainerCreateRequest {
+        let mut host_config = container.host_config.clone();
+        self.replace_references(&mut host_config);
+        keep_anonymous_volumes(container, &mut host_config);
+        let networking_config = self.networking_config(container);
+        correct_network_mode(&mut host_config, &networking_config);
+        ContainerCreateRequest {
+            config: self.container_config(container),
+            host_config,
+            networking_config,
+        }
+    }
+
+    /// Names the image as Shoal has it, and removes the values that Docker has filled in by itself.
+    fn container_config(&self, container: &ContainerInspect) -> ContainerConfig {
         let mut config = container.config.clone();
-        let mut host = container.host_config.clone();
-        if let Some((name, id)) = self.container_images.get(&container.id) {
-            config.image.clone_from(name);
+        if let Some(image) = self.container_images.get(&container.id) {
+            config.image.clone_from(&image.reference);
             if config.labels.get(COMPOSE_IMAGE) == Some(&container.image) {
-                config.labels.insert(COMPOSE_IMAGE.to_owned(), id.clone());
+                config.labels.insert(COMPOSE_IMAGE.to_owned(), image.id.clone());
             }
         }
-        let is_guest = host.network_mode.starts_with("container:");
-        if is_guest || host.uts_mode == "host" || config.hostname == short_id(&container.id) {
+        let shares_network = container.host_config.network_mode.starts_with("container:");
+        let has_hosts_name = container.host_config.uts_mode == "host";
+        let has_default_name = config.hostname == short_id(&container.id);
+        if shares_network || has_hosts_name || has_default_name {
             config.hostname.clear();
             config.domainname.clear();
         }
-        if is_guest {
+        if shares_network {
             config.exposed_ports.clear();
         }
-        host.network_mode = self.in_shoal(&host.network_mode);
-        for mode in [&mut host.network_mode, &mut host.pid_mode, &mut host.ipc_mode] {
-            if let Some(other) = mode.strip_prefix("container:") {
-                *mode = format!("container:{}", self.in_shoal(other));
+        config
+    }
+
+    /// Makes the config refer to networks and other containers by their names.
+    fn replace_references(&self, config: &mut HostConfig) {
+        config.network_mode = self.in_shoal(&config.network_mode);
+        for mode in [&mut config.network_mode, &mut config.pid_mode, &mut config.ipc_mode] {
+            if let Some(owner) = mode.strip_prefix("container:") {
+                *mode = format!("container:{}", self.in_shoal(owner));
             }
         }
-        for entry in host.volumes_from.iter_mut().flatten() {
-            let (other, mode) = entry.split_at(entry.find(':').unwrap_or(entry.len()));
-            *entry = self.in_shoal(other) + mode;
-        }
-        for link in host.links.iter_mut().flatten() {
-            // Inspect shows "/db:/web/alias".
-            let (other, alias) = link.split_once(':').unwrap_or((link, link));
-            *link = format!(
-                "{}:{}",
-                other.trim_start_matches('/'),
-                alias.rsplit('/').next().unwrap_or(alias)
-            );
-        }
-        for point in container
-            .mounts
-            .iter()
-            .filter(|point| point.kind == "volume" && is_anonymous(&point.name))
-        {
-            let is_bound = host.binds.iter().flatten().any(|bind| bind.starts_with(&point.name));
-            match host
-                .mounts
-                .iter_mut()
-                .find(|mount| mount.target.trim_end_matches('/') == point.destination)
-            {
-                Some(mount) => mount.source.clone_from(&point.name),
-                None if is_bound => {}
-                None => host.mounts.push(Mount {
-                    kind: Some(MountType::Volume),
-                    source: point.name.clone(),
-                    target: point.destination.clone(),
-                    read_only: !point.read_write,
-                    ..Mount::default()
-                }),
-            }
-        }
-        let mut networking_config = NetworkingConfig::default();
-        for (name, endpoint) in &container.network_settings.networks {
-            let mut endpoint = endpoint.clone();
-            endpoint.network_id.clear();
-            endpoint
-                .aliases
-                .iter_mut()
-                .for_each(|aliases| aliases.retain(|alias| alias != short_id(&container.id)));
-            if !matches!(name.as_str(), "host" | "none") {
-                networking_config.endpoints_config.insert(self.in_shoal(name), endpoint);
-            }
-        }
-        // `network disconnect` leaves the mode as it was.
-        let endpoints = &networking_config.endpoints_config;
-        if let Some(first) = endpoints.keys().next()
-            && !endpoints.contains_key(&host.network_mode)
-        {
-            host.network_mode = if endpoints.contains_key("bridge") {
-                "bridge".to_owned()
-            } else {
-                first.clone()
+        for entry in config.volumes_from.iter_mut().flatten() {
+            *entry = match entry.split_once(':') {
+                Some((owner, mode)) => format!("{}:{mode}", self.in_shoal(owner)),
+                None => self.in_shoal(entry),
             };
         }
-        ContainerCreateRequest {
-            config,
-            host_config: host,
-            networking_config,
+        for link in config.links.iter_mut().flatten() {
+            // Inspect shows "/db:/web/alias", where create takes "db:alias".
+            let (target, alias) = link.split_once(':').unwrap_or((link, link));
+            let target = target.trim_start_matches('/');
+            let alias = alias.rsplit('/').next().unwrap_or(alias);
+            *link = format!("{target}:{alias}");
         }
+    }
+
+    fn networking_config(&self, container: &ContainerInspect) -> NetworkingConfig {
+        let mut config = NetworkingConfig::default();
+        for (name, endpoint) in &container.network_settings.networks {
+            if matches!(name.as_str(), "host" | "none") {
+                continue;
+            }
+            let mut endpoint = endpoint.clone();
+            endpoint.network_id.clear();
+            if let Some(aliases) = &mut endpoint.aliases {
+                aliases.retain(|alias| alias != short_id(&container.id));
+            }
+            config.endpoints_config.insert(self.in_shoal(name), endpoint);
+        }
+        config
+    }
+}
+
+/// Gives each ingress port without a published number the one that Docker has assigned to it. `published` are all ports
+/// of the running service.
+fn keep_assigned_ports(ports: &mut [PortConfig], published: &[PortConfig]) {
+    let is_fixed = |port: &PortConfig| port.published_port != 0 && ports.contains(port);
+    let mut assigned: Vec<&PortConfig> = published.iter().filter(|port| !is_fixed(port)).collect();
+    for port in ports {
+        if port.published_port != 0 || port.publish_mode != PublishMode::Ingress {
+            continue;
+        }
+        let is_same = |candidate: &&PortConfig| {
+            candidate.target_port == port.target_port
+                && candidate.protocol == port.protocol
+                && candidate.publish_mode == port.publish_mode
+        };
+        if let Some(index) = assigned.iter().position(is_same) {
+            port.published_port = assigned.remove(index).published_port;
+        }
+    }
+}
+
+/// Mounts the container's anonymous volumes by their names, so that it gets their copies instead of new ones.
+fn keep_anonymous_volumes(container: &ContainerInspect, config: &mut HostConfig) {
+    for point in &container.mounts {
+        if point.kind != "volume" || !is_anonymous(&point.name) {
+            continue;
+        }
+        let is_in_binds = config.binds.iter().flatten().any(|bind| bind.starts_with(&point.name));
+        let has_same_target = |mount: &&mut Mount| mount.target.trim_end_matches('/') == point.destination;
+        if let Some(mount) = config.mounts.iter_mut().find(has_same_target) {
+            mount.source.clone_from(&point.name);
+        } else if !is_in_binds {
+            config.mounts.push(Mount {
+                kind: Some(MountType::Volume),
+                source: point.name.clone(),
+                target: point.destination.clone(),
+                read_only: !point.read_write,
+                ..Mount::default()
+            });
+        }
+    }
+}
+
+/// Makes the network mode name a network that the container is on. `docker network disconnect` leaves the mode as it
+/// was.
+fn correct_network_mode(config: &mut HostConfig, networking: &NetworkingConfig) {
+    let endpoints = &networking.endpoints_config;
+    if endpoints.contains_key(&config.network_mode) {
+        return;
+    }
+    if endpoints.contains_key("bridge") {
+        "bridge".clone_into(&mut config.network_mode);
+    } else if let Some(first) = endpoints.keys().next() {
+        config.network_mode.clone_from(first);
     }
 }
 
@@ -224,15 +280,20 @@ pub(crate) fn constrained_node(constraint: &str) -> Option<&str> {
 }
 
 /// Keeps a job that has completed in Docker from running again, until its task spec changes.
-pub(crate) fn completed(spec: &mut ServiceSpec) {
+pub(crate) fn mark_completed(spec: &mut ServiceSpec) {
     for label in [STOPPED, COMPLETED] {
         spec.labels.insert(label.to_owned(), "true".to_owned());
     }
 }
 
-/// Returns `None` for the networks that Shoal has by itself.
+/// Returns whether the network is created in Shoal. Shoal has its own ingress network and predefined networks.
+pub(crate) fn is_copied(network: &NetworkResource) -> bool {
+    !network.ingress && !is_predefined(&network.name)
+}
+
+/// Returns the request for an equal network, or `None` if it is not copied.
 pub(crate) fn network(network: &NetworkResource) -> Option<NetworkCreateRequest> {
-    if network.ingress || is_predefined(&network.name) {
+    if !is_copied(network) {
         return None;
     }
     let mut request = NetworkCreateRequest {
@@ -259,7 +320,7 @@ pub(crate) fn network(network: &NetworkResource) -> Option<NetworkCreateRequest>
     request
         .options
         .retain(|key, _| !DROPPED_OPTIONS.contains(&key.as_str()));
-    // The host routes a bridge's subnet to Docker's interface.
+    // A bridge gets another subnet, because the host routes the old one to Docker's interface.
     let config = if network.driver == "bridge" {
         Vec::new()
     } else {

@@ -1,9 +1,11 @@
 //! Finds the problems of single hosts: their membership, their names, their routes and their systems.
 
+use std::net::IpAddr;
+
 use shoal_api::types::{DoctorCheck, DoctorKind, DoctorStatus, LocalNodeState, NetworkResource, Node};
 use shoal_console::error::daemon_text::doctor_kind;
 
-use super::Plan;
+use super::{HostPlan, Plan};
 use crate::facts::{Facts, Trial};
 use crate::findings::Severity;
 use crate::limits::CLOCK_SKEW_WARNED_SECONDS;
@@ -11,9 +13,10 @@ use crate::package::version_numbers;
 use crate::subnets;
 
 impl Plan {
-    pub(super) fn check_membership(&mut self, host: &Facts, is_ours: bool) {
+    /// Refuses a host unless it is in no swarm, or is a working node of this one.
+    pub(super) fn check_membership(&mut self, host: &Facts, host_plan: &HostPlan) {
         let (message, fix) = match host.swarm.as_ref().map(|swarm| swarm.local_node_state) {
-            Some(LocalNodeState::Active) if is_ours => return,
+            Some(LocalNodeState::Active) if !host_plan.is_new() => return,
             Some(LocalNodeState::Active) => (
                 "already in another swarm",
                 "leave it out, or run `shoal swarm leave` on it; to enlarge that swarm, use `shoal node add`",
@@ -34,12 +37,13 @@ impl Plan {
         self.findings.refuse(&host.name, message, fix);
     }
 
+    /// Refuses a host whose name another of the `hosts` has, or one of the `other_nodes`.
     pub(super) fn check_name(&mut self, host: &Facts, hosts: &[&Facts], other_nodes: &[Node]) {
         let rename = "give each host its own name with `hostnamectl set-hostname NAME`";
         let namesakes: Vec<&str> = hosts
             .iter()
-            .filter(|it| it.name == host.name)
-            .map(|it| &*it.destination)
+            .filter(|namesake| namesake.name == host.name)
+            .map(|namesake| namesake.destination.as_str())
             .collect();
         if namesakes.len() > 1 {
             let message = format!("{} have the same host name", namesakes.join(" and "));
@@ -52,14 +56,11 @@ impl Plan {
         }
     }
 
+    /// Warns of the host's routes that overlap one of the swarm's overlay networks.
     pub(super) fn check_routes(&mut self, host: &Facts, networks: &[NetworkResource]) {
         for network in networks.iter().filter(|network| network.driver == "overlay") {
-            for subnet in network
-                .ipam
-                .config
-                .iter()
-                .filter_map(|config| subnets::parse(&config.subnet))
-            {
+            let configs = &network.ipam.config;
+            for subnet in configs.iter().filter_map(|config| subnets::parse(&config.subnet)) {
                 let Some(route) = host.routes.iter().find(|route| subnets::collide(**route, subnet)) else {
                     continue;
                 };
@@ -70,6 +71,17 @@ impl Plan {
         }
     }
 
+    pub(super) fn check_floating_addresses(&mut self, host: &Facts, floating_addresses: &[IpAddr]) {
+        for address in floating_addresses {
+            if host.addresses.contains(address) {
+                let problem = format!("{address} is its own address");
+                self.findings
+                    .refuse(&host.name, problem, "choose an unused --floating-address");
+            }
+        }
+    }
+
+    /// Reports the failed checks of `shoald doctor`, the ports that are in use, a downgrade and a wrong clock.
     pub(super) fn check_system(&mut self, host: &Facts, trial: &Trial) {
         for check in trial.checks.iter().filter(|check| check.status != DoctorStatus::Ok) {
             if let Some(severity) = self.severity_of(check, host) {
@@ -101,7 +113,7 @@ impl Plan {
 
     /// Judges a failed check of `shoald doctor`. Returns `None` if the plan solves the problem, or has a better test.
     fn severity_of(&self, check: &DoctorCheck, host: &Facts) -> Option<Severity> {
-        let is_encrypted = self.openings.is_encrypted;
+        let is_encrypted = self.network.is_encrypted;
         match doctor_kind(check) {
             // The probes have tried the ports that this swarm uses.
             Some(DoctorKind::FreePorts) => None,

@@ -4,74 +4,83 @@ use shoal_api::types::NodeRole;
 use shoal_console::table::aligned;
 use shoal_syntax::label::SSH;
 
-use super::{Plan, SetupRequest, Step};
+use super::{HostPlan, Plan, SetupRequest};
 use crate::facts::Facts;
 use crate::firewall::Port;
 
 impl Plan {
+    /// Returns the text that the user confirms.
     pub(crate) fn describe(&self, request: &SetupRequest, hosts: &[&Facts]) -> String {
-        let is_new_swarm = self.peers.is_empty();
-        let mut rows = vec![
-            ["DESTINATION", "NAME", "ADDRESS", "ROLE", "CHANGES"]
-                .map(str::to_owned)
-                .to_vec(),
-        ];
-        for (index, (host, step)) in hosts.iter().zip(&self.steps).enumerate() {
-            let entry = if is_new_swarm && index == 0 { "init" } else { "join" };
-            let changes = self.changes(request, host, step, entry);
-            let is_refused = host.trial.is_none() && step.node.is_none();
-            let changes = if changes.is_empty() || is_refused {
-                "none".to_owned()
-            } else {
-                changes.join(", ")
-            };
-            let address = step.address.map(|address| address.to_string()).unwrap_or_default();
-            let role = if step.role == NodeRole::Manager {
-                "manager"
-            } else {
-                "worker"
-            };
-            rows.push(vec![
-                host.destination.clone(),
-                host.name.clone(),
-                address,
-                role.to_owned(),
-                changes,
-            ]);
-        }
-        let mut text = aligned(&rows);
-        if is_new_swarm {
-            text += &format!(
-                "Overlay networks use {}. Tasks wait for their volumes.\n",
-                self.openings.pool
-            );
-            if self.limits_logs {
-                text += "A task's log is limited to three files of 10 MB.\n";
-            }
-            if self.openings.is_encrypted {
-                let is_kept = request.takeover.as_ref().is_some_and(|takeover| takeover.is_encrypted);
-                let reason = if is_kept {
-                    "Docker's ingress network is"
-                } else {
-                    "the addresses are public"
-                };
-                text += &format!("Networks are encrypted, because {reason}.\n");
-            }
-            if request.takeover.is_some() && hosts.len() > 1 {
-                let ports: Vec<String> = self.openings.ports().iter().map(Port::to_string).collect();
-                text += &format!("The hosts must always reach each other on {}.\n", ports.join(", "));
-            }
+        let mut text = self.table(request, hosts);
+        if self.creates_swarm() {
+            text += &self.describe_settings(request);
         } else if self.opens_firewalls(request) {
             text += "The firewalls of the other nodes will admit the new ones.\n";
         }
-        for address in &request.floating {
+        for address in &request.floating_addresses {
             text += &format!("{address} is a floating address.\n");
         }
         text
     }
 
-    /// `entry` is how a new host enters the swarm.
-    fn changes(&self, request: &SetupRequest, host: &Facts, step: &Step, entry: &str) -> Vec<String> {
+    fn creates_swarm(&self) -> bool {
+        self.peers.is_empty()
+    }
+
+    fn table(&self, request: &SetupRequest, hosts: &[&Facts]) -> String {
+        let header = ["DESTINATION", "NAME", "ADDRESS", "ROLE", "CHANGES"];
+        let mut rows = vec![header.map(str::to_owned).to_vec()];
+        for (index, (host, host_plan)) in hosts.iter().zip(&self.hosts).enumerate() {
+            let is_founder = self.creates_swarm() && index == 0;
+            let entry = if is_founder { "init" } else { "join" };
+            let changes = self.changes(request, host, host_plan, entry);
+            // A new host has no trial if it is in another swarm, or could not run the package.
+            let is_refused = host_plan.is_new() && host.trial.is_none();
+            let changes = if changes.is_empty() || is_refused {
+                "none".to_owned()
+            } else {
+                changes.join(", ")
+            };
+            let role = match host_plan.role {
+                NodeRole::Manager => "manager",
+                NodeRole::Worker => "worker",
+            };
+            rows.push(vec![
+                host.destination.clone(),
+                host.name.clone(),
+                host_plan.address_text(),
+                role.to_owned(),
+                changes,
+            ]);
+        }
+        aligned(&rows)
+    }
+
+    /// Describes the settings of a new swarm.
+    fn describe_settings(&self, request: &SetupRequest) -> String {
+        let pool = &self.network.pool;
+        let mut text = format!("Overlay networks use {pool}. Tasks wait for their volumes.\n");
+        if self.limits_logs {
+            text += "A task's log is limited to three files of 10 MB.\n";
+        }
+        if self.network.is_encrypted {
+            let follows_docker = request.takeover.as_ref().is_some_and(|takeover| takeover.is_encrypted);
+            let reason = if follows_docker {
+                "Docker's ingress network is"
+            } else {
+                "the addresses are public"
+            };
+            text += &format!("Networks are encrypted, because {reason}.\n");
+        }
+        if request.takeover.is_some() && self.hosts.len() > 1 {
+            let ports: Vec<String> = self.network.needed_ports().iter().map(Port::to_string).collect();
+            text += &format!("The hosts must always reach each other on {}.\n", ports.join(", "));
+        }
+        text
+    }
+
+    /// Lists what the command does to one host. `entry` is how a new host enters the swarm: "init" or "join".
+    fn changes(&self, request: &SetupRequest, host: &Facts, host_plan: &HostPlan, entry: &str) -> Vec<String> {
         let mut changes = Vec::new();
         if self.opens_firewalls(request) && host.firewall.is_some() {
             changes.push("open the firewall".to_owned());
@@ -82,11 +91,11 @@ impl Plan {
             }
             changes.push(entry.to_owned());
         }
-        if let Some(node) = &step.node {
-            if step.is_unfinished() {
+        if let Some(node) = &host_plan.node {
+            if host_plan.is_unfinished() {
                 changes.push(format!("set the label {SSH}"));
             }
-            if node.spec.role != step.role {
+            if node.spec.role != host_plan.role {
                 changes.push("promote".to_owned());
             }
         }

@@ -16,17 +16,18 @@ const ALLOW_BY_HAND: &str = "allow that between the hosts, in their own firewall
 /// What the command does to the hosts' ufw and firewalld.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Firewalls {
-    /// The addresses behind them are checked again afterwards.
+    /// The command opens them, and checks the paths to the hosts behind them afterwards.
     WillBeOpened,
+    /// The command leaves them as they are.
     Stay,
 }
 
 impl Plan {
     /// Reports the new hosts and the nodes that cannot be reached.
     pub(crate) fn check_paths(&mut self, hosts: &[&Facts], nodes: &[Node], firewalls: Firewalls) {
-        for (index, host) in hosts.iter().enumerate() {
+        let addresses: Vec<Option<IpAddr>> = self.hosts.iter().map(|host_plan| host_plan.address).collect();
+        for (host, address) in hosts.iter().zip(addresses) {
             let Some(trial) = &host.trial else { continue };
-            let address = self.steps[index].address;
             match host.firewall {
                 None => {
                     if let Some(problem) = self.blockage(hosts, &host.name, address) {
@@ -40,11 +41,13 @@ impl Plan {
             }
         }
         if firewalls == Firewalls::Stay {
-            nodes.iter().for_each(|node| self.check_node(hosts, node));
+            for node in nodes {
+                self.check_node(hosts, node);
+            }
         }
     }
 
-    /// A known firewall gets its rules printed, even if no probe has failed.
+    /// Gives the user the rules for a host's firewall. That is only a warning if nothing is known to be blocked.
     fn check_firewall(
         &mut self,
         hosts: &[&Facts],
@@ -53,14 +56,15 @@ impl Plan {
         address: Option<IpAddr>,
         firewall: Firewall,
     ) {
-        let sources = self.sources(address);
+        let sources = self.firewall_sources(address);
         if sources.is_empty() {
             return;
         }
         let blockage = self.blockage(hosts, &host.name, address);
         // A single new host has no other to test it, so its doctor decides.
         let is_only_new_host = hosts.iter().filter(|host| host.trial.is_some()).count() == 1;
-        let is_blocked = blockage.is_some() || (is_only_new_host && denies_node_port(trial));
+        let doctor_objects = is_only_new_host && denies_node_port(trial);
+        let is_blocked = blockage.is_some() || doctor_objects;
         let severity = if is_blocked {
             Severity::Obstacle
         } else {
@@ -69,20 +73,20 @@ impl Plan {
         let problem = blockage.unwrap_or_else(|| "its firewall must admit the other nodes".to_owned());
         let fix = format!(
             "add --open-firewall, or run there:\n{}",
-            firewall.rules(&self.openings, &sources)
+            firewall.commands(&self.network, &sources)
         );
         self.findings.add(severity, &host.name, problem, fix);
     }
 
-    /// The new hosts cannot join unless they reach the managers.
+    /// Reports an existing node that some new host does not reach. A host cannot join unless it reaches the managers.
     fn check_node(&mut self, hosts: &[&Facts], node: &Node) {
         let name = &node.description.hostname;
         let Some(problem) = self.blockage(hosts, name, node.status.addr.parse().ok()) else {
             return;
         };
-        let new_steps = self.steps.iter().filter(|step| step.node.is_none());
-        let new_addresses: Vec<IpAddr> = new_steps.filter_map(|step| step.address).collect();
-        let rules = Firewall::Ufw.rules(&self.openings, &new_addresses);
+        let new_hosts = self.hosts.iter().filter(|host_plan| host_plan.is_new());
+        let new_addresses: Vec<IpAddr> = new_hosts.filter_map(|host_plan| host_plan.address).collect();
+        let rules = Firewall::Ufw.commands(&self.network, &new_addresses);
         let fix = format!("{ALLOW_BY_HAND}; --open-firewall does it for firewalld, and for ufw with:\n{rules}");
         let severity = if node.manager_status.is_some() {
             Severity::Obstacle
@@ -95,7 +99,7 @@ impl Plan {
     /// Says which of the hosts cannot reach the named one at its address, and on which ports.
     fn blockage(&self, hosts: &[&Facts], name: &str, address: Option<IpAddr>) -> Option<String> {
         let address = address?;
-        let needed_ports = self.openings.ports();
+        let needed_ports = self.network.needed_ports();
         let mut senders = BTreeSet::new();
         let mut closed_ports = BTreeSet::new();
         for sender in hosts {
@@ -117,6 +121,7 @@ impl Plan {
     }
 }
 
+/// Returns whether `shoald doctor` has found that the host's firewall blocks the node port.
 fn denies_node_port(trial: &Trial) -> bool {
     let mut failed = trial.checks.iter().filter(|check| check.status != DoctorStatus::Ok);
     failed.any(|check| doctor_kind(check) == Some(DoctorKind::NodePortOpen))

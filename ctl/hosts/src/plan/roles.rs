@@ -2,67 +2,99 @@
 
 use shoal_api::types::{Node, NodeRole};
 
-use super::{Plan, SetupRequest, Step};
+use super::{HostPlan, Plan, SetupRequest};
 use crate::facts::Facts;
 
 /// The fewest managers that tolerate the loss of one.
 const TOLERANT_MANAGERS: usize = 3;
 
 impl Plan {
-    /// Without a flag, hosts become managers only if that completes a number that tolerates more failures.
+    /// Promotes the first hosts, and warns if the swarm cannot then lose a manager. `nodes` are the existing ones.
     pub(super) fn choose_roles(&mut self, request: &SetupRequest, hosts: &[&Facts], nodes: &[Node]) {
         if request.takeover.is_some() {
             self.take_roles_from_docker(request, hosts);
             return;
         }
-        let total = nodes.len() + self.steps.iter().filter(|step| step.node.is_none()).count();
-        let managers = nodes.iter().filter(|node| node.spec.role == NodeRole::Manager).count();
+        let new_hosts = self.hosts.iter().filter(|host| host.is_new()).count();
         let is_explicit = request.managers.is_some() || request.role.is_some();
-        let may_be_promoted = |step: &&mut Step| step.role == NodeRole::Worker && (is_explicit || step.is_unfinished());
-        let candidates: Vec<&mut Step> = self.steps.iter_mut().filter(may_be_promoted).collect();
-        let usual = if total < TOLERANT_MANAGERS {
-            1
-        } else {
-            TOLERANT_MANAGERS
+        let may_be_promoted = |host: &&mut HostPlan| {
+            // A finished node keeps its role, unless a flag says otherwise.
+            let may_change = is_explicit || host.is_unfinished();
+            host.role == NodeRole::Worker && may_change
         };
-        let can_reach_usual = nodes.is_empty() || managers + candidates.len() >= usual;
-        let promotions = match (request.role, request.managers) {
-            (Some(NodeRole::Manager), _) => candidates.len(),
-            (Some(NodeRole::Worker), _) => 0,
-            (None, Some(wanted)) => wanted.saturating_sub(managers).min(candidates.len()),
-            (None, None) if can_reach_usual => usual.saturating_sub(managers),
-            (None, None) => 0,
+        let candidates: Vec<&mut HostPlan> = self.hosts.iter_mut().filter(may_be_promoted).collect();
+        let counts = Counts {
+            existing_nodes: nodes.len(),
+            future_nodes: nodes.len() + new_hosts,
+            managers: nodes.iter().filter(|node| node.spec.role == NodeRole::Manager).count(),
+            candidates: candidates.len(),
         };
-        for step in candidates.into_iter().take(promotions) {
-            step.role = NodeRole::Manager;
+        let promotions = counts.promotions(request);
+        for host in candidates.into_iter().take(promotions) {
+            host.role = NodeRole::Manager;
         }
 
-        let count = managers + promotions;
-        let could_have_more = count == 1 && total >= TOLERANT_MANAGERS && !is_explicit;
-        if count == 2 || could_have_more {
+        let future_managers = counts.managers + promotions;
+        let could_have_more = future_managers == 1 && counts.future_nodes >= TOLERANT_MANAGERS && !is_explicit;
+        if future_managers == 2 || could_have_more {
             let fix = "make three nodes managers with `shoal node promote`";
             self.findings
                 .warn("the swarm", "losing one manager would block all changes", fix);
         }
-        for (host, step) in hosts.iter().zip(&self.steps) {
-            if request.role == Some(NodeRole::Worker) && step.role == NodeRole::Manager {
-                self.findings.refuse(
-                    &host.name,
-                    "already a manager",
-                    "leave out --role, or use `shoal node demote`",
-                );
+        for (host, host_plan) in hosts.iter().zip(&self.hosts) {
+            if request.role == Some(NodeRole::Worker) && host_plan.role == NodeRole::Manager {
+                let fix = "leave out --role, or use `shoal node demote`";
+                self.findings.refuse(&host.name, "already a manager", fix);
             }
         }
     }
 
-    /// A single Docker host has no node, and becomes a manager.
+    /// Gives each host the role of its node in Docker. A single Docker host has no node, and becomes a manager.
     fn take_roles_from_docker(&mut self, request: &SetupRequest, hosts: &[&Facts]) {
-        for (host, step) in hosts.iter().zip(&mut self.steps) {
-            if step.is_unfinished() {
-                step.role = request
+        for (host, host_plan) in hosts.iter().zip(&mut self.hosts) {
+            if host_plan.is_unfinished() {
+                host_plan.role = request
                     .docker_node(host)
                     .map_or(NodeRole::Manager, |node| node.spec.role);
             }
+        }
+    }
+}
+
+/// The numbers that decide how many hosts are promoted.
+struct Counts {
+    existing_nodes: usize,
+    /// The nodes after the command.
+    future_nodes: usize,
+    /// The managers before the command.
+    managers: usize,
+    /// The hosts that may be promoted.
+    candidates: usize,
+}
+
+impl Counts {
+    fn promotions(&self, request: &SetupRequest) -> usize {
+        match (request.role, request.managers) {
+            (Some(NodeRole::Manager), _) => self.candidates,
+            (Some(NodeRole::Worker), _) => 0,
+            (None, Some(wanted)) => wanted.saturating_sub(self.managers).min(self.candidates),
+            (None, None) => self.default_promotions(),
+        }
+    }
+
+    /// Without a flag, hosts become managers only if that completes the usual number for a swarm of this size.
+    fn default_promotions(&self) -> usize {
+        let usual = if self.future_nodes < TOLERANT_MANAGERS {
+            1
+        } else {
+            TOLERANT_MANAGERS
+        };
+        let is_new_swarm = self.existing_nodes == 0;
+        let can_reach_usual = self.managers + self.candidates >= usual;
+        if is_new_swarm || can_reach_usual {
+            usual.saturating_sub(self.managers)
+        } else {
+            0
         }
     }
 }

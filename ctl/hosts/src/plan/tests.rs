@@ -1,13 +1,14 @@
 //! Plans for typical sets of hosts.
 
 use serde_json::{from_value, json};
-use shoal_api::types::{LocalNodeState, SwarmInfo};
+use shoal_api::types::{ClusterInfo, DoctorCheck, DoctorStatus, LocalNodeState, SwarmInfo};
 
 use super::*;
 use crate::facts::Trial;
 use crate::findings::Severity;
-use crate::firewall::Firewall;
-use crate::probe::Target;
+use crate::firewall::{Firewall, Port};
+use crate::probe::ProbeTarget;
+use crate::subnets;
 
 /// A bare host that reaches everything.
 fn bare(name: &str, addresses: &[&str]) -> Facts {
@@ -23,14 +24,16 @@ fn bare(name: &str, addresses: &[&str]) -> Facts {
     }
 }
 
+/// Returns bare hosts on one private network, named h1, h2 and so on.
 fn lan(count: usize) -> Vec<Facts> {
     (1..=count)
         .map(|number| bare(&format!("h{number}"), &[&format!("192.168.0.{number}")]))
         .collect()
 }
 
+/// Records that `sender` does not reach these ports of another host.
 fn block(sender: &mut Facts, host: &str, address: &str, ports: &[Port]) {
-    let target = |&port| Target {
+    let target = |&port| ProbeTarget {
         host: host.to_owned(),
         address: address.parse().unwrap(),
         port,
@@ -44,8 +47,9 @@ fn block(sender: &mut Facts, host: &str, address: &str, ports: &[Port]) {
         .extend(ports.iter().map(target));
 }
 
-/// Makes the first hosts members with these roles. An upper-case role is that of a finished node.
-fn swarm(hosts: &mut [Facts], roles: &str) -> Existing {
+/// Makes the first hosts nodes of a swarm. `roles` has a letter for each: `m` for a manager and `w` for a worker, in
+/// upper case if an earlier run has finished the node.
+fn swarm(hosts: &mut [Facts], roles: &str) -> ExistingSwarm {
     let mut nodes = Vec::new();
     for (host, role) in hosts.iter_mut().zip(roles.chars()) {
         let labels = if role.is_uppercase() {
@@ -62,14 +66,14 @@ fn swarm(hosts: &mut [Facts], roles: &str) -> Existing {
         host.swarm = Some(from_value(json!({"NodeID": host.name, "LocalNodeState": "active"})).unwrap());
         host.trial = None;
     }
-    Existing {
+    ExistingSwarm {
         cluster: ClusterInfo::default(),
         nodes,
         networks: Vec::new(),
     }
 }
 
-fn plan_of(request: &SetupRequest, existing: Option<&Existing>, hosts: &[Facts]) -> Plan {
+fn plan_of(request: &SetupRequest, existing: Option<&ExistingSwarm>, hosts: &[Facts]) -> Plan {
     plan(request, existing, &hosts.iter().collect::<Vec<_>>())
 }
 
@@ -77,24 +81,25 @@ fn create(hosts: &[Facts]) -> Plan {
     plan_of(&SetupRequest::default(), None, hosts)
 }
 
+/// Returns a letter for each host: `m` for a manager and `w` for a worker.
 fn roles(plan: &Plan) -> String {
-    plan.steps
+    plan.hosts
         .iter()
-        .map(|step| if step.role == NodeRole::Manager { 'm' } else { 'w' })
+        .map(|host| if host.role == NodeRole::Manager { 'm' } else { 'w' })
         .collect()
 }
 
 fn chosen(plan: &Plan) -> Vec<String> {
-    plan.steps
+    plan.hosts
         .iter()
-        .map(|step| step.address.unwrap().to_string())
+        .map(|host| host.address.unwrap().to_string())
         .collect()
 }
 
 fn errors(plan: &Plan) -> Vec<String> {
     let errors = plan
         .findings
-        .0
+        .list
         .iter()
         .filter(|finding| finding.severity == Severity::Obstacle);
     errors
@@ -119,6 +124,7 @@ fn managers_come_in_numbers_that_tolerate_a_failure() {
         )),
         "mww"
     );
+    // The roles in the existing swarm, the index of the first host that the command names, and the named hosts' roles.
     for (before, first_given, expected) in [
         ("m", 0, "mmmw"),
         ("Mww", 0, "mmmw"),
@@ -144,19 +150,19 @@ fn a_private_network_is_used_only_if_it_connects_the_hosts() {
     let plan = create(&hosts);
     assert_eq!(chosen(&plan), ["10.0.0.1", "10.0.0.2"]);
     assert_eq!(
-        (plan.openings.is_encrypted, plan.openings.pool.as_str()),
+        (plan.network.is_encrypted, plan.network.pool.as_str()),
         (false, "10.128.0.0/9")
     );
     assert!(plan.limits_logs);
 
-    let all = Port::between_nodes(NODE_PORT, DATA_PORT, false);
+    let all = SwarmPorts::default().all();
     block(&mut hosts[0], "b", "10.0.0.2", &all);
     block(&mut hosts[1], "a", "10.0.0.1", &all);
     block(&mut hosts[1], "a", "192.0.2.1", &[Port::Udp(4789)]);
     let plan = create(&hosts);
     assert_eq!(chosen(&plan), ["192.0.2.1", "192.0.2.2"]);
     assert!(
-        plan.openings.is_encrypted && errors(&plan).is_empty(),
+        plan.network.is_encrypted && errors(&plan).is_empty(),
         "VXLAN is not needed: {plan:?}"
     );
 }
@@ -175,7 +181,7 @@ fn a_firewall_is_a_problem_unless_it_may_be_opened() {
         bare("a", &["10.0.2.15", "192.168.5.1"]),
         bare("b", &["10.0.2.15", "192.168.5.2"]),
     ];
-    let all = Port::between_nodes(NODE_PORT, DATA_PORT, false);
+    let all = SwarmPorts::default().all();
     block(&mut hosts[0], "b", "10.0.2.15", &all);
     block(&mut hosts[0], "b", "192.168.5.2", &all);
     block(&mut hosts[1], "a", "10.0.2.15", &all);
@@ -194,7 +200,7 @@ fn a_firewall_is_a_problem_unless_it_may_be_opened() {
     let plan = create(&hosts);
     assert_eq!(errors(&plan), expected);
     assert!(
-        plan.findings.0[0]
+        plan.findings.list[0]
             .fix
             .contains("\nufw allow from 192.168.5.1 to any port 2377,4790,4789,4786 proto udp\n")
     );
@@ -244,7 +250,7 @@ fn a_new_node_takes_the_address_that_fits_the_swarm() {
     let existing = swarm(&mut hosts, "M");
     let plan = plan_of(&SetupRequest::default(), Some(&existing), &hosts[1..]);
     assert_eq!(chosen(&plan), ["192.0.2.2"]);
-    assert!(plan.findings.0[0].problem.contains("not encrypted") && errors(&plan).is_empty());
+    assert!(plan.findings.list[0].problem.contains("not encrypted") && errors(&plan).is_empty());
 }
 
 #[test]
@@ -258,7 +264,7 @@ fn a_route_of_a_new_host_into_an_overlay_network_gets_a_warning() {
         .extend(["0.0.0.0/1", "10.0.0.0/16"].into_iter().filter_map(subnets::parse));
     let plan = plan_of(&SetupRequest::default(), Some(&existing), &hosts[1..]);
     assert_eq!(
-        plan.findings.0[0].problem,
+        plan.findings.list[0].problem,
         "its route to 10.0.0.0/16 overlaps network web (10.0.1.0/24)"
     );
     assert!(errors(&plan).is_empty());
@@ -291,8 +297,8 @@ fn beside_docker_the_roles_are_the_same_and_the_ports_and_the_pool_are_not() {
     };
     let hosts = lan(3);
     let plan = plan(&request, None, &hosts.iter().collect::<Vec<_>>());
-    let roles: Vec<NodeRole> = plan.steps.iter().map(|step| step.role).collect();
+    let roles: Vec<NodeRole> = plan.hosts.iter().map(|host| host.role).collect();
     assert_eq!(roles, [NodeRole::Manager, NodeRole::Worker, NodeRole::Manager]);
-    assert_eq!((plan.openings.node_port, plan.openings.data_port), (2379, 4809));
-    assert_eq!(plan.openings.pool, "10.0.0.0/9");
+    assert_eq!((plan.network.ports.node, plan.network.ports.data), (2379, 4809));
+    assert_eq!(plan.network.pool, "10.0.0.0/9");
 }

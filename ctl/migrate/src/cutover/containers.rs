@@ -1,21 +1,27 @@
-//! Creates, stops and starts a group's standalone containers. Every function can be repeated.
+//! Creates, stops and starts a group's standalone containers, in the order of their Compose dependencies. Every
+//! function can be repeated.
 
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
-use shoal_api::types::{ContainerInspect, RestartPolicyConfig};
+use shoal_api::types::RestartPolicyConfig;
 use shoal_client::Client;
 use shoal_console::error::Error;
-use shoal_hosts::runner;
+use shoal_hosts::{SurveyedHost, runner};
 
 use super::Originals;
-use super::members::{ContainerMember, Members, daemon};
-use crate::fleet::Fleet;
-use crate::groups::Group;
+use super::members::{ContainerMember, Members};
+use crate::fleet::{Fleet, daemon};
+use crate::groups::{Group, GroupContainer};
 use crate::limits::{CONTAINER_STOPS_AT_ONCE, CUTOVER_POLL_INTERVAL};
 use crate::state::Record;
 use crate::step::System;
+
+const PROJECT_LABEL: &str = "com.docker.compose.project";
+const SERVICE_LABEL: &str = "com.docker.compose.service";
+/// Has entries of the form `SERVICE:CONDITION:RESTART`, separated by commas.
+const DEPENDS_ON_LABEL: &str = "com.docker.compose.depends_on";
 
 async fn set_policy(daemon: &Client, id: &str, policy: &RestartPolicyConfig) -> Result<(), Error> {
     let call = daemon.post(
@@ -25,30 +31,19 @@ async fn set_policy(daemon: &Client, id: &str, policy: &RestartPolicyConfig) -> 
     call.json(&json!({"RestartPolicy": policy})).done().await
 }
 
-async fn act(daemon: &Client, id: &str, verb: &str, action: &'static str) -> Result<(), Error> {
+/// Sends `start`, `stop` or `restart`. A container that is already in that state is no error.
+async fn change_state(daemon: &Client, id: &str, verb: &str, action: &'static str) -> Result<(), Error> {
     match daemon.post(format!("/containers/{id}/{verb}"), action).done().await {
         Err(Error::Api { status: 304, .. }) => Ok(()),
         outcome => outcome,
     }
 }
 
-/// Also removes the restart policies, because `always` starts a stopped container at a reboot.
+/// Stops the containers, a few at a time and dependents first.
 pub(super) async fn stop(fleet: &Fleet, members: &Members) -> Result<(), Error> {
-    let stop_one = async |member: &ContainerMember| {
-        let daemon = daemon(fleet.host(&member.host)?, members.system)?;
-        if member.restarts() {
-            let never = RestartPolicyConfig {
-                name: "no".to_owned(),
-                maximum_retry_count: 0,
-            };
-            set_policy(daemon, &member.container.id, &never).await?;
-        }
-        act(daemon, &member.container.id, "stop", "stop a container").await
-    };
-    let stops: Vec<_> = start_order(members.containers.iter().collect())
-        .into_iter()
-        .rev()
-        .map(stop_one)
+    let stop_order = start_order(members.containers.iter().collect()).into_iter().rev();
+    let stops: Vec<_> = stop_order
+        .map(|member| stop_one(fleet, members.system, member))
         .collect();
     stream::iter(stops)
         .buffer_unordered(CONTAINER_STOPS_AT_ONCE)
@@ -56,119 +51,131 @@ pub(super) async fn stop(fleet: &Fleet, members: &Members) -> Result<(), Error> 
         .await
 }
 
-/// Creates the containers that Shoal lacks, each after those that it may refer to.
+/// Also removes the restart policy, because `always` starts a stopped container at a reboot.
+async fn stop_one(fleet: &Fleet, system: System, member: &ContainerMember) -> Result<(), Error> {
+    let daemon = daemon(fleet.host(&member.host)?, system)?;
+    if member.has_restart_policy() {
+        let never = RestartPolicyConfig {
+            name: "no".to_owned(),
+            maximum_retry_count: 0,
+        };
+        set_policy(daemon, &member.container.id, &never).await?;
+    }
+    change_state(daemon, &member.container.id, "stop", "stop a container").await
+}
+
+/// Creates the containers that Shoal lacks. They are created in their original order, because one can refer to an older
+/// one.
 pub(super) async fn create(
     fleet: &Fleet,
-    members: &Members,
+    in_shoal: &Members,
     group: &Group,
-    originals: Option<Originals<'_>>,
+    originals: Originals<'_>,
 ) -> Result<(), Error> {
-    let Some(Originals { inventory, translator }) = originals else {
-        return Ok(());
-    };
     let mut missing = Vec::new();
-    for member in group
-        .containers
-        .iter()
-        .filter(|it| members.container(&it.host, &it.name).is_none())
-    {
-        let mut on_host = inventory
-            .host(&member.host)
-            .into_iter()
-            .flat_map(|host| &host.containers);
-        missing.extend(
-            on_host
-                .find(|container| container.id == member.id)
-                .map(|container| (member, container)),
-        );
+    for member in &group.containers {
+        if in_shoal.container(&member.host, &member.name).is_none()
+            && let Some((_, original)) = originals.inventory.container(&member.host, &member.id)
+        {
+            missing.push((member, original));
+        }
     }
-    missing.sort_by_key(|(_, one)| one.created);
-    for (member, container) in missing {
-        let call = fleet
-            .host(&member.host)?
-            .shoal()?
-            .post("/containers/create", "create a container in Shoal");
-        call.query("name", &member.name)
-            .json(&translator.container(container))
-            .done()
-            .await?;
+    missing.sort_by_key(|(_, original)| original.created);
+    for (member, original) in missing {
+        let shoal = fleet.host(&member.host)?.shoal()?;
+        let request = originals.translator.container(original);
+        let call = shoal.post("/containers/create", "create a container in Shoal");
+        call.query("name", &member.name).json(&request).done().await?;
     }
     Ok(())
 }
 
-/// Starts the containers that ran before the move, and gives all their restart policies.
+/// Starts the containers that ran before the move, and gives all containers their recorded restart policies. `timeout`
+/// limits the waits for healthy dependencies, in total.
 pub(super) async fn start(fleet: &Fleet, system: System, record: &Record, timeout: Duration) -> Result<(), Error> {
     let deadline = Instant::now() + timeout;
-    let mut found = Vec::new();
-    for member in &record.group.containers {
-        found.extend(ContainerMember::read(fleet.host(&member.host)?, system, &member.name).await?);
+    let mut all = Vec::new();
+    for recorded in &record.group.containers {
+        all.extend(ContainerMember::read(fleet.host(&recorded.host)?, system, &recorded.name).await?);
     }
-    for current in start_order(found.iter().collect()) {
-        let id = &current.container.id;
-        let mut members = record.group.containers.iter();
-        let Some(member) = members.find(|it| it.host == current.host && it.name == current.name()) else {
+    for member in start_order(all.iter().collect()) {
+        let Some(recorded) = recorded_as(member, system, &record.group) else {
             continue;
         };
-        if system == System::Docker && *id != member.id {
-            continue;
-        }
+        let id = &member.container.id;
         let host = fleet.host(&member.host)?;
-        if member.is_running {
-            for other in found
-                .iter()
-                .filter(|other| condition(current, other) == Some("service_healthy"))
-            {
-                let is_starting =
-                    |it: ContainerMember| it.container.state.health.is_some_and(|it| it.status == "starting");
-                while Instant::now() < deadline
-                    && ContainerMember::read(host, system, other.name())
-                        .await?
-                        .is_some_and(is_starting)
-                {
-                    runner::follow()?.pause_for(CUTOVER_POLL_INTERVAL).await?;
+        let daemon = daemon(host, system)?;
+        if recorded.is_running {
+            for dependency in &all {
+                if condition(member, dependency) == Some("service_healthy") {
+                    await_health_check(host, system, dependency.name(), deadline).await?;
                 }
             }
-            // An interrupted run may have begun to stop it, and then a start would have no effect.
-            let may_be_stopping = system == System::Docker && current.container.state.running && !current.restarts();
-            act(
-                daemon(host, system)?,
-                id,
-                if may_be_stopping { "restart" } else { "start" },
-                "start a container",
-            )
-            .await?;
+            // An interrupted run may have begun to stop the container, and then a start would have no effect.
+            let may_be_stopping =
+                system == System::Docker && member.container.state.running && !member.has_restart_policy();
+            let verb = if may_be_stopping { "restart" } else { "start" };
+            change_state(daemon, id, verb, "start a container").await?;
         }
-        if let Some(policy) = record.policies.get(&member.id)
-            && *policy != current.container.host_config.restart_policy
+        if let Some(policy) = record.policies.get(&recorded.id)
+            && *policy != member.container.host_config.restart_policy
         {
-            set_policy(daemon(host, system)?, id, policy).await?;
+            set_policy(daemon, id, policy).await?;
         }
     }
     Ok(())
 }
 
-/// Returns the condition of the `depends_on` that one container of a Compose project has on another.
-fn condition<'a>(member: &'a ContainerMember, on: &'a ContainerMember) -> Option<&'a str> {
-    let label = |it: &'a ContainerInspect, key: &str| it.config.labels.get(&format!("com.docker.compose.{key}"));
-    if member.host != on.host || label(&member.container, "project") != label(&on.container, "project") {
+/// Returns the group's entry for a container. One that someone has created again in Docker, with the same name, has
+/// none.
+fn recorded_as<'a>(member: &ContainerMember, system: System, group: &'a Group) -> Option<&'a GroupContainer> {
+    let mut entries = group.containers.iter();
+    let recorded = entries.find(|entry| entry.host == member.host && entry.name == member.name())?;
+    let is_replaced = system == System::Docker && member.container.id != recorded.id;
+    if is_replaced { None } else { Some(recorded) }
+}
+
+/// Waits while the container's health is "starting", but not beyond the deadline.
+async fn await_health_check(host: &SurveyedHost, system: System, name: &str, deadline: Instant) -> Result<(), Error> {
+    while Instant::now() < deadline {
+        let member = ContainerMember::read(host, system, name).await?;
+        let health = member.and_then(|member| member.container.state.health);
+        if health.is_none_or(|health| health.status != "starting") {
+            break;
+        }
+        runner::follow()?.pause_for(CUTOVER_POLL_INTERVAL).await?;
+    }
+    Ok(())
+}
+
+/// Returns the condition with which a container of a Compose project depends on another, or `None` if it does not.
+fn condition<'a>(member: &'a ContainerMember, dependency: &ContainerMember) -> Option<&'a str> {
+    let labels = &member.container.config.labels;
+    let dependency_labels = &dependency.container.config.labels;
+    if member.host != dependency.host || labels.get(PROJECT_LABEL) != dependency_labels.get(PROJECT_LABEL) {
         return None;
     }
-    let service = label(&on.container, "service")?;
-    let mut entries = label(&member.container, "depends_on")?
-        .split(',')
-        .map(|entry| entry.split(':'));
-    entries.find_map(|mut parts| (parts.next()? == service).then(|| parts.next().unwrap_or_default()))
+    let service = dependency_labels.get(SERVICE_LABEL)?;
+    for entry in labels.get(DEPENDS_ON_LABEL)?.split(',') {
+        let mut fields = entry.split(':');
+        let name = fields.next().unwrap_or_default();
+        let condition = fields.next().unwrap_or_default();
+        if name == service {
+            return Some(condition);
+        }
+    }
+    None
 }
 
 /// Puts each container after those that it depends on, and otherwise in the order of creation.
 fn start_order(mut waiting: Vec<&ContainerMember>) -> Vec<&ContainerMember> {
-    waiting.sort_by_key(|one| one.container.created);
+    waiting.sort_by_key(|member| member.container.created);
     let mut order = Vec::new();
     while !waiting.is_empty() {
-        let next = waiting
-            .iter()
-            .position(|member| waiting.iter().all(|other| condition(member, other).is_none()));
-        order.push(waiting.remove(next.unwrap_or(0)));
+        let can_start = |member: &&ContainerMember| waiting.iter().all(|other| condition(member, other).is_none());
+        // In a cycle, the oldest container comes first.
+        let next = waiting.iter().position(can_start).unwrap_or(0);
+        order.push(waiting.remove(next));
     }
     order
 }

@@ -1,4 +1,7 @@
-//! Performs the steps of one group until it serves in one system. A step that fails turns the group around, once.
+//! Performs the steps of one group until it serves in one system.
+//!
+//! Each round reads what both systems show of the group, has `step` choose the next step, and performs it. If a step
+//! fails, the group turns around, once, and goes back to the system that it came from.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,34 +16,82 @@ use shoal_fs::chain;
 use shoal_hosts::runner;
 
 use super::members::Members;
-use super::volumes::{self, Copier};
-use super::{Originals, containers, services};
+use super::volumes::{self, Copier, Pass};
+use super::{Originals, containers, placement, readiness, services};
 use crate::fleet::Fleet;
 use crate::limits::{CUTOVER_POLL_INTERVAL, CUTOVER_STOP_TIMEOUT};
 use crate::state::Record;
-use crate::step::{self, Conflict, Phase, Seen, Step, System};
+use crate::step::{self, Conflict, Phase, Seen, Side, Step, System};
 
+/// Moves one group.
 pub(super) struct Driver<'a> {
     fleet: &'a Fleet,
-    /// `None` in a revert.
+    /// `None` in a revert, which creates nothing in Shoal.
     originals: Option<Originals<'a>>,
     record: Record,
-    /// The stored record may differ, as after a write whose response was lost. No step is taken until it is written again.
+    /// The stored record may differ, as after a write whose response was lost. No step is taken until it is written
+    /// again.
     is_unsaved: bool,
     /// How long the members may take to become ready.
     timeout: Duration,
     copier: Copier,
-    last: Option<Step>,
-    /// The step that was announced last, and when.
-    current: Option<(Step, Instant)>,
+    /// The step that was completed last, on the way to the current goal.
+    completed: Option<Step>,
+    announced: Option<Announcement>,
     /// When each of Shoal's tasks and containers was first seen ready.
     ready_since: BTreeMap<String, Instant>,
 }
 
-/// Both systems' members at one moment, and what keeps each side from being ready.
+/// The step that was shown to the user last. A step that waits is repeated, but announced only once.
+#[derive(Clone, Copy)]
+struct Announcement {
+    step: Step,
+    time: Instant,
+}
+
+/// What both systems show of the group at one moment.
 struct View {
-    members: [Members; 2],
-    unready: [Option<String>; 2],
+    docker: SystemView,
+    shoal: SystemView,
+}
+
+struct SystemView {
+    members: Members,
+    /// Why the members are not ready, unless they are.
+    unready: Option<String>,
+}
+
+impl View {
+    fn of(&self, system: System) -> &SystemView {
+        match system {
+            System::Docker => &self.docker,
+            System::Shoal => &self.shoal,
+        }
+    }
+
+    /// Reduces the view to the facts that decide the next step.
+    fn seen(&self, record: &Record) -> Seen {
+        Seen {
+            docker: self.docker.side(),
+            shoal: self.shoal.side(),
+            is_changed: self.docker.members.first_changed(record).is_some(),
+            is_removed: self.docker.members.first_removed(&record.group).is_some(),
+        }
+    }
+}
+
+impl SystemView {
+    fn side(&self) -> Side {
+        let members = &self.members;
+        Side {
+            has_members: members.first().is_some(),
+            is_enabled: members.first_enabled().is_some(),
+            is_busy: members.first_busy().is_some(),
+            is_stopping: members.is_stopping(),
+            is_ready: self.unready.is_none(),
+            has_stranger: members.stranger.is_some(),
+        }
+    }
 }
 
 impl<'a> Driver<'a> {
@@ -52,47 +103,63 @@ impl<'a> Driver<'a> {
             is_unsaved: false,
             timeout,
             copier: Copier::default(),
-            last: None,
-            current: None,
+            completed: None,
+            announced: None,
             ready_since: BTreeMap::new(),
         }
     }
 
+    /// Takes the group to `goal`. Fails if it does not arrive, even if it serves in the other system again.
     pub(super) async fn run(mut self, goal: System) -> Result<(), Error> {
-        let name = self.record.group.name.clone();
-        let mut outcome = self.reach(goal).await;
-        if let Err(error) = &outcome
-            && let Some(other) = step::fallback(self.record.phase, goal)
-        {
-            note(&format!("{name}: {}; going back to {other}", chain(error)));
-            if other == System::Docker {
-                self.record.failure = chain(error);
-                self.is_unsaved = true;
-            }
-            if let Err(second) = self.reach(other).await {
-                outcome = Error::all(outcome.err().into_iter().chain([second]).collect());
-            }
-        }
-        let Record { phase, failure, .. } = &self.record;
-        if !matches!(phase, Phase::Docker | Phase::Shoal) {
+        let outcome = match self.reach(goal).await {
+            Ok(()) => Ok(()),
+            Err(error) => Err(self.turn_around(goal, error).await),
+        };
+        let Record {
+            group, phase, failure, ..
+        } = &self.record;
+        let name = &group.name;
+        if !phase.is_settled() {
             note(&format!(
                 "WARNING: group {name} may be down. To continue, run the same command again."
             ));
         }
-        if outcome.is_ok() && !failure.is_empty() {
+        outcome?;
+        // This run has only completed the way back that an earlier one began.
+        if !failure.is_empty() {
             return Err(Error::Task {
                 message: format!("group {name} went back to Docker: {failure}"),
                 hint: "correct that, and run the command again".to_owned(),
             });
         }
-        outcome
+        Ok(())
     }
 
-    /// Outlasts an election or the restart of a daemon. Each attempt decides from a new view.
+    /// Takes the group back after `error`, if its phase allows that. Returns the error, with that of the way back.
+    async fn turn_around(&mut self, goal: System, error: Error) -> Error {
+        let Some(origin) = step::fallback(self.record.phase, goal) else {
+            return error;
+        };
+        note(&format!(
+            "{}: {}; going back to {origin}",
+            self.record.group.name,
+            chain(&error)
+        ));
+        if origin == System::Docker {
+            self.record.failure = chain(&error);
+            self.is_unsaved = true;
+        }
+        match self.reach(origin).await {
+            Ok(()) => error,
+            Err(second) => Error::Several(vec![error, second]),
+        }
+    }
+
+    /// Takes steps until the group serves in `goal`. It outlasts an election or the restart of a daemon.
     async fn reach(&mut self, goal: System) -> Result<(), Error> {
-        self.last = None;
+        self.completed = None;
         let mut failing_since = None;
-        while self.last != Some(Step::Done) {
+        while self.completed != Some(Step::Done) {
             match self.advance(goal).await {
                 Ok(()) => failing_since = None,
                 Err(error) => {
@@ -107,105 +174,70 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
+    /// Decides from a new view, and takes one step.
     async fn advance(&mut self, goal: System) -> Result<(), Error> {
         if self.is_unsaved {
             self.record.store(self.fleet).await?;
             self.is_unsaved = false;
         }
         let view = self.view().await?;
-        let [docker, shoal] = [0, 1].map(|side| view.members[side].side(view.unready[side].is_none()));
-        let is_changed = view.members[0].changed(&self.record).is_some();
-        let is_removed = view.members[0].removed(&self.record.group).is_some();
-        let seen = Seen {
-            docker,
-            shoal,
-            is_changed,
-            is_removed,
-        };
-        let step = step::next(self.record.phase, goal, self.last, &seen);
-        if self.current.is_none_or(|(current, _)| current != step) {
-            self.current = Some((step, Instant::now()));
-            // A closed output must not leave the group down.
-            let _ignored = describe(step, goal).map(|text| print_line(&format!("{}: {text}", self.record.group.name)));
-        }
+        let step = step::next(self.record.phase, goal, self.completed, &view.seen(&self.record));
+        self.announce(step, goal);
         self.perform(step, &view).await?;
-        self.last = Some(step);
+        self.completed = Some(step);
         Ok(())
+    }
+
+    fn announce(&mut self, step: Step, goal: System) {
+        if self.announced.is_some_and(|announced| announced.step == step) {
+            return;
+        }
+        self.announced = Some(Announcement {
+            step,
+            time: Instant::now(),
+        });
+        if let Some(text) = describe(step, goal) {
+            // A closed output must not leave the group down.
+            let _ignored = print_line(&format!("{}: {text}", self.record.group.name));
+        }
     }
 
     async fn view(&mut self) -> Result<View, Error> {
         let read = |system| Members::read(self.fleet, system, &self.record.group);
         let (docker, shoal) = try_join(read(System::Docker), read(System::Shoal)).await?;
-        let ready_since = &mut self.ready_since;
-        let mut is_stable = |id: String| ready_since.entry(id).or_insert_with(Instant::now).elapsed() >= STABLE_FOR;
-        let unready = [
-            docker.unready(&self.record, &mut |_| true),
-            shoal.unready(&self.record, &mut is_stable),
-        ];
+        // In Docker, a task counts as soon as it is ready. In Shoal, it must also stay so for a while.
+        let mut has_stayed_ready = |id: String| {
+            let since = self.ready_since.entry(id).or_insert_with(Instant::now);
+            since.elapsed() >= STABLE_FOR
+        };
         Ok(View {
-            members: [docker, shoal],
-            unready,
+            docker: SystemView {
+                unready: readiness::unready(&docker, &self.record, &mut |_| true),
+                members: docker,
+            },
+            shoal: SystemView {
+                unready: readiness::unready(&shoal, &self.record, &mut has_stayed_ready),
+                members: shoal,
+            },
         })
     }
 
     async fn perform(&mut self, step: Step, view: &View) -> Result<(), Error> {
-        let fleet = self.fleet;
-        let members = |system: System| &view.members[system as usize];
         match step {
             Step::Enter(phase) => self.enter(phase).await,
-            Step::CopyLive(from) => {
-                if from == System::Shoal {
-                    services::warn_of_updates(members(from));
-                }
-                services::locate(fleet, members(from), &mut self.record.group).await?;
-                self.copy(from, false).await
-            }
-            Step::CopyFinal(from) => self.copy(from, true).await,
-            Step::Stop(system) => {
-                // Only the tasks show where the data is, and Docker deletes them.
-                services::locate(fleet, members(system), &mut self.record.group).await?;
-                self.record.store(fleet).await?;
-                services::stop(fleet, members(system)).await?;
-                containers::stop(fleet, members(system)).await
-            }
-            Step::AwaitStop(system) => {
-                let name = members(system).busy().unwrap_or_default();
-                self.wait(
-                    CUTOVER_STOP_TIMEOUT,
-                    format!("{name} has not stopped in {system}"),
-                    "stop it by hand",
-                )
-                .await
-            }
-            Step::Start(system) => {
-                match system {
-                    System::Docker => services::start_in_docker(fleet, members(system), &self.record.group).await?,
-                    System::Shoal => {
-                        services::start_in_shoal(fleet, members(system), &self.record.group, self.originals).await?;
-                        containers::create(fleet, members(system), &self.record.group, self.originals).await?;
-                    }
-                }
-                containers::start(fleet, system, &self.record, self.timeout).await
-            }
-            Step::AwaitReady(system) => {
-                let problem = view.unready[system as usize].as_deref().unwrap_or_default();
-                let hint = "correct that, or allow more time with --timeout";
-                let outcome = self
-                    .wait(self.timeout, format!("not ready in {system}: {problem}"), hint)
-                    .await;
-                if outcome.is_err() && system == System::Shoal {
-                    for (service, task) in members(system).failed_tasks() {
-                        print_task_tail(fleet.shoal()?, service, task).await;
-                    }
-                }
-                outcome
-            }
-            Step::RemoveFromShoal => members(System::Shoal).remove(fleet).await,
+            Step::CopyLive(from) => self.copy_live(&view.of(from).members).await,
+            Step::CopyFinal(from) => self.copy(from, Pass::Final).await,
+            Step::Stop(system) => self.stop(&view.of(system).members).await,
+            Step::AwaitStop(system) => self.await_stop(&view.of(system).members).await,
+            Step::Start(system) => self.start(&view.of(system).members).await,
+            Step::AwaitReady(system) => self.await_ready(view.of(system)).await,
+            Step::RemoveFromShoal => view.shoal.members.remove_from_shoal(self.fleet).await,
             Step::Refuse(conflict) => Err(self.refusal(conflict, view)),
             Step::Done => Ok(()),
         }
     }
 
+    /// Stores the new phase. The driver's own record changes only once that has succeeded.
     async fn enter(&mut self, phase: Phase) -> Result<(), Error> {
         if phase == Phase::Returning {
             volumes::check_unwritten(self.fleet, &self.record).await?;
@@ -232,21 +264,76 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    async fn copy(&mut self, from: System, is_final: bool) -> Result<(), Error> {
+    async fn copy_live(&mut self, source: &Members) -> Result<(), Error> {
+        if source.system == System::Shoal {
+            services::warn_of_updates(source);
+        }
+        placement::locate(self.fleet, source, &mut self.record.group).await?;
+        self.copy(source.system, Pass::Live).await
+    }
+
+    async fn copy(&mut self, from: System, pass: Pass) -> Result<(), Error> {
         if from == System::Docker {
-            return self.copier.copy(self.fleet, from, &self.record.group, is_final).await;
+            return self.copier.copy(self.fleet, from, &self.record.group, pass).await;
         }
         volumes::check_unwritten(self.fleet, &self.record).await?;
         // The copy changes the times of Docker's files, so writes by other programs cannot be detected until it ends.
         self.record.copied_at.clear();
         self.record.store(self.fleet).await?;
-        self.copier.copy(self.fleet, from, &self.record.group, is_final).await?;
+        self.copier.copy(self.fleet, from, &self.record.group, pass).await?;
         self.record.copied_at = self.copier.copied_at();
         self.record.store(self.fleet).await
     }
 
-    async fn wait(&self, limit: Duration, message: String, hint: &str) -> Result<(), Error> {
-        if self.current.is_some_and(|(_, since)| since.elapsed() > limit) {
+    async fn stop(&mut self, members: &Members) -> Result<(), Error> {
+        // Only the tasks show where the data is, and Docker deletes them. So that is stored first.
+        placement::locate(self.fleet, members, &mut self.record.group).await?;
+        self.record.store(self.fleet).await?;
+        services::stop(self.fleet, members).await?;
+        containers::stop(self.fleet, members).await
+    }
+
+    async fn start(&self, members: &Members) -> Result<(), Error> {
+        let group = &self.record.group;
+        match members.system {
+            System::Docker => services::start_in_docker(self.fleet, members, group).await?,
+            System::Shoal => {
+                services::start_in_shoal(self.fleet, members, group, self.originals).await?;
+                if let Some(originals) = self.originals {
+                    containers::create(self.fleet, members, group, originals).await?;
+                }
+            }
+        }
+        containers::start(self.fleet, members.system, &self.record, self.timeout).await
+    }
+
+    async fn await_stop(&self, members: &Members) -> Result<(), Error> {
+        let name = members.first_busy().unwrap_or_default();
+        let message = format!("{name} has not stopped in {}", members.system);
+        self.pause_or_give_up(CUTOVER_STOP_TIMEOUT, message, "stop it by hand")
+            .await
+    }
+
+    /// If the wait for Shoal fails, this also prints the last output of the tasks that have failed.
+    async fn await_ready(&self, view: &SystemView) -> Result<(), Error> {
+        let system = view.members.system;
+        let problem = view.unready.as_deref().unwrap_or_default();
+        let message = format!("not ready in {system}: {problem}");
+        let hint = "correct that, or allow more time with --timeout";
+        let outcome = self.pause_or_give_up(self.timeout, message, hint).await;
+        if outcome.is_err() && system == System::Shoal {
+            for member in &view.members.services {
+                if let Some(task) = member.last_failed_task() {
+                    print_task_tail(self.fleet.shoal()?, &member.service.spec.name, &task.id).await;
+                }
+            }
+        }
+        outcome
+    }
+
+    /// Pauses until the next view, or fails with `message` if the current step has lasted longer than `limit`.
+    async fn pause_or_give_up(&self, limit: Duration, message: String, hint: &str) -> Result<(), Error> {
+        if self.announced.is_some_and(|announced| announced.time.elapsed() > limit) {
             return Err(Error::Task {
                 message,
                 hint: hint.to_owned(),
@@ -255,20 +342,22 @@ impl<'a> Driver<'a> {
         runner::follow()?.pause_for(CUTOVER_POLL_INTERVAL).await
     }
 
+    /// Describes a conflict, with the name of the service or container that causes it.
     fn refusal(&self, conflict: Conflict, view: &View) -> Error {
-        let [docker, shoal] = &view.members;
+        let docker = &view.docker.members;
+        let shoal = &view.shoal.members;
         let (name, problem, hint) = match conflict {
             Conflict::Changed => (
-                docker.changed(&self.record),
+                docker.first_changed(&self.record),
                 "was changed in Docker during the move",
                 "stop whatever deploys or scales there, and run the command again",
             ),
             Conflict::Removed => (
-                docker.removed(&self.record.group),
+                docker.first_removed(&self.record.group),
                 "was removed from Docker, so the group cannot go back",
                 "keep it in Shoal",
             ),
-            Conflict::NameTaken => (shoal.any(), "already exists in Shoal", "remove it there"),
+            Conflict::NameTaken => (shoal.first(), "already exists in Shoal", "remove it there"),
             Conflict::Stranger(System::Docker) => (
                 docker.stranger.clone(),
                 "mounts one of the group's volumes in Docker",
@@ -280,7 +369,7 @@ impl<'a> Driver<'a> {
                 "stop it there",
             ),
             Conflict::RunsInDocker => (
-                docker.enabled().or_else(|| docker.busy()),
+                docker.first_active(),
                 "was started in Docker, on data that is older than Shoal's",
                 "undo that with `docker service rollback`, or with `docker update --restart no` and `docker stop`",
             ),
@@ -297,6 +386,7 @@ impl<'a> Driver<'a> {
     }
 }
 
+/// Returns the progress line for a step, if it has one.
 fn describe(step: Step, goal: System) -> Option<String> {
     Some(match step {
         Step::CopyLive(from) => format!("copying the volumes to {}", from.other()),

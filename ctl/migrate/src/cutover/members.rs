@@ -1,81 +1,70 @@
-//! Reads what one system has of a group, and interprets it. Members have the same names in both systems.
+//! Reads what one system has of a group. Members have the same names in both systems.
+//!
+//! A member is *enabled* if its system may start it, now or after a reboot. It is *busy* while it may still write. The
+//! methods named `first_...` return a member as the user is told of it, such as "service web".
 
 use futures_util::future::try_join_all;
-use shoal_api::types::{ContainerInspect, ContainerSummary, Service, Task, TaskSpec, TaskState};
+use shoal_api::types::{ContainerInspect, ContainerSummary, Service, Task, TaskState};
+use shoal_client::Client;
 use shoal_client::services::is_stopped;
-use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
 use shoal_hosts::SurveyedHost;
 
-use crate::fleet::Fleet;
-use crate::groups::Group;
+use super::specs::has_stop_constraint;
+use crate::fleet::{Fleet, daemon};
+use crate::groups::{Group, GroupContainer, GroupService};
+use crate::requests::{filter, optional};
 use crate::state::Record;
-use crate::step::{Phase, Side, System};
+use crate::step::{Phase, System};
 
-/// Stops a service in Docker, also a global one, and keeps `docker service scale` from starting it.
-pub(super) const STOP_CONSTRAINT: &str = "node.id==moved-to-shoal";
-
+/// The label that names the service of a task's container.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
 
-pub(super) fn daemon(host: &SurveyedHost, system: System) -> Result<&Client, Error> {
-    match system {
-        System::Docker => host.docker(),
-        System::Shoal => host.shoal(),
-    }
-}
-
-pub(super) fn filter<'a>(key: &str, values: impl IntoIterator<Item = &'a String>) -> Filters {
-    Filters::from([(
-        key.to_owned(),
-        values.into_iter().map(|value| (value.clone(), true)).collect(),
-    )])
-}
-
-/// Turns status 404 into `None`.
-pub(super) fn optional<T>(outcome: Result<T, Error>) -> Result<Option<T>, Error> {
-    match outcome {
-        Err(Error::Api { status: 404, .. }) => Ok(None),
-        outcome => outcome.map(Some),
-    }
-}
-
-pub(super) fn has_stop_constraint(spec: &TaskSpec) -> bool {
-    spec.placement
-        .iter()
-        .flat_map(|placement| &placement.constraints)
-        .any(|it| it == STOP_CONSTRAINT)
-}
-
+/// One of a group's services, as one system shows it.
 pub(super) struct ServiceMember {
     pub(super) service: Service,
     pub(super) tasks: Vec<Task>,
-    /// The system may start tasks. Docker leaves a completed service alone, and an update would run it again.
+    /// The system may start tasks. A completed service in Docker is not enabled, so it gets no update that would run it
+    /// again.
     pub(super) is_enabled: bool,
 }
 
 impl ServiceMember {
+    /// Returns whether a task runs, or may still start.
     fn is_busy(&self) -> bool {
         self.tasks.iter().any(|task| {
+            let has_ended = task.status.state > TaskState::Running;
+            let is_assigned = task.status.state >= TaskState::Assigned;
             let may_be_assigned = task.desired_state <= TaskState::Complete && !has_stop_constraint(&task.spec);
-            task.status.state <= TaskState::Running && (task.status.state >= TaskState::Assigned || may_be_assigned)
+            let may_run = is_assigned || may_be_assigned;
+            !has_ended && may_run
         })
+    }
+
+    /// Returns whether this is Docker's service as it was recorded, with no update but the migration's own stop.
+    fn is_unchanged(&self, recorded: &GroupService) -> bool {
+        let service = &self.service;
+        let previous = service.previous_spec.as_ref();
+        let ran_before_last_update = previous.is_some_and(|spec| !has_stop_constraint(&spec.task_template));
+        let is_stop_last_update = has_stop_constraint(&service.spec.task_template) && ran_before_last_update;
+        let has_no_other_update = service.version.index == recorded.version || is_stop_last_update;
+        service.id == recorded.id && has_no_other_update
+    }
+
+    pub(super) fn last_failed_task(&self) -> Option<&Task> {
+        let failed = self.tasks.iter().filter(|task| task.status.state == TaskState::Failed);
+        failed.max_by_key(|task| task.created_at)
     }
 }
 
+/// One of a group's standalone containers, as one system shows it.
 pub(super) struct ContainerMember {
+    /// The name of its host.
     pub(super) host: String,
     pub(super) container: ContainerInspect,
 }
 
 impl ContainerMember {
-    pub(super) fn name(&self) -> &str {
-        self.container.name.trim_start_matches('/')
-    }
-
-    pub(super) fn restarts(&self) -> bool {
-        !matches!(self.container.host_config.restart_policy.name.as_str(), "" | "no")
-    }
-
     /// Returns `None` if there is no container of that name.
     pub(super) async fn read(host: &SurveyedHost, system: System, name: &str) -> Result<Option<Self>, Error> {
         let call = daemon(host, system)?.get(format!("/containers/{name}/json"), "inspect a container");
@@ -86,267 +75,220 @@ impl ContainerMember {
         // A name can also be the start of another container's ID.
         Ok(found.filter(|found| found.name() == name))
     }
+
+    pub(super) fn name(&self) -> &str {
+        self.container.name.trim_start_matches('/')
+    }
+
+    pub(super) fn has_restart_policy(&self) -> bool {
+        !matches!(self.container.host_config.restart_policy.name.as_str(), "" | "no")
+    }
+
+    fn is_running(&self) -> bool {
+        self.container.state.running
+    }
+
+    /// Returns whether this is Docker's container as it was recorded. Once the move has begun, only its ID is compared,
+    /// because the migration itself stops it and removes its restart policy.
+    fn is_unchanged(&self, recorded: &GroupContainer, record: &Record) -> bool {
+        if self.container.id != recorded.id {
+            return false;
+        }
+        if record.phase != Phase::Docker {
+            return true;
+        }
+        let has_same_policy = record.policies.get(&recorded.id) == Some(&self.container.host_config.restart_policy);
+        self.is_running() == recorded.is_running && has_same_policy
+    }
 }
 
+/// The members of a group that exist in one system.
 pub(super) struct Members {
     pub(super) system: System,
     pub(super) services: Vec<ServiceMember>,
     pub(super) containers: Vec<ContainerMember>,
-    /// A container that mounts one of the volumes, and is no member.
+    /// Names a container that mounts one of the group's volumes, and belongs to no member.
     pub(super) stranger: Option<String>,
-    /// A running container that mounts one of the volumes. The managers may not know of it.
-    user: Option<String>,
+    /// Names any running container that mounts one of the group's volumes. The managers may not know of it.
+    volume_user: Option<String>,
 }
 
 impl Members {
+    /// Asks the system's manager, and its daemon on each host.
     pub(super) async fn read(fleet: &Fleet, system: System, group: &Group) -> Result<Self, Error> {
-        let services = read_services(daemon(&fleet.hosts[0], system)?, system, group).await?;
         let mut members = Self {
             system,
-            services,
+            services: read_services(fleet.manager(system)?, system, group).await?,
             containers: Vec::new(),
             stranger: None,
-            user: None,
+            volume_user: None,
         };
         let on_hosts = try_join_all(fleet.hosts.iter().map(|host| read_host(host, system, group))).await?;
-        for (host, (containers, users)) in fleet.hosts.iter().zip(on_hosts) {
-            members.containers.extend(containers);
-            for user in users {
-                let name = user
-                    .names
-                    .iter()
-                    .map(|name| name.trim_start_matches('/'))
-                    .find(|name| !name.contains('/'));
-                let name = name.unwrap_or(&user.id);
-                let service = user.labels.get(SERVICE_LABEL);
-                let is_member = group.services.iter().any(|member| Some(&member.name) == service)
-                    || group
-                        .containers
-                        .iter()
-                        .any(|member| member.host == host.name() && member.name == name);
-                let is_running = matches!(user.state.as_str(), "running" | "paused" | "restarting");
-                let described = || Some(format!("container {name} on {}", host.name()));
-                // In Docker, a container that has ended would be a member unless it is new, and may have written.
-                if !is_member && (is_running || (system == System::Docker && service.is_none())) {
-                    members.stranger = described();
-                }
-                if is_running {
-                    members.user = described();
-                }
+        for on_host in on_hosts {
+            members.containers.extend(on_host.members);
+            for container in &on_host.volume_users {
+                members.add_volume_user(on_host.name, container, group);
             }
         }
         Ok(members)
     }
 
-    pub(super) fn side(&self, is_ready: bool) -> Side {
-        Side {
-            has_members: self.any().is_some(),
-            is_enabled: self.enabled().is_some(),
-            is_busy: self.busy().is_some(),
-            is_stopping: self
-                .services
-                .iter()
-                .any(|it| has_stop_constraint(&it.service.spec.task_template) && it.is_busy()),
-            is_ready,
-            has_stranger: self.stranger.is_some(),
-        }
-    }
-
-    /// Names the first member that meets its condition.
-    fn find(&self, service: fn(&ServiceMember) -> bool, container: fn(&ContainerMember) -> bool) -> Option<String> {
-        let service = self
-            .services
+    /// Takes note of a container that mounts one of the group's volumes.
+    fn add_volume_user(&mut self, host: &str, container: &ContainerSummary, group: &Group) {
+        let name = own_name(container);
+        let service = container.labels.get(SERVICE_LABEL);
+        let is_task_of_member = group.services.iter().any(|member| Some(&member.name) == service);
+        let is_member = group
+            .containers
             .iter()
-            .find(|it| service(it))
-            .map(|it| format!("service {}", it.service.spec.name));
-        service.or_else(|| {
-            self.containers
-                .iter()
-                .find(|it| container(it))
-                .map(|it| format!("container {}", it.name()))
-        })
-    }
-
-    pub(super) fn any(&self) -> Option<String> {
-        self.find(|_| true, |_| true)
-    }
-
-    pub(super) fn enabled(&self) -> Option<String> {
-        self.find(|it| it.is_enabled, |it| it.restarts() || it.container.state.running)
-    }
-
-    pub(super) fn busy(&self) -> Option<String> {
-        self.find(ServiceMember::is_busy, |it| it.container.state.running)
-            .or_else(|| self.user.clone())
+            .any(|member| member.host == host && member.name == name);
+        let is_running = matches!(container.state.as_str(), "running" | "paused" | "restarting");
+        // A standalone container in Docker that is no member was created after the plan, and may have written before it
+        // ended.
+        let is_standalone_in_docker = self.system == System::Docker && service.is_none();
+        let may_have_written = is_running || is_standalone_in_docker;
+        let description = format!("container {name} on {host}");
+        if !is_task_of_member && !is_member && may_have_written {
+            self.stranger = Some(description.clone());
+        }
+        if is_running {
+            self.volume_user = Some(description);
+        }
     }
 
     pub(super) fn service(&self, name: &str) -> Option<&ServiceMember> {
-        self.services.iter().find(|it| it.service.spec.name == name)
+        self.services.iter().find(|member| member.service.spec.name == name)
     }
 
     pub(super) fn container(&self, host: &str, name: &str) -> Option<&ContainerMember> {
-        self.containers.iter().find(|it| it.host == host && it.name() == name)
+        self.containers
+            .iter()
+            .find(|member| member.host == host && member.name() == name)
     }
 
-    /// Names a member that Docker no longer has.
-    pub(super) fn removed(&self, group: &Group) -> Option<String> {
-        let service = group
-            .services
+    /// Returns whether a service that was stopped in Docker still has a task.
+    pub(super) fn is_stopping(&self) -> bool {
+        let is_stopped = |member: &ServiceMember| has_stop_constraint(&member.service.spec.task_template);
+        self.services
             .iter()
-            .find(|member| self.services.iter().all(|it| it.service.id != member.id));
-        let container = group
-            .containers
-            .iter()
-            .find(|member| self.containers.iter().all(|it| it.container.id != member.id));
-        service
-            .map(|it| format!("service {}", it.name))
-            .or(container.map(|it| format!("container {}", it.name)))
+            .any(|member| is_stopped(member) && member.is_busy())
     }
 
-    /// Names a member of Docker's that someone else has changed or removed.
-    pub(super) fn changed(&self, record: &Record) -> Option<String> {
-        for member in &record.group.services {
-            let is_same = self.service(&member.name).is_some_and(|ServiceMember { service, .. }| {
-                let was_stopped = service
-                    .previous_spec
-                    .as_ref()
-                    .map(|spec| has_stop_constraint(&spec.task_template));
-                let is_stop_last_update =
-                    has_stop_constraint(&service.spec.task_template) && was_stopped == Some(false);
-                service.id == member.id && (service.version.index == member.version || is_stop_last_update)
-            });
-            if !is_same {
-                return Some(format!("service {}", member.name));
+    /// Names the first service or else container that meets the condition for its kind.
+    fn first_where(
+        &self,
+        for_service: fn(&ServiceMember) -> bool,
+        for_container: fn(&ContainerMember) -> bool,
+    ) -> Option<String> {
+        if let Some(member) = self.services.iter().find(|member| for_service(member)) {
+            return Some(format!("service {}", member.service.spec.name));
+        }
+        let member = self.containers.iter().find(|member| for_container(member))?;
+        Some(format!("container {}", member.name()))
+    }
+
+    /// Names any member that exists in this system.
+    pub(super) fn first(&self) -> Option<String> {
+        self.first_where(|_| true, |_| true)
+    }
+
+    pub(super) fn first_enabled(&self) -> Option<String> {
+        self.first_where(
+            |service| service.is_enabled,
+            |container| container.has_restart_policy() || container.is_running(),
+        )
+    }
+
+    /// Names a busy member, or else another running container that mounts one of the volumes.
+    pub(super) fn first_busy(&self) -> Option<String> {
+        let member = self.first_where(ServiceMember::is_busy, ContainerMember::is_running);
+        member.or_else(|| self.volume_user.clone())
+    }
+
+    /// Names something that is enabled or busy.
+    pub(super) fn first_active(&self) -> Option<String> {
+        self.first_enabled().or_else(|| self.first_busy())
+    }
+
+    /// Names a member of the group that Docker no longer has.
+    pub(super) fn first_removed(&self, group: &Group) -> Option<String> {
+        for recorded in &group.services {
+            if !self.services.iter().any(|member| member.service.id == recorded.id) {
+                return Some(format!("service {}", recorded.name));
             }
         }
-        for member in &record.group.containers {
-            let is_same =
-                self.container(&member.host, &member.name)
-                    .is_some_and(|ContainerMember { container, .. }| {
-                        let is_as_recorded = container.state.running == member.is_running
-                            && record.policies.get(&member.id) == Some(&container.host_config.restart_policy);
-                        container.id == member.id && (is_as_recorded || record.phase != Phase::Docker)
-                    });
-            if !is_same {
-                return Some(format!("container {}", member.name));
+        for recorded in &group.containers {
+            if !self.containers.iter().any(|member| member.container.id == recorded.id) {
+                return Some(format!("container {}", recorded.name));
             }
         }
         None
     }
 
-    /// Describes a member that has fewer ready tasks than it had before the move. `counts` is asked about every ready
-    /// task, and every start of a container.
-    pub(super) fn unready(&self, record: &Record, counts: &mut dyn FnMut(String) -> bool) -> Option<String> {
-        let mut problems = Vec::new();
-        let was_ready = |id: &String| record.ready.get(id).copied().unwrap_or(0);
-        for member in &record.group.services {
-            let Some(ServiceMember { service, tasks, .. }) = self.service(&member.name) else {
-                problems.extend(self.missing(&member.name));
-                continue;
-            };
-            let replicas = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas);
-            let wanted = was_ready(&member.id).min(replicas.map_or(usize::MAX, |count| count as usize));
-            let running = tasks
-                .iter()
-                .filter(|task| [task.status.state, task.desired_state] == [TaskState::Running; 2]);
-            let ready = running.filter(|task| counts(task.id.clone())).count();
-            if ready < wanted {
-                let failed = tasks
-                    .iter()
-                    .filter(|task| !task.status.err.is_empty())
-                    .max_by_key(|task| task.created_at);
-                let reason = failed.map(|task| format!(" ({})", task.status.err)).unwrap_or_default();
-                problems.push((
-                    failed.is_none(),
-                    format!("service {} has {ready} of {wanted} tasks{reason}", member.name),
-                ));
+    /// Names a member of the group that someone else has changed or removed in Docker.
+    pub(super) fn first_changed(&self, record: &Record) -> Option<String> {
+        for recorded in &record.group.services {
+            let member = self.service(&recorded.name);
+            if !member.is_some_and(|member| member.is_unchanged(recorded)) {
+                return Some(format!("service {}", recorded.name));
             }
         }
-        for member in record
-            .group
-            .containers
-            .iter()
-            .filter(|member| was_ready(&member.id) > 0)
-        {
-            let Some(ContainerMember { container, .. }) = self.container(&member.host, &member.name) else {
-                problems.extend(self.missing(&member.name));
-                continue;
-            };
-            let state = &container.state;
-            let health = state.health.as_ref().map_or("healthy", |health| &health.status);
-            if !state.running || state.restarting {
-                problems.push((
-                    false,
-                    format!("container {} has exited with code {}", member.name, state.exit_code),
-                ));
-            } else if health != "healthy" || !counts(format!("{} {}", container.id, state.started_at)) {
-                let status = if health == "healthy" { "starting" } else { health };
-                problems.push((true, format!("container {} is {status}", member.name)));
+        for recorded in &record.group.containers {
+            let member = self.container(&recorded.host, &recorded.name);
+            if !member.is_some_and(|member| member.is_unchanged(recorded, record)) {
+                return Some(format!("container {}", recorded.name));
             }
         }
-        // A member that has failed is the likely cause of those that only wait.
-        problems.into_iter().min().map(|(_, problem)| problem)
-    }
-
-    /// What someone has removed from Docker is not waited for.
-    fn missing(&self, name: &str) -> Option<(bool, String)> {
-        (self.system == System::Shoal).then(|| (false, format!("{name} does not exist")))
-    }
-
-    /// Returns the name and the last failed task of each service that has one.
-    pub(super) fn failed_tasks(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.services.iter().filter_map(|member| {
-            let failed = member
-                .tasks
-                .iter()
-                .filter(|task| task.status.state == TaskState::Failed);
-            Some((
-                member.service.spec.name.as_str(),
-                failed.max_by_key(|task| task.created_at)?.id.as_str(),
-            ))
-        })
+        None
     }
 
     /// Removes Shoal's members, which frees their ports. Their volumes stay.
-    pub(super) async fn remove(&self, fleet: &Fleet) -> Result<(), Error> {
+    pub(super) async fn remove_from_shoal(&self, fleet: &Fleet) -> Result<(), Error> {
         for ServiceMember { service, .. } in &self.services {
+            let path = format!("/services/{}", service.id);
             fleet
                 .shoal()?
-                .delete(format!("/services/{}", service.id), "remove a service from Shoal")
+                .delete(path, "remove a service from Shoal")
                 .done()
                 .await?;
         }
         for ContainerMember { host, container } in &self.containers {
+            let shoal = fleet.host(host)?.shoal()?;
             let path = format!("/containers/{}", container.id);
-            fleet
-                .host(host)?
-                .shoal()?
-                .delete(path, "remove a container from Shoal")
-                .done()
-                .await?;
+            shoal.delete(path, "remove a container from Shoal").done().await?;
         }
         Ok(())
     }
+}
+
+/// Returns a container's own name, or else its ID. The names that links give it have a second slash.
+fn own_name(container: &ContainerSummary) -> &str {
+    let mut names = container.names.iter().map(|name| name.trim_start_matches('/'));
+    names.find(|name| !name.contains('/')).unwrap_or(&container.id)
 }
 
 async fn read_services(manager: &Client, system: System, group: &Group) -> Result<Vec<ServiceMember>, Error> {
     if group.services.is_empty() {
         return Ok(Vec::new());
     }
-    let names = filter("name", group.services.iter().map(|member| &member.name));
-    let mut members = Vec::new();
-    for service in manager
+    let names = filter("name", group.services.iter().map(|recorded| &recorded.name));
+    let services: Vec<Service> = manager
         .get("/services", "list the services")
         .filters(&names)
-        .fetch::<Vec<Service>>()
-        .await?
-    {
-        // The filter matches prefixes.
-        let Some(member) = group.services.iter().find(|member| member.name == service.spec.name) else {
+        .fetch()
+        .await?;
+    let mut members = Vec::new();
+    for service in services {
+        // The filter also matches longer names.
+        let Some(recorded) = group
+            .services
+            .iter()
+            .find(|recorded| recorded.name == service.spec.name)
+        else {
             continue;
         };
         let is_enabled = match system {
-            System::Docker => !member.is_completed && !has_stop_constraint(&service.spec.task_template),
+            System::Docker => !recorded.is_completed && !has_stop_constraint(&service.spec.task_template),
             System::Shoal => !is_stopped(&service.spec),
         };
         members.push(ServiceMember {
@@ -355,45 +297,48 @@ async fn read_services(manager: &Client, system: System, group: &Group) -> Resul
             is_enabled,
         });
     }
-    if !members.is_empty() {
-        let ids = filter("service", members.iter().map(|member| &member.service.id));
-        for task in manager
-            .get("/tasks", "list the tasks")
-            .filters(&ids)
-            .fetch::<Vec<Task>>()
-            .await?
-        {
-            if let Some(member) = members.iter_mut().find(|member| member.service.id == task.service_id) {
-                member.tasks.push(task);
-            }
+    if members.is_empty() {
+        return Ok(members);
+    }
+    let ids = filter("service", members.iter().map(|member| &member.service.id));
+    let tasks: Vec<Task> = manager.get("/tasks", "list the tasks").filters(&ids).fetch().await?;
+    for task in tasks {
+        if let Some(member) = members.iter_mut().find(|member| member.service.id == task.service_id) {
+            member.tasks.push(task);
         }
     }
     Ok(members)
 }
 
-/// Returns the host's members, and its containers that mount one of the volumes.
-async fn read_host(
-    host: &SurveyedHost,
-    system: System,
-    group: &Group,
-) -> Result<(Vec<ContainerMember>, Vec<ContainerSummary>), Error> {
-    let mut containers = Vec::new();
-    for member in group.containers.iter().filter(|member| member.host == host.name()) {
-        containers.extend(ContainerMember::read(host, system, &member.name).await?);
+/// The containers on one host that matter to a group.
+struct HostContainers<'a> {
+    name: &'a str,
+    members: Vec<ContainerMember>,
+    /// All containers that mount one of the group's volumes, including tasks and stopped ones.
+    volume_users: Vec<ContainerSummary>,
+}
+
+async fn read_host<'a>(host: &'a SurveyedHost, system: System, group: &Group) -> Result<HostContainers<'a>, Error> {
+    let name = host.name();
+    let mut members = Vec::new();
+    for recorded in group.containers.iter().filter(|recorded| recorded.host == name) {
+        members.extend(ContainerMember::read(host, system, &recorded.name).await?);
     }
-    let volumes: Vec<&String> = group
-        .volumes
-        .iter()
-        .filter(|it| it.host == host.name())
-        .map(|it| &it.name)
-        .collect();
-    if volumes.is_empty() {
-        return Ok((containers, Vec::new()));
+    let volumes: Vec<&String> = group.volumes_on(name).map(|volume| &volume.name).collect();
+    let mut volume_users = Vec::new();
+    if !volumes.is_empty() {
+        let list = daemon(host, system)?.get("/containers/json", "list the containers");
+        volume_users = list
+            .query("all", "1")
+            .filters(&filter("volume", volumes))
+            .fetch()
+            .await?;
     }
-    let list = daemon(host, system)?
-        .get("/containers/json", "list the containers")
-        .query("all", "1");
-    Ok((containers, list.filters(&filter("volume", volumes)).fetch().await?))
+    Ok(HostContainers {
+        name,
+        members,
+        volume_users,
+    })
 }
 
 #[cfg(test)]
@@ -401,7 +346,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::groups::GroupService;
+    use crate::cutover::readiness::unready;
+    use crate::cutover::specs::STOP_CONSTRAINT;
 
     fn record() -> Record {
         let db = GroupService {
@@ -438,7 +384,7 @@ mod tests {
             services: vec![member],
             containers: Vec::new(),
             stranger: None,
-            user: None,
+            volume_user: None,
         }
     }
 
@@ -446,7 +392,7 @@ mod tests {
     fn every_update_but_the_stop_is_a_change() {
         let is_changed = |id: &str, version: u64, was_stopped: bool, is_stopped: bool| {
             let service = json!({"ID": id, "Version": {"Index": version}, "Spec": spec(is_stopped), "PreviousSpec": spec(was_stopped)});
-            members(service, json!([])).changed(&record()).is_some()
+            members(service, json!([])).first_changed(&record()).is_some()
         };
         assert!(!is_changed("1", 7, false, false) && !is_changed("1", 9, false, true));
         assert!(is_changed("1", 8, false, false), "updated before the stop");
@@ -462,24 +408,20 @@ mod tests {
                 json!({"Status": {"State": state}, "DesiredState": desired, "Spec": spec(is_stopped)["TaskTemplate"]});
             members(json!({"ID": "1", "Spec": spec(true)}), json!([task]))
         };
-        assert!(with_task("running", "remove", false).side(false).is_stopping);
-        assert!(with_task("pending", "running", false).busy().is_some());
+        assert!(with_task("running", "remove", false).is_stopping());
+        assert!(with_task("pending", "running", false).first_busy().is_some());
         assert!(
-            with_task("pending", "running", true).busy().is_none(),
+            with_task("pending", "running", true).first_busy().is_none(),
             "no node meets its constraint"
         );
-        assert!(with_task("complete", "complete", false).busy().is_none());
+        assert!(with_task("complete", "complete", false).first_busy().is_none());
 
         let running = with_task("running", "running", false);
-        assert_eq!(running.unready(&record(), &mut |_| true), None);
+        assert_eq!(unready(&running, &record(), &mut |_| true), None);
         assert_eq!(
-            running.unready(&record(), &mut |_| false).unwrap(),
+            unready(&running, &record(), &mut |_| false).unwrap(),
             "service db has 0 of 1 tasks"
         );
-        assert!(
-            with_task("running", "shutdown", false)
-                .unready(&record(), &mut |_| true)
-                .is_some()
-        );
+        assert!(unready(&with_task("running", "shutdown", false), &record(), &mut |_| true).is_some());
     }
 }

@@ -1,9 +1,11 @@
 //! Copies a group's volumes between the two systems, each on its own host, with `shoald copy-volumes`.
 //!
-//! A volume is overwritten only if it or its source was created for this group, and Docker's only if nothing has
-//! written to it since the move.
+//! The copy is made in passes: some while the group serves, and a final one after it has stopped. A volume is
+//! overwritten only if it or its source was created for this group. Docker's is overwritten only if nothing has written
+//! to it since the move.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::time::Instant;
 
 use futures_util::future::try_join_all;
@@ -14,31 +16,49 @@ use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_hosts::{Session, SurveyedHost};
 use shoal_syntax::label::MIGRATED_WITH;
-use tokio::io::AsyncWriteExt;
 
-use super::members::{daemon, optional};
-use crate::fleet::Fleet;
-use crate::groups::{Group, GroupVolume, has_data};
+use crate::fleet::{Fleet, daemon};
+use crate::groups::{Group, GroupVolume};
+use crate::inventory::has_data;
 use crate::limits::{LIVE_COPIES_MAX, SHORT_COPY};
+use crate::requests::optional;
 use crate::state::Record;
 use crate::step::System;
 
-/// The copies in one direction. They keep running between the passes, so that the last one reads only what has changed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pass {
+    /// The group still serves, and may write during the copy.
+    Live,
+    /// The group has stopped.
+    Final,
+}
+
+/// The copies in one direction. Their processes keep running between the passes, so that the final one reads only what
+/// has changed.
 #[derive(Default)]
 pub(super) struct Copier {
+    /// By the host's name.
     hosts: BTreeMap<String, HostCopier>,
 }
 
 #[derive(Default)]
 struct HostCopier {
+    /// The `shoald copy-volumes`, from the first pass on.
     session: Option<Session>,
     /// The host's Unix time after the last pass.
     copied_at: Option<f64>,
-    /// By the volume's name: its two directories, or `None` if it needs no copy.
-    trees: BTreeMap<String, Option<(String, String)>>,
+    /// The volumes that exist in both systems, by name. One that needs no copy has no directories.
+    prepared: BTreeMap<String, Option<Directories>>,
+}
+
+/// Where the two copies of a volume are on its host.
+struct Directories {
+    source: String,
+    target: String,
 }
 
 impl Copier {
+    /// Returns the Unix time after the last pass on each host that has copied something.
     pub(super) fn copied_at(&self) -> BTreeMap<String, f64> {
         self.hosts
             .iter()
@@ -46,37 +66,15 @@ impl Copier {
             .collect()
     }
 
-    /// Returns once the copies are on disk. After an error, the next call starts anew.
-    pub(super) async fn copy(
-        &mut self,
-        fleet: &Fleet,
-        from: System,
-        group: &Group,
-        is_final: bool,
-    ) -> Result<(), Error> {
-        let mut earlier = std::mem::take(&mut self.hosts);
+    /// Copies on all hosts at once, and returns when the copies are on disk. After an error, the next call starts anew.
+    pub(super) async fn copy(&mut self, fleet: &Fleet, from: System, group: &Group, pass: Pass) -> Result<(), Error> {
+        // The copiers are put back only after a success, so an error ends their sessions.
+        let mut copiers = std::mem::take(&mut self.hosts);
         let mut copies = Vec::new();
         for host in &fleet.hosts {
-            let mut copier = earlier.remove(host.name()).unwrap_or_default();
+            let mut copier = copiers.remove(host.name()).unwrap_or_default();
             copies.push(async move {
-                for volume in group.volumes.iter().filter(|volume| volume.host == host.name()) {
-                    if !copier.trees.contains_key(&volume.name) {
-                        copier.trees.insert(
-                            volume.name.clone(),
-                            prepare(host, from, &group.name, &volume.name).await?,
-                        );
-                    }
-                }
-                for _ in 0..LIVE_COPIES_MAX {
-                    let started = Instant::now();
-                    copier
-                        .pass(host, is_final)
-                        .await
-                        .map_err(host.connection.failure("copy the volumes"))?;
-                    if is_final || started.elapsed() < SHORT_COPY {
-                        break;
-                    }
-                }
+                copier.copy(host, from, group, pass).await?;
                 Ok::<_, Error>((host.name().to_owned(), copier))
             });
         }
@@ -86,38 +84,50 @@ impl Copier {
 }
 
 impl HostCopier {
-    async fn pass(&mut self, host: &SurveyedHost, is_final: bool) -> std::io::Result<()> {
-        let trees: Vec<_> = self.trees.values().flatten().collect();
-        if trees.is_empty() {
+    /// Makes the final pass, or live passes until one is short.
+    async fn copy(&mut self, host: &SurveyedHost, from: System, group: &Group, pass: Pass) -> Result<(), Error> {
+        for GroupVolume { name, .. } in group.volumes_on(host.name()) {
+            if !self.prepared.contains_key(name) {
+                let directories = prepare(host, from, &group.name, name).await?;
+                self.prepared.insert(name.clone(), directories);
+            }
+        }
+        let failed = host.connection.failure("copy the volumes");
+        for _ in 0..LIVE_COPIES_MAX {
+            let started = Instant::now();
+            self.run_pass(host, pass).await.map_err(failed)?;
+            if pass == Pass::Final || started.elapsed() < SHORT_COPY {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the request `[IS_FINAL, [[SOURCE, TARGET], ...]]`. The answer is the host's time once the copy is on disk.
+    async fn run_pass(&mut self, host: &SurveyedHost, pass: Pass) -> io::Result<()> {
+        let directories = self.prepared.values().flatten();
+        let pairs: Vec<[&String; 2]> = directories
+            .map(|Directories { source, target }| [source, target])
+            .collect();
+        if pairs.is_empty() {
             return Ok(());
         }
-        let session = match &mut self.session {
+        let mut session = match self.session.take() {
             Some(session) => session,
-            none => none.insert(host.connection.start("exec shoald copy-volumes").await?),
+            None => host.connection.start("exec shoald copy-volumes").await?,
         };
-        session
-            .0
-            .write_all(format!("{}\n", json!([is_final, trees])).as_bytes())
-            .await?;
-        self.copied_at = Some(
-            session
-                .read_line()
-                .await?
-                .trim()
-                .parse()
-                .map_err(std::io::Error::other)?,
-        );
+        let request = json!([pass == Pass::Final, pairs]);
+        session.write_line(&request.to_string()).await?;
+        let time = session.read_line().await?;
+        self.copied_at = Some(time.trim().parse().map_err(io::Error::other)?);
+        self.session = Some(session);
         Ok(())
     }
 }
 
 async fn inspect(host: &SurveyedHost, system: System, name: &str) -> Result<Option<Volume>, Error> {
-    optional(
-        daemon(host, system)?
-            .get(format!("/volumes/{name}"), "inspect a volume")
-            .fetch()
-            .await,
-    )
+    let call = daemon(host, system)?.get(format!("/volumes/{name}"), "inspect a volume");
+    optional(call.fetch().await)
 }
 
 /// Fails if something has written to Docker's copy of a volume since the move, as a cron job's `docker run --rm` may.
@@ -131,8 +141,8 @@ pub(super) async fn check_unwritten(fleet: &Fleet, record: &Record) -> Result<()
             continue;
         };
         let path = quote(&volume.mountpoint);
-        let script = format!("find {path} -mindepth 1 -newerct @{time} -print -quit");
-        let found = host.connection.run("examine Docker's volume", &script).await?;
+        let find_newer_file = format!("find {path} -mindepth 1 -newerct @{time} -print -quit");
+        let found = host.connection.run("examine Docker's volume", &find_newer_file).await?;
         if !found.is_empty() {
             return Err(Error::Task {
                 message: format!(
@@ -150,13 +160,9 @@ pub(super) async fn check_unwritten(fleet: &Fleet, record: &Record) -> Result<()
     Ok(())
 }
 
-/// Creates a volume in the other system, and returns the two directories if it has data on this host.
-async fn prepare(
-    host: &SurveyedHost,
-    from: System,
-    group: &str,
-    name: &str,
-) -> Result<Option<(String, String)>, Error> {
+/// Creates a volume in the other system, unless it has one. Returns the directories to copy, or `None` if the volume
+/// has no data on this host.
+async fn prepare(host: &SurveyedHost, from: System, group: &str, name: &str) -> Result<Option<Directories>, Error> {
     let to = from.other();
     let Some(source) = inspect(host, from, name).await? else {
         note(&format!(
@@ -165,31 +171,17 @@ async fn prepare(
         ));
         return Ok(None);
     };
-    let target = if let Some(target) = inspect(host, to, name).await? {
-        target
-    } else {
-        let mut request = VolumeCreateRequest {
-            name: name.to_owned(),
-            driver: source.driver.clone(),
-            driver_opts: source.options.clone().unwrap_or_default(),
-            labels: source.labels.clone(),
-            cluster_volume_spec: None,
-        };
-        request.labels.insert(MIGRATED_WITH.to_owned(), group.to_owned());
-        daemon(host, to)?
-            .post("/volumes/create", "create a volume")
-            .json(&request)
-            .fetch()
-            .await?
+    let target = match inspect(host, to, name).await? {
+        Some(target) => target,
+        None => create_like(host, to, &source, group).await?,
     };
-
     if !has_data(&source) && !has_data(&target) {
         return Ok(None);
     }
-    let is_ours = [&source, &target]
-        .iter()
-        .any(|it| it.labels.get(MIGRATED_WITH).is_some_and(|owner| owner == group));
-    if !is_ours || has_data(&source) != has_data(&target) {
+    let is_made_for_group = |volume: &Volume| volume.labels.get(MIGRATED_WITH).is_some_and(|owner| owner == group);
+    let are_related = is_made_for_group(&source) || is_made_for_group(&target);
+    let are_same_kind = has_data(&source) == has_data(&target);
+    if !are_related || !are_same_kind {
         return Err(Error::Task {
             message: format!(
                 "the volumes {name} of {from} and {to} on {} are not copies of each other",
@@ -201,5 +193,25 @@ async fn prepare(
             ),
         });
     }
-    Ok(Some((source.mountpoint, target.mountpoint)))
+    Ok(Some(Directories {
+        source: source.mountpoint,
+        target: target.mountpoint,
+    }))
+}
+
+/// Creates an empty volume with the settings of `source`, and labels it as made for the group.
+async fn create_like(host: &SurveyedHost, system: System, source: &Volume, group: &str) -> Result<Volume, Error> {
+    let mut request = VolumeCreateRequest {
+        name: source.name.clone(),
+        driver: source.driver.clone(),
+        driver_opts: source.options.clone().unwrap_or_default(),
+        labels: source.labels.clone(),
+        cluster_volume_spec: None,
+    };
+    request.labels.insert(MIGRATED_WITH.to_owned(), group.to_owned());
+    daemon(host, system)?
+        .post("/volumes/create", "create a volume")
+        .json(&request)
+        .fetch()
+        .await
 }

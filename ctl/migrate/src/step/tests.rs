@@ -3,7 +3,7 @@
 use super::System::{Docker, Shoal};
 use super::*;
 
-/// A group of two members that share a volume.
+/// One system's side of a group of two members that share a volume. Each array has an entry for each member.
 #[derive(Clone, Debug, Default)]
 struct Model {
     exists: [bool; 2],
@@ -13,10 +13,13 @@ struct Model {
     volume: Option<u32>,
 }
 
+/// Both systems, and the stored phase.
 #[derive(Clone, Debug, Default)]
 struct World {
     phase: Phase,
+    /// Indexed by [`System`].
     systems: [Model; 2],
+    /// The number of writes so far, none of which may be lost.
     acknowledged: u32,
     is_changed: bool,
     is_removed: bool,
@@ -39,12 +42,12 @@ impl World {
     }
 
     fn seen(&self) -> Seen {
-        let [docker, shoal] = self.systems.each_ref().map(|it| Side {
-            has_members: it.exists.contains(&true),
-            is_enabled: it.enabled.contains(&true),
-            is_busy: it.running.contains(&true),
-            is_stopping: (0..2).any(|member| it.running[member] && !it.enabled[member]),
-            is_ready: it.running == [true; 2],
+        let [docker, shoal] = self.systems.each_ref().map(|model| Side {
+            has_members: model.exists.contains(&true),
+            is_enabled: model.enabled.contains(&true),
+            is_busy: model.running.contains(&true),
+            is_stopping: (0..2).any(|member| model.running[member] && !model.enabled[member]),
+            is_ready: model.running == [true; 2],
             has_stranger: false,
         });
         Seen {
@@ -55,9 +58,10 @@ impl World {
         }
     }
 
-    /// An enabled member may start at any time, as it does after a reboot.
+    /// Lets the system that may be running write once, and checks that it has all earlier writes. An enabled member may
+    /// start at any time, as it does after a reboot.
     fn write(&mut self) {
-        let may_write = |it: &&mut Model| it.enabled.contains(&true) || it.running.contains(&true);
+        let may_write = |model: &&mut Model| model.enabled.contains(&true) || model.running.contains(&true);
         let mut writers: Vec<&mut Model> = self.systems.iter_mut().filter(may_write).collect();
         assert!(writers.len() < 2, "both systems write");
         if let Some(writer) = writers.pop() {
@@ -67,6 +71,7 @@ impl World {
         }
     }
 
+    /// Performs a step for one member. A kill can come between the two halves.
     fn perform_half(&mut self, step: Step, member: usize) {
         match step {
             Step::Enter(phase) if member == 1 => self.phase = phase,
@@ -99,7 +104,8 @@ impl World {
         loop {
             let step = next(self.phase, goal, last, &self.seen());
             let fails = matches!(step, Step::Refuse(_)) || self.failing == Some(step);
-            for member in 0..if fails { 1 } else { 2 } {
+            let completed_halves = if fails { 1 } else { 2 };
+            for member in 0..completed_halves {
                 let Some(left) = halves.checked_sub(1) else {
                     return false;
                 };
@@ -145,6 +151,7 @@ fn interruptions(world: &World, goal: System) -> Vec<World> {
     panic!("the command does not end: {world:?}");
 }
 
+/// Returns the state after a command that is not killed.
 fn end(world: &World, goal: System) -> World {
     interruptions(world, goal).pop().unwrap()
 }
@@ -166,40 +173,30 @@ fn any_command_completes_after_any_two_kills() {
 
 #[test]
 fn a_group_goes_back_if_a_step_fails() {
-    for step in [
+    let steps_to_shoal = [
         Step::CopyLive(Docker),
         Step::Stop(Docker),
         Step::CopyFinal(Docker),
         Step::Start(Shoal),
         Step::AwaitReady(Shoal),
-    ] {
-        for state in interruptions(
-            &World {
-                failing: Some(step),
-                ..World::new()
-            },
-            Shoal,
-        ) {
+    ];
+    for step in steps_to_shoal {
+        let world = World {
+            failing: Some(step),
+            ..World::new()
+        };
+        for state in interruptions(&world, Shoal) {
             end(&state, Docker).assert_serves_in(Docker);
         }
-        end(
-            &World {
-                failing: Some(step),
-                ..World::new()
-            },
-            Shoal,
-        )
-        .assert_serves_in(Docker);
+        end(&world, Shoal).assert_serves_in(Docker);
     }
     let moved = end(&World::new(), Shoal);
     for step in [Step::CopyLive(Shoal), Step::CopyFinal(Shoal)] {
-        for state in interruptions(
-            &World {
-                failing: Some(step),
-                ..moved.clone()
-            },
-            Docker,
-        ) {
+        let world = World {
+            failing: Some(step),
+            ..moved.clone()
+        };
+        for state in interruptions(&world, Docker) {
             end(&state, Docker).assert_serves_in(Shoal);
         }
     }

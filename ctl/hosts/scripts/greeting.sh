@@ -1,0 +1,16 @@
+# shellcheck shell=sh
+# Reports how the user becomes root, and then keeps the SSH control master open. Unlike the other scripts, it runs as
+# the user who logs in. With -k, sudo ignores a password that it has cached.
+#
+# Input: the script ends when stdin does.
+# Output: "shoal-login WAY USER CLIENT_ADDRESS CLIENT_PORT HOST_ADDRESS HOST_PORT". WAY is root, none, sudo or password.
+#
+# The login shell must get this script as one line. Its lines are joined with semicolons, so each is a whole command.
+
+if [ "$(id -u)" = 0 ]; then way=root
+elif ! command -v sudo >/dev/null; then way=none
+elif sudo -k -n sh -c : 2>/dev/null; then way=sudo
+else way=password
+fi
+echo "shoal-login $way $(id -un) $SSH_CONNECTION"
+exec cat

@@ -1,0 +1,264 @@
+//! Finds what the swarm would lose with a node: its quorum, data, or standalone containers. Does no I/O.
+//!
+//! Each function returns the errors that tell the user what to do first. The managers keep a [`VolumeRecord`] of each
+//! named volume that a task has used. Only the node's own daemon knows its other volumes, and its standalone
+//! containers.
+
+use std::collections::BTreeSet;
+
+use shoal_api::types::{ContainerSummary, Node, NodeState, Task, Volume, VolumeRecord};
+use shoal_client::volume_records::describe as describe_record;
+use shoal_console::error::Error;
+
+use crate::nodes::is_reachable_manager;
+use crate::spare::writes_to_host;
+
+const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
+const TASK_LABEL: &str = "com.docker.swarm.task.id";
+
+/// The types of local volumes whose data is not on the host's disk.
+const TYPES_NOT_ON_DISK: [&str; 4] = ["nfs", "nfs4", "cifs", "tmpfs"];
+
+/// What happens to the local volumes of the node's tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LocalVolumes {
+    /// They move to other nodes with their tasks.
+    Move,
+    Stay,
+}
+
+/// Returns an error if the node is a manager, and the others have no quorum without it.
+pub(super) fn quorum_problem(node: &Node, nodes: &[Node]) -> Option<Error> {
+    let is_manager = |node: &Node| node.manager_status.is_some();
+    if !is_manager(node) {
+        return None;
+    }
+    let name = &node.description.hostname;
+    let others: Vec<&Node> = nodes
+        .iter()
+        .filter(|other| other.id != node.id && is_manager(other))
+        .collect();
+    if others.is_empty() {
+        let hint = "first promote another node, or end the swarm with `shoal swarm leave --force`";
+        return Some(Error::usage(format!("{name} is the last manager"), hint));
+    }
+    let count = others.len();
+    let reachable = others.iter().filter(|other| is_reachable_manager(other)).count();
+    let has_majority = reachable * 2 > count;
+    if has_majority {
+        return None;
+    }
+    let message = format!("without {name}, only {reachable} of {count} managers are reachable, which is no quorum");
+    Some(Error::usage(
+        message,
+        "first bring back the unreachable managers, or retire them",
+    ))
+}
+
+/// Names the recorded volumes on the node that no other node has, except for those that will be moved.
+pub(super) fn data_problems(node: &Node, records: &[VolumeRecord], volumes: LocalVolumes) -> Vec<Error> {
+    let host = &node.description.hostname;
+    let mut problems = Vec::new();
+    for record in records {
+        if record.node_id != node.id || record.missing {
+            continue;
+        }
+        let name = &record.name;
+        let is_copy = |other: &VolumeRecord| other.name == *name && other.node_id != node.id && !other.node_removed;
+        let has_equal_copy = !record.written && records.iter().any(is_copy);
+        let can_move = record.current && record.written && record.slot > 0 && record.device.is_empty();
+        let will_move = can_move && volumes == LocalVolumes::Move;
+        if has_equal_copy || will_move {
+            continue;
+        }
+        let hint = if node.status.state != NodeState::Ready {
+            format!("bring the node back, or give the data up with `shoal volume forget {name} --node {host}`")
+        } else if can_move {
+            "move it with --move-volumes or `shoal service move`".to_owned()
+        } else {
+            format!("drain the node, save what you need, and run `shoal volume rm {name}` on it")
+        };
+        let message = format!("{host} has the last copy of volume {}", describe_record(record));
+        problems.push(Error::usage(message, hint));
+    }
+    problems
+}
+
+/// Names the host's paths that replicas write to. The managers keep no record of those, and no move copies them.
+pub(super) fn bind_problems(node: &Node, tasks: &[Task]) -> Vec<Error> {
+    let host = &node.description.hostname;
+    let mut paths = BTreeSet::new();
+    for task in tasks.iter().filter(|task| task.slot > 0) {
+        let Some(container) = &task.spec.container_spec else {
+            continue;
+        };
+        let written = container.mounts.iter().filter(|mount| writes_to_host(mount));
+        paths.extend(written.map(|mount| &mount.source));
+    }
+    let problem = |path| Error::usage(format!("a task keeps data in {path} on {host}"), save_and_drain(host));
+    paths.into_iter().map(problem).collect()
+}
+
+/// Names the host's containers that belong to no task.
+pub(super) fn standalone_problems(host: &str, containers: &[ContainerSummary]) -> Vec<Error> {
+    let mut problems = Vec::new();
+    for container in containers.iter().filter(|container| !is_task(container)) {
+        let name = match container.names.first() {
+            Some(name) => name.trim_start_matches('/'),
+            None => &container.id,
+        };
+        let hint = format!("move it with `shoal container move {name} NODE`, or remove it");
+        problems.push(Error::usage(
+            format!("{host} has the standalone container {name}"),
+            hint,
+        ));
+    }
+    problems
+}
+
+/// Names the anonymous volumes in which running tasks have data. Their replacements would start with empty ones.
+pub(super) fn anonymous_problems(host: &str, containers: &[ContainerSummary], volumes: &[Volume]) -> Vec<Error> {
+    let has_data = |volume: &Volume| volume.usage_data.as_ref().is_some_and(|usage| usage.size != 0);
+    let with_data: BTreeSet<&String> = volumes
+        .iter()
+        .filter(|volume| is_anonymous(volume) && has_data(volume))
+        .map(|volume| &volume.name)
+        .collect();
+    let running_tasks = containers
+        .iter()
+        .filter(|container| container.state == "running" && is_task(container));
+    let mut problems = Vec::new();
+    for mount in running_tasks.flat_map(|container| &container.mounts) {
+        if with_data.contains(&mount.name) {
+            let message = format!(
+                "a task keeps {} in the anonymous volume {} on {host}",
+                mount.destination, mount.name
+            );
+            problems.push(Error::usage(message, save_and_drain(host)));
+        }
+    }
+    problems
+}
+
+/// Names the named volumes on the host's disk of which the managers have no record.
+pub(super) fn unrecorded_problems(node: &Node, volumes: &[Volume], records: &[VolumeRecord]) -> Vec<Error> {
+    let host = &node.description.hostname;
+    let mut problems = Vec::new();
+    for volume in volumes {
+        let name = &volume.name;
+        let is_recorded = records
+            .iter()
+            .any(|record| record.node_id == node.id && record.name == *name);
+        if is_on_disk(volume) && !is_recorded && !is_anonymous(volume) {
+            let hint = format!("save what you need, and run `shoal volume rm {name}` on it");
+            problems.push(Error::usage(format!("{host} has the last copy of volume {name}"), hint));
+        }
+    }
+    problems
+}
+
+fn is_task(container: &ContainerSummary) -> bool {
+    container.labels.contains_key(TASK_LABEL)
+}
+
+fn is_anonymous(volume: &Volume) -> bool {
+    volume.labels.contains_key(ANONYMOUS_LABEL)
+}
+
+fn is_on_disk(volume: &Volume) -> bool {
+    let kind = volume.options.as_ref().and_then(|options| options.get("type"));
+    volume.driver == "local" && kind.is_none_or(|kind| !TYPES_NOT_ON_DISK.contains(&kind.as_str()))
+}
+
+/// Returns the fix for a task whose data cannot be moved.
+fn save_and_drain(host: &str) -> String {
+    format!("save what you need from it, and run `shoal node update --availability drain {host}`")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    fn node(id: &str, reachability: &str) -> Node {
+        let status = json!({"Reachability": reachability});
+        from_value(
+            json!({"ID": id, "Description": {"Hostname": id}, "Status": {"State": "ready"}, "ManagerStatus": status}),
+        )
+        .unwrap()
+    }
+
+    #[test]
+    fn the_other_managers_must_keep_a_quorum() {
+        let nodes = [node("a", "reachable"), node("b", "reachable"), node("c", "unreachable")];
+        let problem =
+            |index: usize, count| quorum_problem(&nodes[index], &nodes[..count]).map(|problem| problem.to_string());
+        assert_eq!(problem(0, 1).unwrap(), "a is the last manager");
+        assert_eq!(problem(0, 2), None);
+        assert!(problem(0, 3).unwrap().contains("only 1 of 2"));
+        assert_eq!(problem(2, 3), None);
+    }
+
+    #[test]
+    fn a_host_path_that_a_replica_writes_to_is_not_abandoned() {
+        let task = |slot: u64, source: &str, is_read_only: bool| {
+            let mount = json!({"Type": "bind", "Source": source, "ReadOnly": is_read_only});
+            json!({"Slot": slot, "Spec": {"ContainerSpec": {"Mounts": [mount]}}})
+        };
+        let tasks: Vec<Task> = from_value(json!([
+            task(1, "/srv/db", false),
+            task(2, "/etc/ssl", true),
+            task(3, "/run/docker.sock", false),
+            task(0, "/var/log", false),
+        ]))
+        .unwrap();
+        let problems: Vec<String> = bind_problems(&node("a", "reachable"), &tasks)
+            .iter()
+            .map(Error::to_string)
+            .collect();
+        assert_eq!(problems, ["a task keeps data in /srv/db on a"]);
+    }
+
+    #[test]
+    fn a_running_task_with_data_in_an_anonymous_volume_is_not_abandoned() {
+        let task = |state: &str, volume: &str| json!({"State": state, "Labels": {TASK_LABEL: "1"}, "Mounts": [{"Name": volume, "Destination": "/data"}]});
+        let volume = |name, size| json!({"Name": name, "Labels": {ANONYMOUS_LABEL: ""}, "UsageData": {"Size": size}});
+        let containers: Vec<ContainerSummary> = from_value(json!([
+            task("running", "db"),
+            task("running", "empty"),
+            task("exited", "old")
+        ]))
+        .unwrap();
+        let volumes: Vec<Volume> = from_value(json!([volume("db", 9), volume("empty", 0), volume("old", 9)])).unwrap();
+        let problems: Vec<String> = anonymous_problems("a", &containers, &volumes)
+            .iter()
+            .map(Error::to_string)
+            .collect();
+        assert_eq!(problems, ["a task keeps /data in the anonymous volume db on a"]);
+    }
+
+    #[test]
+    fn only_data_that_moves_or_exists_elsewhere_may_be_left() {
+        let records: Vec<VolumeRecord> = from_value(json!([
+            {"Name": "db", "NodeID": "a", "Slot": 1, "Current": true, "Written": true},
+            {"Name": "old", "NodeID": "a", "Slot": 1, "Written": true},
+            {"Name": "global", "NodeID": "a", "Current": true, "Written": true},
+            {"Name": "global", "NodeID": "b", "Current": true, "Written": true},
+            {"Name": "disk", "NodeID": "a", "Slot": 1, "Current": true, "Written": true, "Device": "/dev/sdb"},
+            {"Name": "read", "NodeID": "a", "Slot": 1},
+            {"Name": "read", "NodeID": "b", "Slot": 2},
+            {"Name": "lost", "NodeID": "a", "Slot": 1, "Written": true, "Missing": true},
+        ]))
+        .unwrap();
+        let volumes = |local_volumes| {
+            let problems = data_problems(&node("a", "reachable"), &records, local_volumes);
+            problems
+                .iter()
+                .map(|problem| problem.to_string().rsplit(' ').next().unwrap().to_owned())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(volumes(LocalVolumes::Stay), ["db", "old", "global", "disk"]);
+        assert_eq!(volumes(LocalVolumes::Move), ["old", "global", "disk"]);
+    }
+}

@@ -1,0 +1,101 @@
+//! Sends a release file to a host, where its programs can be tried before it is installed.
+
+use std::io;
+
+use shoal_client::limits::UPLOAD_CHUNK_BYTES;
+use shoal_console::error::Error;
+use tokio::fs::File;
+use tokio::io::BufReader;
+
+use crate::connection::{Connection, Session};
+use crate::package::{Package, Packages};
+use crate::script;
+
+const PLATFORM: &str = include_str!("../scripts/platform.sh");
+const RECEIVE_PACKAGE: &str = include_str!("../scripts/receive-package.sh");
+const HASH_PROGRAMS: &str = include_str!("../scripts/hash-programs.sh");
+const INSTALL_PACKAGE: &str = include_str!("../scripts/install-package.sh");
+
+/// An unpacked package on a host. Dropping it, or losing the connection, removes its directory.
+#[derive(Debug)]
+pub(crate) struct Upload {
+    pub(crate) package: Package,
+    /// A path with a random name. The programs are in its `bin`.
+    pub(crate) directory: String,
+    /// Runs [`RECEIVE_PACKAGE`], which removes the directory when the session ends.
+    _session: Session,
+}
+
+impl Upload {
+    /// Unpacks the package that fits the host in a temporary directory there, and checks that its daemon runs.
+    pub(crate) async fn send(packages: &Packages, connection: &Connection) -> Result<Self, Error> {
+        let package = choose(packages, connection).await?;
+        let action = format!("unpack and run {}", package.name);
+        let failed = connection.failure(&action);
+        let size = package.size.to_string();
+        let inputs = [
+            ("SIZE", size.as_str()),
+            ("DIGEST", &package.digest),
+            ("FORMAT", package.format.extension()),
+        ];
+        let receive = script::render(RECEIVE_PACKAGE, &inputs);
+        let file = File::open(&package.path)
+            .await
+            .map_err(Error::file("open", &package.path))?;
+        let mut file = BufReader::with_capacity(UPLOAD_CHUNK_BYTES, file);
+        let mut session = connection.start(&receive).await.map_err(failed)?;
+        let sent = tokio::io::copy_buf(&mut file, &mut session.stream)
+            .await
+            .map_err(failed)?;
+        if sent != package.size {
+            return Err(failed(io::Error::other("the file has changed")));
+        }
+        let directory = session.read_line().await.map_err(failed)?;
+        Ok(Self {
+            package: package.clone(),
+            directory: directory.trim_end().to_owned(),
+            _session: session,
+        })
+    }
+
+    /// Returns the path of one of the new programs on the host.
+    pub(crate) fn program(&self, name: &str) -> String {
+        format!("{}/bin/{name}", self.directory)
+    }
+
+    /// Returns whether the installed programs are these, byte for byte. The running daemon may still be an older one.
+    pub(crate) async fn is_installed(&self, connection: &Connection) -> Result<bool, Error> {
+        let inputs = [
+            ("INSTALL_PREFIX", self.package.format.install_prefix()),
+            ("DIRECTORY", &self.directory),
+        ];
+        let hash = script::render(HASH_PROGRAMS, &inputs);
+        let output = connection.run("compare the programs", &hash).await?;
+        let digests = output.trim_end().split_once('\n');
+        Ok(digests.is_some_and(|(installed, new)| installed == new))
+    }
+
+    /// Installs the package, which restarts the daemon.
+    pub(crate) async fn install(self, connection: &Connection) -> Result<(), Error> {
+        let inputs = [
+            ("DIRECTORY", self.directory.as_str()),
+            ("FORMAT", self.package.format.extension()),
+        ];
+        let action = format!("install {}", self.package.name);
+        connection
+            .run(&action, &script::render(INSTALL_PACKAGE, &inputs))
+            .await?;
+        Ok(())
+    }
+}
+
+/// Returns the file that fits the host's architecture and its kind of installation.
+async fn choose<'a>(packages: &'a Packages, connection: &Connection) -> Result<&'a Package, Error> {
+    let platform = connection
+        .run("find the kind of package", &script::render(PLATFORM, &[]))
+        .await?;
+    packages.fitting(&platform).map_err(|wanted| Error::Task {
+        message: format!("found no package for {}, which needs {wanted}", connection.destination),
+        hint: "name that release file, or its directory, with --package; there are files for amd64 and arm64".into(),
+    })
+}

@@ -1,0 +1,146 @@
+//! Asks each host whether it can take its part in the migration: for what would be lost with its dockerd, and for
+//! Shoal's plugins, settings and disk space. Changes nothing.
+
+use futures_util::future::try_join_all;
+use shoal_api::types::Plugin;
+use shoal_client::ssh::quote;
+use shoal_console::error::Error;
+use shoal_fs::chain;
+use shoal_hosts::{Findings, SurveyedHost, script};
+use shoal_syntax::human::byte_size;
+
+use crate::groups::Group;
+use crate::images;
+use crate::inventory::Inventory;
+use crate::limits::DISK_RESERVE_BYTES;
+use crate::options::StartOptions;
+use crate::settings::Settings;
+
+const CHECK_ACCESS: &str = include_str!("../scripts/check-access.sh");
+const MEASURE_SPACE: &str = include_str!("../scripts/measure-space.sh");
+
+/// Something that keeps one host from taking its part.
+struct Obstacle {
+    problem: String,
+    fix: &'static str,
+}
+
+/// Reports the ways to reach dockerd that end with it, and the firewall rules that protect only its containers.
+pub(crate) async fn check_access(
+    hosts: &[SurveyedHost],
+    options: &StartOptions,
+    findings: &mut Findings,
+) -> Result<(), Error> {
+    let check = script::render(CHECK_ACCESS, &[]);
+    let runs = hosts
+        .iter()
+        .map(|host| host.connection.run("check dockerd's access", &check));
+    let outputs = try_join_all(runs).await?;
+    for (host, output) in hosts.iter().zip(outputs) {
+        // The script's only other line is "rules".
+        let listens_on_tcp = output.lines().any(|line| line == "listens");
+        let has_own_rules = output.lines().any(|line| line != "listens");
+        if listens_on_tcp {
+            let problem = "dockerd's TCP port for its API or its metrics is not taken over";
+            let fix = "after the move, set hosts, tls* or metrics-addr in /etc/shoal/daemon.json";
+            findings.warn(host.name(), problem, fix);
+        }
+        if has_own_rules && !options.ignores_docker_firewall {
+            let problem = "the rules in DOCKER-USER would no longer restrict published ports";
+            let fix = "add input rules for those ports, such as `ufw deny 5432`, and then --ignore-docker-firewall";
+            findings.refuse(host.name(), problem, fix);
+        }
+    }
+    Ok(())
+}
+
+/// Checks the plugins, the settings and the disk space of each host. `settings` has one entry for each of the `hosts`,
+/// and `groups` are those that have moved or will.
+pub(crate) async fn check_readiness(
+    hosts: &[SurveyedHost],
+    settings: &[Settings],
+    inventory: &Inventory,
+    groups: &[&Group],
+    findings: &mut Findings,
+) -> Result<(), Error> {
+    let mut checks = Vec::new();
+    for (host, settings) in hosts.iter().zip(settings) {
+        checks.push(obstacles_of(
+            host,
+            settings,
+            needed_bytes(host.name(), inventory, groups),
+        ));
+    }
+    for (host, obstacles) in hosts.iter().zip(try_join_all(checks).await?) {
+        for Obstacle { problem, fix } in obstacles {
+            findings.refuse(host.name(), problem, fix);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the disk space that Shoal needs on a host: for the groups' volumes, for the images, and as a reserve.
+fn needed_bytes(host: &str, inventory: &Inventory, groups: &[&Group]) -> u64 {
+    let volumes = groups.iter().flat_map(|group| group.volumes_on(host));
+    let volume_bytes: u64 = volumes.map(|volume| volume.bytes).sum();
+    volume_bytes + images::bytes(inventory, host) + DISK_RESERVE_BYTES
+}
+
+async fn obstacles_of(host: &SurveyedHost, settings: &Settings, needed_bytes: u64) -> Result<Vec<Obstacle>, Error> {
+    let mut obstacles = Vec::new();
+    for plugin in missing_plugins(host).await? {
+        obstacles.push(Obstacle {
+            problem: format!("Shoal lacks the plugin {}", plugin.name),
+            fix: "install Shoal's package there and run `shoal plugin install`, or disable a plugin that is not used",
+        });
+    }
+    if let Err(error) = validate(host, settings).await {
+        obstacles.push(Obstacle {
+            problem: chain(&error),
+            fix: "remove that key from /etc/docker/daemon.json, or set it in /etc/shoal/daemon.json",
+        });
+    }
+    let root = settings.data_root();
+    let available_bytes = measure_space(host, root).await?;
+    if needed_bytes > available_bytes {
+        let needed = byte_size(needed_bytes);
+        let available = byte_size(available_bytes);
+        obstacles.push(Obstacle {
+            problem: format!("the disk is too small: {root} needs {needed}, and has {available}"),
+            fix: "remove unused volumes and images, or set data-root in /etc/shoal/daemon.json to a larger disk",
+        });
+    }
+    Ok(obstacles)
+}
+
+/// Returns the plugins that are enabled in the host's Docker, and not in its Shoal.
+async fn missing_plugins(host: &SurveyedHost) -> Result<Vec<Plugin>, Error> {
+    let mut plugins: Vec<Plugin> = host.docker()?.get("/plugins", "list Docker's plugins").fetch().await?;
+    plugins.retain(|plugin| plugin.enabled);
+    if let Ok(shoal) = host.shoal() {
+        let in_shoal: Vec<Plugin> = shoal.get("/plugins", "list the plugins").fetch().await?;
+        plugins.retain(|plugin| !in_shoal.iter().any(|twin| twin.enabled && twin.name == plugin.name));
+    }
+    Ok(plugins)
+}
+
+/// Has the host's `shoald` validate the settings. Does nothing if it has none, which is an obstacle of its own.
+async fn validate(host: &SurveyedHost, settings: &Settings) -> Result<(), Error> {
+    let Some(shoald) = host.shoald() else { return Ok(()) };
+    let command = format!(
+        "exec {} --config-file /dev/stdin --log-level error --validate",
+        quote(&shoald)
+    );
+    host.connection
+        .run_with("validate the settings", &command, settings.text().as_bytes())
+        .await?;
+    Ok(())
+}
+
+/// Returns the bytes that the data root can hold: those that are free, and those that an earlier run has filled.
+async fn measure_space(host: &SurveyedHost, data_root: &str) -> Result<u64, Error> {
+    let measure = script::render(MEASURE_SPACE, &[("DATA_ROOT", data_root)]);
+    let output = host.connection.run("measure the disk", &measure).await?;
+    let kibibytes: u64 = output.lines().filter_map(|line| line.trim().parse::<u64>().ok()).sum();
+    Ok(kibibytes << 10)
+}

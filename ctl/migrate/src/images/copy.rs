@@ -1,0 +1,202 @@
+//! Pulls images, or copies them from Docker to Shoal with `docker save` and `shoal load`. What Shoal already has is
+//! skipped.
+
+use std::io;
+
+use futures_util::future::{join_all, try_join_all};
+use shoal_api::types::{ImageInspect, Platform};
+use shoal_client::images::{pull_image, with_tag};
+use shoal_client::ssh::{DOCKER, SHOAL, quote};
+use shoal_console::error::Error;
+use shoal_console::human::short_id;
+use shoal_console::screen::Screen;
+use shoal_console::streams::note;
+use shoal_fs::chain;
+use shoal_hosts::{SurveyedHost, script};
+
+use super::{HostImage, find, have_one_architecture, newest, of_host, of_services, tags};
+use crate::fleet::Fleet;
+use crate::inventory::{DockerHost, Inventory};
+use crate::requests::optional;
+use crate::translate::{ContainerImage, PinnedImage, Translator};
+
+const COPY_IMAGE: &str = include_str!("../../scripts/copy-image.sh");
+
+/// Gives Shoal the images of all services and containers, and tells the translator how to name them there.
+pub(crate) async fn copy(fleet: &Fleet, inventory: &Inventory, translator: &mut Translator) -> Result<(), Error> {
+    for reference in of_services(inventory) {
+        if let Some(pin) = copy_for_services(fleet, inventory, reference).await? {
+            translator.pins.insert(reference.to_owned(), pin);
+        }
+    }
+    let copies = inventory.hosts.iter().map(|docker| copy_on_host(fleet, docker));
+    for container_images in try_join_all(copies).await? {
+        translator.container_images.extend(container_images);
+    }
+    Ok(())
+}
+
+/// Copies the images that only this host needs. Returns the image of each standalone container, with the container's
+/// ID.
+async fn copy_on_host(fleet: &Fleet, docker: &DockerHost) -> Result<Vec<(String, ContainerImage)>, Error> {
+    let host = fleet.host(&docker.name)?;
+    let mut container_images = Vec::new();
+    for image in of_host(docker) {
+        let id = transfer(host, host, &image.id, &tags(image)).await?.id;
+        for container in docker.containers.iter().filter(|container| container.image == image.id) {
+            // The tag may have moved to another image since the container was created.
+            let tag = &container.config.image;
+            let is_tag_current = inspect(host, tag).await?.is_some_and(|tagged| tagged.id == id);
+            let image = ContainerImage {
+                reference: if is_tag_current { tag.clone() } else { id.clone() },
+                id: id.clone(),
+            };
+            container_images.push((container.id.clone(), image));
+        }
+    }
+    Ok(container_images)
+}
+
+/// Provides the image of some services. Returns what they must be pinned to, or `None` if they keep their reference.
+async fn copy_for_services(
+    fleet: &Fleet,
+    inventory: &Inventory,
+    reference: &str,
+) -> Result<Option<PinnedImage>, Error> {
+    let in_docker = find(inventory, reference);
+    let Some(newest) = newest(&in_docker) else {
+        return Ok(None);
+    };
+    let (name, digest) = reference.split_once('@').unwrap_or((reference, ""));
+    if !digest.is_empty() {
+        let Err(error) = pull_on_any(fleet, &in_docker, reference).await else {
+            return Ok(None);
+        };
+        note(&format!(
+            "WARNING: copying {name} from Docker, without its digest: {}\nfix: if it is still in its registry, the \
+             next deploy restarts its tasks; to avoid that, run `shoal login` before its group moves",
+            chain(&error)
+        ));
+    }
+    let is_image_id = name.starts_with("sha256:");
+    let tags = if is_image_id { Vec::new() } else { vec![with_tag(name)] };
+    if !have_one_architecture(&in_docker) {
+        // No single ID suits all hosts, so each keeps its own image under the tag.
+        let copy_in_place = async |found: &HostImage<'_>| {
+            let host = fleet.host(&found.host.name)?;
+            transfer(host, host, &found.image.id, &tags).await
+        };
+        try_join_all(in_docker.iter().map(&copy_in_place)).await?;
+        return Ok(None);
+    }
+    let copied = distribute(fleet, inventory, &in_docker, newest, &tags).await?;
+    // As in the Docker CLI, 32-bit ARM is not constrained.
+    let architecture = if copied.architecture == "arm" {
+        String::new()
+    } else {
+        copied.architecture
+    };
+    Ok(Some(PinnedImage {
+        id: copied.id,
+        platform: Platform {
+            architecture,
+            os: copied.os,
+        },
+    }))
+}
+
+/// Pulls the image on all hosts whose Docker has it. One success is enough, because the nodes share their images.
+async fn pull_on_any(fleet: &Fleet, in_docker: &[HostImage<'_>], reference: &str) -> Result<(), Error> {
+    let pulls = in_docker
+        .iter()
+        .map(|found| async move { pull(fleet.host(&found.host.name)?, reference).await });
+    let mut outcomes = join_all(pulls).await;
+    if outcomes.iter().any(Result::is_ok) {
+        return Ok(());
+    }
+    outcomes.pop().unwrap_or(Ok(()))
+}
+
+/// Copies the `newest` of the images to the hosts that had one of them, and to the managers of the same architecture.
+async fn distribute(
+    fleet: &Fleet,
+    inventory: &Inventory,
+    in_docker: &[HostImage<'_>],
+    newest: HostImage<'_>,
+    tags: &[String],
+) -> Result<ImageInspect, Error> {
+    let id = &newest.image.id;
+    let source = fleet.host(&newest.host.name)?;
+    let mut copied = transfer(source, source, id, tags).await?;
+    for host in fleet.hosts.iter().filter(|host| host.name() != source.name()) {
+        let Some(docker) = inventory.host(host.name()) else {
+            continue;
+        };
+        let own = in_docker.iter().find(|found| found.host.name == host.name());
+        let can_run_it = docker.info.architecture == newest.host.info.architecture;
+        let needs_it = own.is_some() || docker.is_manager();
+        if can_run_it && needs_it {
+            let has_newest = own.is_some_and(|own| own.image.id == *id);
+            let from = if has_newest { host } else { source };
+            copied = transfer(from, host, id, tags).await?;
+        }
+    }
+    Ok(copied)
+}
+
+async fn pull(host: &SurveyedHost, reference: &str) -> Result<(), Error> {
+    if inspect(host, reference).await?.is_some() {
+        return Ok(());
+    }
+    note(&format!("{}: pulling {reference}", host.name()));
+    pull_image(host.shoal()?, reference, None, Screen::new(true)).await
+}
+
+/// Returns the image in the host's Shoal, if it has one of that name or ID.
+async fn inspect(host: &SurveyedHost, name: &str) -> Result<Option<ImageInspect>, Error> {
+    let call = host.shoal()?.get(format!("/images/{name}/json"), "inspect the image");
+    optional(call.fetch().await)
+}
+
+/// Copies an image from one host's Docker to a host's Shoal, unless that has it, and adds the tags that are free.
+async fn transfer(from: &SurveyedHost, to: &SurveyedHost, id: &str, tags: &[String]) -> Result<ImageInspect, Error> {
+    let mut image = inspect(to, id).await?;
+    if image.is_none() {
+        let name = tags.first().map_or(short_id(id), String::as_str);
+        note(&format!("{}: copying the image {name}", to.name()));
+        let output = save_and_load(from, to, id)
+            .await
+            .map_err(to.connection.failure(&format!("copy image {name}")))?;
+        // With containerd's image store, Shoal's ID differs from Docker's.
+        image = inspect(to, output.split_whitespace().last().unwrap_or(id)).await?;
+    }
+    let image = image.ok_or_else(|| Error::NotFound {
+        kind: "image",
+        name: id.to_owned(),
+    })?;
+    for tag in tags {
+        if inspect(to, tag).await?.is_none() {
+            let (repository, tag) = tag.rsplit_once(':').unwrap_or((tag, "latest"));
+            let call = to.shoal()?.post(format!("/images/{}/tag", image.id), "tag the image");
+            call.query("repo", repository).query("tag", tag).done().await?;
+        }
+    }
+    Ok(image)
+}
+
+/// Returns the output of `load`, which ends with the image's ID.
+async fn save_and_load(from: &SurveyedHost, to: &SurveyedHost, id: &str) -> io::Result<String> {
+    if from.name() == to.name() {
+        let inputs = [("DOCKER_CLIENT", DOCKER), ("SHOAL_CLIENT", SHOAL), ("IMAGE", id)];
+        let copying = to.connection.start(&script::render(COPY_IMAGE, &inputs)).await?;
+        return copying.finish().await;
+    }
+    // Between two hosts, the archive passes through this machine.
+    let mut saving = from
+        .connection
+        .start(&format!("{DOCKER} save -- {}", quote(id)))
+        .await?;
+    let mut loading = to.connection.start(&format!("{SHOAL} load --quiet")).await?;
+    tokio::io::copy_buf(&mut saving.stream, &mut loading.stream).await?;
+    loading.finish().await
+}
