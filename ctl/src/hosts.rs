@@ -1,9 +1,10 @@
-//! The commands that act on hosts over SSH. Each gathers its facts with `shoal_hosts`, prints the plan, asks, and applies it.
+//! The commands that act on hosts over SSH. Each gathers its facts with `shoal_hosts`, prints the plan, asks, and
+//! applies it.
 
 mod flags;
 mod maintenance;
 mod setup;
 
-pub(crate) use flags::{LocateFlags, SetupFlags, asks, confirm};
+pub(crate) use flags::{LocateFlags, SetupFlags, asks, confirm, require_consent};
 pub(crate) use maintenance::{RebootArgs, RetireArgs, UpgradeArgs, reboot, retire, upgrade};
 pub(crate) use setup::{AddArgs, CreateArgs, add, create};

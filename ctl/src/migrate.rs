@@ -10,11 +10,11 @@ use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{print, print_line};
 use shoal_console::table::aligned;
 use shoal_hosts::{Destination, Ssh};
-use shoal_migrate::{Finish, Fleet, GroupStatus, LeftVolumes, Migration, NO_MIGRATION, Purpose, StartOptions};
+use shoal_migrate::{Finish, Fleet, LeftVolumes, Migration, NO_MIGRATION, Purpose, StartOptions};
 use shoal_syntax::human::counted;
 
 use crate::flags::duration::PositiveNanoseconds;
-use crate::hosts::{LocateFlags, SetupFlags, asks, confirm};
+use crate::hosts::{LocateFlags, SetupFlags, asks, confirm, require_consent};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MigrateCommand {
@@ -23,13 +23,13 @@ pub(crate) enum MigrateCommand {
     /// Install Shoal beside Docker, and move one group at a time, or continue an interrupted move
     Start(StartArgs),
     /// Show where each group is
-    Status(Target),
+    Status(FleetArgs),
     /// Move groups back to Docker, with what they have written since
     Revert {
         #[command(flatten)]
         ready: ReadyFlags,
         #[command(flatten)]
-        target: Target,
+        fleet: FleetArgs,
         /// The group (default: all)
         group: Option<String>,
     },
@@ -39,12 +39,12 @@ pub(crate) enum MigrateCommand {
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]
-        target: Target,
+        fleet: FleetArgs,
     },
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct Target {
+pub(crate) struct FleetArgs {
     #[command(flatten)]
     locate: LocateFlags,
     /// A manager of Docker's swarm, or a single Docker host: [USER@]HOST or ssh://[USER@]HOST[:PORT]
@@ -89,7 +89,7 @@ pub(crate) struct StartArgs {
     #[command(flatten)]
     setup: SetupFlags,
     #[command(flatten)]
-    target: Target,
+    fleet: FleetArgs,
 }
 
 fn parse_file(text: &str) -> Result<(String, PathBuf), &'static str> {
@@ -101,8 +101,8 @@ fn parse_file(text: &str) -> Result<(String, PathBuf), &'static str> {
 impl From<StartArgs> for StartOptions {
     fn from(args: StartArgs) -> Self {
         Self {
-            destination: args.target.destination,
-            locator: args.target.locate.into(),
+            destination: args.fleet.destination,
+            locator: args.fleet.locate.into(),
             setup: args.setup.into(),
             secret_files: args.secret,
             stores_credentials: args.with_registry_auth,
@@ -116,15 +116,15 @@ impl From<StartArgs> for StartOptions {
 impl MigrateCommand {
     pub(crate) async fn run(self, config: &ConfigDir) -> Result<u8, Error> {
         let ssh = Ssh::new(config)?;
-        let connect = async |target: Target| Fleet::connect(&ssh, &target.destination, &target.locate.into()).await;
+        let connect = async |fleet: FleetArgs| Fleet::connect(&ssh, &fleet.destination, &fleet.locate.into()).await;
         match self {
             Self::Plan(args) => plan(&ssh, &args.into()).await?,
             Self::Start(args) => start(&ssh, args).await?,
-            Self::Status(target) => status(&connect(target).await?).await?,
-            Self::Revert { ready, target, group } => {
-                shoal_migrate::revert(&connect(target).await?, group.as_deref(), ready.timeout()).await?;
+            Self::Status(fleet) => status(&connect(fleet).await?).await?,
+            Self::Revert { ready, fleet, group } => {
+                shoal_migrate::revert(&connect(fleet).await?, group.as_deref(), ready.timeout()).await?;
             }
-            Self::Finish { yes, target } => finish(&connect(target).await?, yes).await?,
+            Self::Finish { yes, fleet } => finish(&connect(fleet).await?, yes).await?,
         }
         Ok(EXIT_SUCCESS)
     }
@@ -156,10 +156,9 @@ async fn start(ssh: &Ssh, args: StartArgs) -> Result<(), Error> {
     migration.check()?;
     if migration.unread_secrets() > 0 && !copy_secrets {
         let count = counted(migration.unread_secrets(), "secret");
-        confirm(
-            false,
-            &format!("Read {count} from Docker, through this machine's memory, into Shoal?"),
-        )?;
+        require_consent(&format!(
+            "Read {count} from Docker, through this machine's memory, into Shoal?"
+        ))?;
     }
     confirm(yes, "Continue?")?;
     migration.apply().await
@@ -175,22 +174,14 @@ async fn status(fleet: &Fleet) -> Result<(), Error> {
             .map(str::to_owned)
             .to_vec(),
     ];
-    for GroupStatus {
-        name,
-        state,
-        services,
-        containers,
-        volumes,
-        note,
-    } in groups
-    {
+    for group in groups {
         rows.push(vec![
-            name,
-            state.to_owned(),
-            services.to_string(),
-            containers.to_string(),
-            volumes.to_string(),
-            note,
+            group.name,
+            group.state.to_owned(),
+            group.services.to_string(),
+            group.containers.to_string(),
+            group.volumes.to_string(),
+            group.note,
         ]);
     }
     print(&aligned(&rows))

@@ -25,23 +25,33 @@ impl ConfirmFlags {
             note("Nothing was changed, because this is a dry run.");
             return Ok(false);
         }
-        confirm(self.yes, "Continue?").map(|()| true)
+        confirm(self.yes, "Continue?")?;
+        Ok(true)
     }
 }
 
 /// Returns whether a command with this value of `--yes` asks its questions.
 pub(crate) fn asks(yes: bool) -> bool {
-    !yes && io::stdin().is_terminal() && io::stderr().is_terminal()
+    !yes && has_terminal()
 }
 
-/// Fails if the user is asked, and declines.
+/// Asks on a terminal, unless `--yes` was given. Fails if the user declines.
 pub(crate) fn confirm(yes: bool, question: &str) -> Result<(), Error> {
-    if asks(yes) && !agrees(question)? {
+    if yes { Ok(()) } else { require_consent(question) }
+}
+
+/// Asks on a terminal, even if `--yes` was given. Fails if the user declines.
+pub(crate) fn require_consent(question: &str) -> Result<(), Error> {
+    if has_terminal() && !agrees(question)? {
         return Err(Error::Activity {
             message: "the plan was declined, and nothing was changed".to_owned(),
         });
     }
     Ok(())
+}
+
+fn has_terminal() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
 #[derive(Args, Clone, Debug)]
@@ -58,10 +68,8 @@ fn node_and_destination(text: &str) -> Result<(String, Destination), String> {
     let (node, destination) = text
         .split_once('=')
         .ok_or("write NODE=DESTINATION, such as host1=admin@192.0.2.1")?;
-    Ok((
-        node.to_owned(),
-        destination.parse().map_err(|error| format!("{error}"))?,
-    ))
+    let destination = destination.parse::<Destination>().map_err(|error| error.to_string())?;
+    Ok((node.to_owned(), destination))
 }
 
 impl From<LocateFlags> for Locator {

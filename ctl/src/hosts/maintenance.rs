@@ -107,9 +107,11 @@ pub(crate) async fn retire(args: RetireArgs, client: &Client) -> Result<u8, Erro
 }
 
 fn print_plan(plan: &RolloutPlan) -> Result<(), Error> {
-    plan.lines.iter().try_for_each(|line| print_line(line))?;
-    plan.warnings
-        .iter()
-        .for_each(|warning| note(&format!("WARNING: {warning}")));
+    for line in &plan.lines {
+        print_line(line)?;
+    }
+    for warning in &plan.warnings {
+        note(&format!("WARNING: {warning}"));
+    }
     Ok(())
 }

@@ -72,7 +72,9 @@ pub(crate) async fn create(args: CreateArgs, selection: &Selection) -> Result<u8
         setup,
         destinations,
     } = join;
-    if let Some(count) = managers.filter(|count| !(1..=destinations.len()).contains(count)) {
+    if let Some(count) = managers
+        && !(1..=destinations.len()).contains(&count)
+    {
         let hint = format!("choose from 1 to {}, the number of hosts", destinations.len());
         return Err(Error::usage(format!("invalid value {count} for --managers"), hint));
     }
