@@ -1,11 +1,12 @@
-//! Lists the bind mounts of all services, also of those in inactive profiles. Any of them may write to a path.
-//! Also adds the mounts that a command names.
+//! Lists the bind mounts of all services, including those in inactive profiles, because any of them may write to a
+//! path. Also adds the mounts that `run --volume` names to a service.
 
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use crate::container_file::MountFile;
+use crate::container_file::{LongMount, MountFile};
+use crate::document::{elements, entries};
 use crate::merge::merge_projects;
 use crate::mounts::parse_short_syntax;
 use crate::paths::{Base, make_absolute};
@@ -16,7 +17,7 @@ use crate::scope::{Dialect, service_name};
 pub struct DeclaredBind {
     /// The service's full name.
     pub service: String,
-    /// Absolute, but not normalized.
+    /// The path on the host. It is absolute, but not normalized.
     pub source: PathBuf,
     pub target: String,
     pub is_writable: bool,
@@ -27,14 +28,11 @@ pub struct DeclaredBind {
 #[must_use]
 pub fn declared_binds(document: &Value, stack: &str, base: Base<'_>) -> Vec<DeclaredBind> {
     let mut binds = Vec::new();
-    for (key, service) in document["services"].as_object().into_iter().flatten() {
-        for entry in service["volumes"].as_array().into_iter().flatten() {
-            let mount = match serde_json::from_value(entry.clone()) {
-                Ok(MountFile::Long(mount)) => Some(*mount),
-                Ok(MountFile::Short(text)) => parse_short_syntax(&text, Dialect::Project, |_| {}).ok(),
-                Err(_) => None,
-            };
-            if let Some(mount) = mount.filter(|mount| mount.kind == "bind") {
+    for (key, service) in entries(&document["services"]) {
+        for entry in elements(&service["volumes"]) {
+            if let Some(mount) = parse_mount(entry)
+                && mount.kind == "bind"
+            {
                 binds.push(DeclaredBind {
                     service: service_name(stack, key),
                     source: base.resolve(&mount.source),
@@ -47,8 +45,16 @@ pub fn declared_binds(document: &Value, stack: &str, base: Base<'_>) -> Vec<Decl
     binds
 }
 
-/// Gives a service the mounts of `run --volume`, in place of its own at the same targets. A volume that the files do not
-/// declare is the one with exactly that name.
+/// Reads an entry of `volumes` in either syntax. Returns `None` if it is malformed.
+fn parse_mount(entry: &Value) -> Option<LongMount> {
+    match serde_json::from_value(entry.clone()).ok()? {
+        MountFile::Long(mount) => Some(*mount),
+        MountFile::Short(text) => parse_short_syntax(&text, Dialect::Project, |_ignored_option| {}).ok(),
+    }
+}
+
+/// Gives a service the mounts of `run --volume`, in place of its own at the same targets. A volume that the files do
+/// not declare is declared with exactly that name, so it gets no project prefix.
 pub fn add_mounts(document: &mut Value, service: &str, mounts: &[String], base: Base<'_>) {
     let mut addition = json!({"services": {service: {"volumes": mounts}}});
     make_absolute(&mut addition, base);

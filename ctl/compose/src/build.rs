@@ -5,16 +5,16 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::document::{elements, entries, services, take};
 use super::file::truth;
 use super::merge::long_build;
-use super::project::{services, take};
 use super::schema::BUILD;
 use super::scope::Scope;
 use super::{DataSource, decode_at, shape};
 use crate::error::StackError;
 use crate::paths::is_url;
 
-/// Paths are absolute, and the lists have the syntax of the flags of `shoal build`.
+/// How to build a service's image. Paths are absolute, and the lists have the syntax of the flags of `shoal build`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct Build {
@@ -50,7 +50,7 @@ pub fn default_image_name(stack: &str, service: &str) -> String {
 #[must_use]
 pub fn built_images(document: &Value, stack: &str) -> BTreeSet<String> {
     let mut images = BTreeSet::new();
-    for (key, service) in document["services"].as_object().into_iter().flatten() {
+    for (key, service) in entries(&document["services"]) {
         if !service["build"].is_null() {
             images.insert(
                 service["image"]
@@ -76,7 +76,8 @@ pub(super) fn name_built_images(document: &mut Value, stack: &str) -> BTreeSet<S
     named
 }
 
-/// Also names the service's image as Compose does, if it has no name.
+/// Converts the value of a service's `build` key. It also names the service's image as Compose does, if that has no
+/// name.
 pub(super) fn read(
     name: &str,
     service: &mut Value,
@@ -111,9 +112,26 @@ pub(super) fn read(
             "dockerfile_inline needs a directory as the context, and no dockerfile",
         ));
     }
+    resolve_paths(&mut build, scope);
+    for reference in elements(&value["secrets"]) {
+        let key = reference.as_str().or(reference["source"].as_str()).unwrap_or_default();
+        let Some(source) = secret_source(key, scope) else {
+            let reason = format!("declare {key} in the top-level secrets, with file or environment");
+            return Err(StackError::at(path, reason));
+        };
+        let id = reference["target"].as_str().unwrap_or(key);
+        build.secrets.push((id.to_owned(), source));
+    }
+    Ok(Some(build))
+}
+
+/// Makes the paths of the contexts, the Dockerfile and the SSH keys absolute.
+fn resolve_paths(build: &mut Build, scope: &Scope<'_>) {
     if !is_url(&build.context) {
         let directory = scope.path(&build.context);
-        build.dockerfile = build.dockerfile.map(|file| directory.join(file).display().to_string());
+        if let Some(file) = &mut build.dockerfile {
+            *file = directory.join(&*file).display().to_string();
+        }
         build.context = directory.display().to_string();
     }
     for entry in build.additional_contexts.iter_mut().chain(&mut build.ssh) {
@@ -124,23 +142,18 @@ pub(super) fn read(
             *entry = format!("{key}={}", scope.path(source).display());
         }
     }
-    for reference in value["secrets"].as_array().into_iter().flatten() {
-        let key = reference.as_str().or(reference["source"].as_str()).unwrap_or_default();
-        let source = match scope.secrets.get(key) {
-            Some(secret) if !secret.file.is_empty() => DataSource::File(scope.path(&secret.file)),
-            Some(secret) if !secret.environment.is_empty() => DataSource::Variable(secret.environment.clone()),
-            _ => {
-                return Err(StackError::at(
-                    path,
-                    format!("declare {key} in the top-level secrets, with file or environment"),
-                ));
-            }
-        };
-        build
-            .secrets
-            .push((reference["target"].as_str().unwrap_or(key).to_owned(), source));
+}
+
+/// Returns where a build gets the secret with this key, if it is declared with a source that a build can use.
+fn secret_source(key: &str, scope: &Scope<'_>) -> Option<DataSource> {
+    let secret = scope.secrets.get(key)?;
+    if !secret.file.is_empty() {
+        Some(DataSource::File(scope.path(&secret.file)))
+    } else if !secret.environment.is_empty() {
+        Some(DataSource::Variable(secret.environment.clone()))
+    } else {
+        None
     }
-    Ok(Some(build))
 }
 
 #[cfg(test)]

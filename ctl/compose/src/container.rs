@@ -38,19 +38,8 @@ impl ContainerFile {
         for text in self.tmpfs.into_list() {
             mounts.push(mounts::tmpfs(&text, service, scope)?);
         }
-        let references = |files: Vec<ReferenceFile>, section, declared| {
-            files
-                .into_iter()
-                .map(move |file| reference(file, service, section, declared, scope))
-                .collect::<Result<Vec<_>, _>>()
-                .map(|mut named| {
-                    // Sort as Docker does, like networks and ports.
-                    named.sort_by(|(left, _), (right, _)| left.cmp(right));
-                    named
-                })
-        };
-        let secrets = references(self.secrets, "secrets", &scope.secrets)?;
-        let configs = references(self.configs, "configs", &scope.configs)?;
+        let secrets = references(self.secrets, service, "secrets", &scope.secrets, scope)?;
+        let configs = references(self.configs, service, "configs", &scope.configs, scope)?;
         let secret = |(secret_name, file)| SecretReference {
             file: Some(file),
             secret_name,
@@ -168,7 +157,12 @@ fn hosts(file: HostsFile) -> Result<Vec<String>, <HostEntry as std::str::FromStr
         HostsFile::Lines(lines) => lines,
         HostsFile::ByName(names) => names
             .into_iter()
-            .flat_map(|(name, addresses)| addresses.into_list().into_iter().map(move |it| format!("{name}:{it}")))
+            .flat_map(|(name, addresses)| {
+                addresses
+                    .into_list()
+                    .into_iter()
+                    .map(move |address| format!("{name}:{address}"))
+            })
             .collect(),
     };
     lines
@@ -196,6 +190,22 @@ fn ulimit((name, file): (String, UlimitFile)) -> Result<Ulimit, <UlimitFlag as s
         soft: limit.soft,
         hard: limit.hard,
     })
+}
+
+/// Converts a service's secrets or configs. They are sorted by name as Docker does, like networks and ports.
+fn references(
+    files: Vec<ReferenceFile>,
+    service: &str,
+    section: &'static str,
+    declared: &BTreeMap<String, SecretOrConfigFile>,
+    scope: &Scope<'_>,
+) -> Result<Vec<(String, FileTarget)>, StackError> {
+    let mut references = Vec::new();
+    for file in files {
+        references.push(reference(file, service, section, declared, scope)?);
+    }
+    references.sort_by(|(left, _), (right, _)| left.cmp(right));
+    Ok(references)
 }
 
 /// Returns the swarm name of a secret or config, and its file target in the container.

@@ -173,19 +173,15 @@ impl DeviceFile {
                 permissions,
             } => {
                 // `docker compose config` repeats a CDI name as the target, with all permissions.
-                let parts = [
-                    (&source, true),
-                    (&target, target != source),
-                    (&permissions, permissions != "rwm"),
-                ];
-                let given = parts
-                    .into_iter()
-                    .filter(|(part, is_needed)| *is_needed && !part.is_empty());
-                given
-                    .map(|(part, _)| part.as_str())
-                    .collect::<Vec<_>>()
-                    .join(":")
-                    .parse()
+                let mut parts = vec![source.as_str()];
+                if target != source {
+                    parts.push(&target);
+                }
+                if permissions != "rwm" {
+                    parts.push(&permissions);
+                }
+                parts.retain(|part| !part.is_empty());
+                parts.join(":").parse()
             }
         }
     }

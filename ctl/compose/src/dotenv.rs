@@ -43,13 +43,7 @@ pub fn parse_dotenv(
                 let lines = std::iter::once(first).chain(lines.by_ref().map(|(text, _)| text));
                 unquote(quote == "'", lines).map_err(invalid)?
             }
-            _ => value
-                .trim_start()
-                .split(" #")
-                .next()
-                .unwrap_or_default()
-                .trim_end()
-                .to_owned(),
+            _ => without_comment(value.trim_start()).to_owned(),
         };
         let variable = |name: &str| outer(name).or_else(|| variables.get(name).cloned());
         let value = expansion
@@ -63,6 +57,11 @@ pub fn parse_dotenv(
         variables.insert(name.trim().to_owned(), value);
     }
     Ok(())
+}
+
+/// Removes the comment and the spaces at the end of a value without quotes.
+fn without_comment(value: &str) -> &str {
+    value.split(" #").next().unwrap_or_default().trim_end()
 }
 
 fn is_name(text: &str) -> bool {
@@ -83,9 +82,10 @@ fn unquote<'a>(is_single: bool, lines: impl Iterator<Item = &'a str>) -> Result<
                 _ if character == quote => {
                     let rest = characters.as_str().trim_start();
                     let is_end = rest.is_empty() || rest.starts_with('#');
-                    return is_end
-                        .then_some(value)
-                        .ok_or("text after the closing quote: quote the whole value");
+                    if !is_end {
+                        return Err("text after the closing quote: quote the whole value");
+                    }
+                    return Ok(value);
                 }
                 '$' if is_single => value.push_str("$$"),
                 '\\' => match characters.next() {

@@ -1,4 +1,4 @@
-//! Errors in stack files.
+//! The errors in stack files. Each names its location, as a path of keys such as `services.web.ports`, or as a line.
 
 /// An error in a stack file.
 #[derive(Debug, thiserror::Error)]
@@ -7,23 +7,23 @@ pub enum StackError {
     Syntax(#[from] YamlError),
     #[error(transparent)]
     Variable(#[from] VariableError),
+    /// Adds the line in the file to another error.
     #[error("line {line}")]
     Line { line: usize, source: Box<StackError> },
-    #[error(
-        "unknown key {key:?} in {}: {}",
-        if location.is_empty() { "the file" } else { location.as_str() },
-        similar.map_or_else(|| "correct or remove it".to_owned(), |similar| format!("did you mean {similar}?"))
-    )]
+    /// A key that the schema lacks. `similar` is the known key that it may be a misspelling of.
+    #[error("unknown key {key:?} in {}: {}", place(location), advice_for_key(*similar))]
     Key {
         location: String,
         key: String,
         similar: Option<&'static str>,
     },
+    /// An invalid value. The source says why.
     #[error("{location}")]
     Value {
         location: String,
         source: Box<dyn std::error::Error + Send + Sync>,
     },
+    /// A key that only other versions of the file format have. `instead` says what to use.
     #[error("{location}.{key} is not supported in a swarm: {instead}")]
     OtherVersion {
         location: String,
@@ -52,6 +52,18 @@ pub enum StackError {
     NoMapping,
     #[error("the file has no services")]
     NoServices,
+}
+
+/// Names a location. That of the top level is empty.
+fn place(location: &str) -> &str {
+    if location.is_empty() { "the file" } else { location }
+}
+
+fn advice_for_key(similar: Option<&str>) -> String {
+    match similar {
+        Some(similar) => format!("did you mean {similar}?"),
+        None => "correct or remove it".to_owned(),
+    }
 }
 
 impl StackError {

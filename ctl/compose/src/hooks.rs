@@ -9,28 +9,30 @@ use shoal_syntax::label::{POST_START, PRE_STOP};
 use super::container::command_args;
 use super::container_file::ContainerFile;
 use super::decode_at;
-use super::project::texts;
+use super::document::{elements, texts};
 use crate::error::StackError;
 
-/// `service` is normalized, and `path` is its location.
+/// Returns the labels for the hooks of a normalized service, whose location is `path`.
 pub(super) fn labels(path: &str, service: &Value) -> Result<BTreeMap<String, String>, StackError> {
     let mut labels = BTreeMap::new();
     for (key, label) in [("post_start", POST_START), ("pre_stop", PRE_STOP)] {
         let path = format!("{path}.{key}");
         let mut hooks = Vec::new();
-        for entry in service[key].as_array().into_iter().flatten() {
+        for entry in elements(&service[key]) {
             hooks.push(read_hook(&path, entry)?);
         }
         if hooks.is_empty() {
             continue;
         }
         labels.insert(label.to_owned(), Hook::to_label(&hooks));
+        // Reading the label back finds what a node would refuse.
         Hook::from_label(&labels, label).map_err(|error| StackError::at(&path, error.to_string()))?;
     }
     Ok(labels)
 }
 
 fn read_hook(path: &str, entry: &Value) -> Result<Hook, StackError> {
+    // A hook's keys are a subset of a container's.
     let file: ContainerFile = decode_at(path, entry.clone())?;
     let command = command_args(file.command).map_err(|source| StackError::at(path, source))?;
     if command.is_empty() {

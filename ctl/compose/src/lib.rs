@@ -5,13 +5,16 @@
 //!
 //! [`yaml`] parses a file, [`variables`] interpolates `${NAME}`, and [`merge`] combines several files. [`shape`] checks
 //! the result against the [`schema`]. It is then decoded into the types of [`file`](mod@file) and [`container_file`],
-//! which [`service`], [`container`] and [`mounts`] convert to specs.
-//! [`paths`] makes relative paths absolute. For `shoal up`, [`meaning`] and [`one_host`] first rewrite the document.
+//! which [`service`], [`container`] and [`mounts`] convert to specs. [`convert`](mod@convert) runs these steps in
+//! order. [`paths`] makes relative paths absolute. For `shoal up`, [`meaning`] and [`one_host`] first rewrite the
+//! document.
 
 mod binds;
 mod build;
 mod container;
 mod container_file;
+mod convert;
+mod document;
 mod dotenv;
 mod error;
 mod file;
@@ -34,28 +37,24 @@ mod variables;
 mod words;
 mod yaml;
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
-use shoal_api::types::{
-    DecodeError, Ipam, IpamConfig, NetworkCreateRequest, OneOffSpec, SecretSpec, ServiceSpec, decode_exact,
-};
+use serde_json::Value;
+use shoal_api::types::{DecodeError, NetworkCreateRequest, OneOffSpec, SecretSpec, ServiceSpec, decode_exact};
 
 pub use binds::{DeclaredBind, add_mounts, declared_binds};
 pub use build::{Build, built_images, default_image_name};
-use container_file::ContainerFile;
+use convert::convert;
+pub use document::{services, take, texts};
 pub use dotenv::parse_dotenv;
 pub use error::{StackError, VariableError, YamlError};
-use file::{NetworkFile, ServiceFile};
 pub use limits::STACK_DEPTH_MAX;
 pub use merge::{cut, map_to_list, merge_projects, replaced_keys};
 pub use paths::{Base, is_url, make_absolute};
-pub use project::{include, select_profiles, services, take, texts};
+pub use project::{include, select_profiles};
 pub use scope::{Dialect, IMAGE_LABEL, STACK_LABEL, StackContext, service_name};
-use scope::{Named, Scope};
 pub use security::seccomp_file;
 pub use variables::{Expansion, Lookup, expand, variable_name};
 pub use yaml::{TagPath, apply_tags, ignored_tag, with_line};
@@ -90,7 +89,8 @@ pub struct Stack {
 }
 
 impl Stack {
-    /// Returns each use of a variable by its name alone, whose value is copied later. It may return other text too.
+    /// Returns the entries that may name a variable whose value is copied later. The entries of the form `NAME=VALUE`
+    /// are returned too.
     pub fn named_variables(&self) -> Vec<&String> {
         let mut names = Vec::new();
         let mut sources: Vec<_> = self
@@ -100,14 +100,9 @@ impl Stack {
             .map(|item| &item.source)
             .collect();
         for service in &self.services {
-            names.extend(
-                service
-                    .spec
-                    .task_template
-                    .container_spec
-                    .iter()
-                    .flat_map(|container| &container.env),
-            );
+            if let Some(container) = &service.spec.task_template.container_spec {
+                names.extend(&container.env);
+            }
             names.extend(service.pre_start.iter().flat_map(|step| &step.env));
             if let Some(build) = &service.build {
                 names.extend(&build.args);
@@ -179,6 +174,7 @@ pub enum Pull {
     Built,
 }
 
+/// An entry of a service's `env_file`, which the caller reads.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EnvFile {
     pub path: PathBuf,
@@ -228,205 +224,7 @@ pub fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, Sta
     })
 }
 
-fn convert(
-    mut document: Value,
-    context: StackContext<'_>,
-    without_restart: &BTreeSet<String>,
-) -> Result<Stack, StackError> {
-    let mut late_keys = take_late_keys(&mut document, context);
-    if context.dialect == Dialect::Project {
-        one_host::take_static_addresses(&mut document, &mut late_keys);
-    }
-    let mut ignored = shape::normalize(&mut document, context.dialect)?;
-    let mut exclusive = BTreeSet::new();
-    if context.dialect == Dialect::Project {
-        exclusive = one_host::adapt(&mut document, &mut late_keys, context.stack)?;
-    }
-    let dependencies = order::read(&late_keys, context.dialect, &mut ignored)?;
-    ignored.extend(unused_declaration_keys(&document));
-    let mut section = |name: &str| match document[name].take() {
-        Value::Object(entries) => entries,
-        _ => Map::new(),
-    };
-    let services = section("services");
-    if services.is_empty() {
-        return Err(StackError::NoServices);
-    }
-    let scope = Scope {
-        context,
-        ignored: RefCell::new(ignored),
-        networks: decode_section("networks", section("networks"))?,
-        volumes: decode_section("volumes", section("volumes"))?,
-        secrets: decode_section("secrets", section("secrets"))?,
-        configs: decode_section("configs", section("configs"))?,
-    };
-    let mut stack = Stack {
-        name: context.stack.to_owned(),
-        directory: context.base.directory.into(),
-        ..Stack::default()
-    };
-    stack.dialect = context.dialect;
-    let mut used = BTreeSet::new();
-    for (name, mut value) in services {
-        let path = format!("services.{name}");
-        if value["image"] == "" {
-            return Err(StackError::EmptyImage(name));
-        }
-        shorthands::rewrite(&path, &mut value)?;
-        let build = build::read(&name, &mut value, take(&mut late_keys[&name], "build"), &scope)?;
-        let is_implied_job = context.dialect.is_atomic() && order::set_defaults(&name, &mut value, &dependencies);
-        let has_order = !value["deploy"]["update_config"]["order"].is_null() || exclusive.contains(&name);
-        let has_rollback_order = !value["deploy"]["rollback_config"]["order"].is_null();
-        let fails_fast = value["deploy"]["update_config"]["failure_action"] == "pause";
-        let pre_start = order::pre_start(&path, &value)?;
-        let hook_labels = hooks::labels(&path, &value)?;
-        let container: ContainerFile = decode_at(&path, value.clone())?;
-        let service: ServiceFile = decode_at(&path, value)?;
-        used.extend(service.networks.names());
-        let service = service.into_spec(&name, container, &scope)?;
-        let mut service = StackService {
-            pre_start,
-            build,
-            is_implied_job,
-            has_order,
-            has_rollback_order,
-            ..service
-        };
-        service
-            .spec
-            .task_template
-            .container_spec
-            .get_or_insert_default()
-            .labels
-            .extend(hook_labels);
-        order::set_label(&name, &mut service.spec, &dependencies, context.stack);
-        let depends_on = &late_keys[&name]["depends_on"];
-        service.optional_dependencies = order::with_option(depends_on, context.stack, "required", false);
-        service.restarts_with = order::with_option(depends_on, context.stack, "restart", true);
-        service.lacks_restart = without_restart.contains(&name);
-        security::set_options(&path, &late_keys[&name]["security_opt"], &mut service.spec)?;
-        if context.dialect.is_atomic() {
-            order::set_update_order(&mut service.spec, has_order, has_rollback_order);
-        }
-        if fails_fast && context.dialect.is_atomic() {
-            stack.fail_fast.push(service.spec.name.clone());
-        }
-        stack.services.push(service);
-    }
-    (stack.networks, stack.external_networks) = scope.networks_of(&used);
-    stack.secrets = scope.secrets_or_configs("secrets", &scope.secrets)?;
-    stack.configs = scope.secrets_or_configs("configs", &scope.configs)?;
-    stack.ignored = scope.ignored.into_inner();
-    Ok(stack)
-}
-
-/// Takes the keys that `docker stack deploy` ignores whatever their values, and that this dialect reads.
-fn take_late_keys(document: &mut Value, context: StackContext<'_>) -> Map<String, Value> {
-    let mut keys = vec!["depends_on"];
-    if context.builds {
-        keys.push("build");
-    }
-    if context.dialect == Dialect::Project {
-        keys.extend(one_host::KEYS);
-    }
-    services(document)
-        .map(|(name, service)| {
-            (
-                name.clone(),
-                keys.iter().map(|key| (*key, take(service, key))).collect(),
-            )
-        })
-        .collect()
-}
-
-impl Scope<'_> {
-    /// Returns the networks that a deploy creates if they are missing, and the names of the external ones.
-    fn networks_of(&self, used: &BTreeSet<String>) -> (Vec<NetworkCreateRequest>, Vec<String>) {
-        let unnamed = NetworkFile::default();
-        let used = used.iter().map(|key| (key, self.networks.get(key).unwrap_or(&unnamed)));
-        let (external, own): (Vec<_>, Vec<_>) = used
-            .filter(|(key, network)| !self.is_predefined_network(key, network))
-            .partition(|(_, it)| it.is_external());
-        let own = own
-            .into_iter()
-            .map(|(key, network)| self.network(key, network))
-            .collect();
-        (
-            own,
-            external
-                .into_iter()
-                .map(|(key, network)| self.name_of(key, network))
-                .collect(),
-        )
-    }
-
-    fn network(&self, key: &str, network: &NetworkFile) -> NetworkCreateRequest {
-        let config = network.ipam.config.iter().cloned().map(|it| IpamConfig {
-            subnet: it.subnet,
-            ip_range: it.ip_range,
-            gateway: it.gateway,
-            auxiliary_addresses: it.aux_addresses,
-        });
-        let driver = &network.ipam.driver;
-        NetworkCreateRequest {
-            name: self.name_of(key, network),
-            driver: if network.driver.is_empty() {
-                "overlay".to_owned()
-            } else {
-                network.driver.clone()
-            },
-            ipam: Some(Ipam {
-                driver: driver.clone(),
-                config: config.collect(),
-                ..Ipam::default()
-            }),
-            enable_ipv4: network.enable_ipv4,
-            enable_ipv6: network.enable_ipv6,
-            internal: network.internal,
-            attachable: network.attachable,
-            options: network.driver_opts.clone().into_map(),
-            labels: self.with_stack_label(&network.labels),
-            ..NetworkCreateRequest::default()
-        }
-    }
-}
-
-/// Returns the keys of networks, volumes, secrets and configs that another key makes ineffective. An external object
-/// already exists, so only its name matters.
-fn unused_declaration_keys(document: &Value) -> Vec<String> {
-    let mut unused = Vec::new();
-    for section in DECLARATIONS {
-        for (name, declaration) in document[section].as_object().into_iter().flatten() {
-            let external = &declaration["external"];
-            let is_external =
-                external.is_object() || external.as_str().is_some_and(|it| file::parse_bool(it) == Ok(true));
-            let is_unused = |key: &&String| match key.as_str() {
-                "external" => false,
-                "name" => external.is_object(),
-                "content" | "environment" if !is_external => {
-                    let sources = ["file", "driver", "content", "environment"].into_iter();
-                    sources
-                        .take_while(|source| source != key)
-                        .any(|source| declaration[source].as_str().is_some_and(|text| !text.is_empty()))
-                }
-                "driver_opts" if section == "secrets" => is_external || declaration["driver"].is_null(),
-                _ => is_external,
-            };
-            let keys = declaration.as_object().into_iter().flat_map(Map::keys);
-            unused.extend(keys.filter(is_unused).map(|key| format!("{section}.{name}.{key}")));
-        }
-    }
-    unused
-}
-
-fn decode_section<T: DeserializeOwned>(
-    section: &str,
-    entries: Map<String, Value>,
-) -> Result<BTreeMap<String, T>, StackError> {
-    let one = |(name, value): (String, Value)| Ok((name.clone(), decode_at(&format!("{section}.{name}"), value)?));
-    entries.into_iter().map(one).collect()
-}
-
+/// Decodes a part of a normalized document. An error has the location of the field, below `location`.
 fn decode_at<T: DeserializeOwned>(location: &str, value: Value) -> Result<T, StackError> {
     let invalid = |location: String, source| StackError::Value { location, source };
     decode_exact(value.to_string().as_bytes()).map_err(|error| match error {

@@ -1,16 +1,20 @@
 //! Rewrites the values of a project's services that mean something else to Compose than in a stack.
+//!
+//! Afterwards, the rules for stacks give each value the meaning that it has in Compose. This concerns commands that are
+//! written as one string, repeated mounts, empty values, file modes and `volumes_from`.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use super::document::{elements, elements_at, services, take, texts};
 use super::merge::{merge_projects, remove_repeats};
-use super::project::{services, take, texts};
 use super::variables::Expansion;
 use super::words;
 use crate::error::StackError;
 use crate::limits::STACK_DEPTH_MAX;
 
+/// What the rewriting has noticed.
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) warnings: Vec<String>,
@@ -18,7 +22,7 @@ pub(super) struct Findings {
     pub(super) without_restart: BTreeSet<String>,
 }
 
-/// The files of `document` are checked, but it is not normalized yet.
+/// Rewrites a merged document. Each of its files has been checked, but it is not normalized yet.
 pub(super) fn rewrite(document: &mut Value) -> Result<Findings, StackError> {
     let mut findings = Findings::default();
     let mut expansion = Expansion::default();
@@ -35,61 +39,81 @@ pub(super) fn rewrite(document: &mut Value) -> Result<Findings, StackError> {
     for (name, service) in services(document) {
         let path = format!("services.{name}");
         remove_repeats(service);
-        split_command(&path, service, "entrypoint", &mut findings.warnings)?;
-        split_command(&path, service, "command", &mut findings.warnings)?;
-        for key in ["pre_start", "post_start", "pre_stop"] {
-            for step in entries(service, key) {
-                split_command(&format!("{path}.{key}"), step, "command", &mut findings.warnings)?;
-            }
-        }
+        split_commands(&path, service, &mut findings.warnings)?;
+        // An empty list clears the image's entrypoint. The API takes one empty word for that.
         if service["entrypoint"].as_array().is_some_and(Vec::is_empty) {
             service["entrypoint"] = json!([""]);
         }
         if let Some(servers) = service.get_mut("dns") {
             *servers = texts(servers).into_iter().filter(|server| !server.is_empty()).collect();
         }
-        for key in ["secrets", "configs"] {
-            for mode in entries(service, key).filter_map(|reference| reference.get_mut("mode")) {
-                // Text is octal, even without a leading zero.
-                if let Some(digits) = mode.as_str().filter(|digits| !digits.starts_with('0')) {
-                    *mode = format!("0{digits}").into();
-                }
-            }
-        }
-        for port in entries(service, "ports").filter_map(|port| port.as_str()) {
-            if port
-                .rsplit_once(':')
-                .is_some_and(|(published, target)| published.contains('-') && !target.contains('-'))
-            {
-                findings.warnings.push(format!(
-                    "{path}.ports: {port} publishes every port of the range, not only one"
-                ));
-            }
-        }
-        if texts(&service["restart"]).concat().is_empty() && service["deploy"].is_null() {
+        make_modes_octal(service);
+        warn_of_port_ranges(&path, service, &mut findings.warnings);
+        if is_blank(&service["restart"]) && service["deploy"].is_null() {
             findings.without_restart.insert(name.clone());
         }
     }
     Ok(findings)
 }
 
-fn entries<'a>(service: &'a mut Value, key: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
-    service.get_mut(key).and_then(Value::as_array_mut).into_iter().flatten()
+/// Returns whether a value is missing or empty, as after an unset variable.
+fn is_blank(value: &Value) -> bool {
+    texts(value).iter().all(String::is_empty)
+}
+
+/// Turns the commands of a service and of its hooks into lists.
+fn split_commands(path: &str, service: &mut Value, warnings: &mut Vec<String>) -> Result<(), StackError> {
+    split_command(path, service, "entrypoint", warnings)?;
+    split_command(path, service, "command", warnings)?;
+    for key in ["pre_start", "post_start", "pre_stop"] {
+        for hook in elements_at(service, key) {
+            split_command(&format!("{path}.{key}"), hook, "command", warnings)?;
+        }
+    }
+    Ok(())
 }
 
 fn split_command(path: &str, owner: &mut Value, key: &str, warnings: &mut Vec<String>) -> Result<(), StackError> {
     let Some(text) = owner[key].as_str() else { return Ok(()) };
-    let (words, is_cut) = words::split(text).map_err(|reason| StackError::at(format!("{path}.{key}"), reason))?;
-    if is_cut {
+    let command = words::split(text).map_err(|reason| StackError::at(format!("{path}.{key}"), reason))?;
+    if command.is_cut {
         warnings.push(format!(
             "{path}.{key} ends at its first unquoted ;, &, |, < or >, as in Compose: to run the rest, use sh -c '...'"
         ));
     }
-    owner[key] = words.into();
+    owner[key] = command.words.into();
     Ok(())
 }
 
+/// Gives a secret's or config's mode a leading zero if it is text. Compose reads text as octal even without one.
+fn make_modes_octal(service: &mut Value) {
+    for key in ["secrets", "configs"] {
+        for reference in elements_at(service, key) {
+            if let Some(Value::String(digits)) = reference.get_mut("mode")
+                && !digits.starts_with('0')
+            {
+                digits.insert(0, '0');
+            }
+        }
+    }
+}
+
+/// Warns of a range of published ports for one target, from which Compose would pick a single port.
+fn warn_of_port_ranges(path: &str, service: &Value, warnings: &mut Vec<String>) {
+    for port in elements(&service["ports"]).filter_map(Value::as_str) {
+        if let Some((published, target)) = port.rsplit_once(':')
+            && published.contains('-')
+            && !target.contains('-')
+        {
+            warnings.push(format!(
+                "{path}.ports: {port} publishes every port of the range, not only one"
+            ));
+        }
+    }
+}
+
 /// Replaces `volumes_from` with the mounts of those services. They start first, so that their images fill the volumes.
+/// `depth` counts the services through which this one was reached, which ends a cycle.
 fn inherit_volumes(
     services: &mut Value,
     name: &str,
@@ -100,44 +124,51 @@ fn inherit_volumes(
     let path = format!("services.{name}.volumes_from");
     // The service's own mounts take precedence, and then those of a later entry.
     for entry in texts(&take(&mut services[name], "volumes_from")).iter().rev() {
-        let (other, mode) = entry.split_once(':').unwrap_or((entry, "rw"));
+        let (donor, mode) = entry.split_once(':').unwrap_or((entry, "rw"));
         let refuse = |reason: &str| Err(StackError::at(&path, format!("{entry:?} {reason}")));
-        if services.get(other).is_none() || !matches!(mode, "ro" | "rw") {
+        if services.get(donor).is_none() || !matches!(mode, "ro" | "rw") {
             return refuse("is not SERVICE or SERVICE:ro for an active service: list the volumes under volumes");
         }
         if depth == STACK_DEPTH_MAX {
             return refuse("is nested too deeply: list the volumes under volumes");
         }
-        inherit_volumes(services, other, depth + 1, expansion, warnings)?;
-        let mut mounts = services[other]["volumes"].as_array().cloned().unwrap_or_default();
+        inherit_volumes(services, donor, depth + 1, expansion, warnings)?;
+        let mut mounts = services[donor]["volumes"].as_array().cloned().unwrap_or_default();
         mounts.retain(|mount| mount["type"] != "tmpfs");
         if mounts.is_empty() || mounts.iter().any(is_anonymous) {
             return refuse("would share anonymous volumes: give that service a named volume for each path");
         }
         if mode == "ro" {
-            mounts.iter_mut().for_each(make_read_only);
+            for mount in &mut mounts {
+                make_read_only(mount);
+            }
         }
-        let inherited = json!({"volumes": mounts, "depends_on": {other: null}});
+        let inherited = json!({"volumes": mounts, "depends_on": {donor: null}});
         expansion.count_copy(&inherited)?;
         services[name] = merge_projects(inherited, services[name].take());
         warnings.push(format!(
-            "{path} shares only the volumes that {other} lists, and no other VOLUME of its image"
+            "{path} shares only the volumes that {donor} lists, and no other VOLUME of its image"
         ));
     }
     Ok(())
 }
 
 fn is_anonymous(mount: &Value) -> bool {
-    mount.as_str().map_or_else(
-        || texts(&mount["source"]).concat().is_empty(),
-        |text| !text.contains(':'),
-    )
+    match mount.as_str() {
+        Some(short_syntax) => !short_syntax.contains(':'),
+        None => is_blank(&mount["source"]),
+    }
 }
 
 fn make_read_only(mount: &mut Value) {
     match mount {
-        Value::String(text) => text.push_str(if text.matches(':').count() > 1 { ",ro" } else { ":ro" }),
-        Value::Object(fields) => drop(fields.insert("read_only".to_owned(), true.into())),
+        Value::String(short_syntax) => {
+            let has_options = short_syntax.matches(':').count() > 1;
+            short_syntax.push_str(if has_options { ",ro" } else { ":ro" });
+        }
+        Value::Object(fields) => {
+            fields.insert("read_only".to_owned(), true.into());
+        }
         _ => {}
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::DECLARATIONS;
-use super::project::texts;
+use super::document::texts;
 
 /// Returns `base` with `overlay` merged over it. As in Docker, a network, volume, secret or config that is declared
 /// again replaces the earlier declaration as a whole.
@@ -16,7 +16,7 @@ pub(super) fn merge_documents(mut base: Value, overlay: Value) -> Value {
             earlier.retain(|name, _| !later.contains_key(name));
         }
     }
-    merge_value("", base, overlay, false)
+    merge_value("", base, overlay, Rules::Stack)
 }
 
 /// Returns the keys of declarations that are lost because a later document declares the object again without them.
@@ -43,7 +43,7 @@ pub fn replaced_keys(documents: &[Value]) -> Vec<String> {
 /// Like [`merge_documents`], but by the rules of Compose, in which declarations are merged too. It also merges two
 /// services.
 pub fn merge_projects(base: Value, overlay: Value) -> Value {
-    merge_value("", base, overlay, true)
+    merge_value("", base, overlay, Rules::Project)
 }
 
 /// Keeps only the last of the entries in a service's lists that have the same target, as Compose does.
@@ -82,15 +82,22 @@ fn target(key: &str, entry: &Value) -> Option<String> {
 /// Removes the value at `path`. The last key may name an entry in a list of `KEY=VALUE`.
 pub fn cut(value: &mut Value, path: &[String]) {
     match (value, path) {
-        (Value::Object(entries), [key]) => drop(entries.shift_remove(key)),
+        (Value::Object(entries), [key]) => {
+            entries.shift_remove(key);
+        }
         (Value::Array(pairs), [key]) => {
             pairs.retain(|pair| pair.as_str().and_then(|pair| pair.split('=').next()) != Some(key))
         }
-        (value, [key, rest @ ..]) => value.get_mut(key).into_iter().for_each(|inner| cut(inner, rest)),
+        (value, [key, rest @ ..]) => {
+            if let Some(inner) = value.get_mut(key) {
+                cut(inner, rest);
+            }
+        }
         (_, []) => {}
     }
 }
 
+/// Converts a `build` that is only a path to the long syntax.
 pub(super) fn long_build(build: Value) -> Value {
     if build.is_string() {
         serde_json::json!({"context": build})
@@ -99,7 +106,16 @@ pub(super) fn long_build(build: Value) -> Value {
     }
 }
 
-fn merge_value(key: &str, base: Value, overlay: Value, is_project: bool) -> Value {
+/// Whose rules a merge follows: those of `docker stack deploy`, or those of Compose.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rules {
+    Stack,
+    Project,
+}
+
+/// Merges the two values that the files have for `key`. The key selects the rule, and an empty one has no special rule.
+fn merge_value(key: &str, base: Value, overlay: Value, rules: Rules) -> Value {
+    let is_project = rules == Rules::Project;
     match (base, overlay) {
         (_, Value::Null) if is_project && matches!(key, "command" | "entrypoint" | "test") => Value::Null,
         (base, Value::Null) => base,
@@ -109,13 +125,13 @@ fn merge_value(key: &str, base: Value, overlay: Value, is_project: bool) -> Valu
         }
         (base, Value::Array(names)) if is_project && key == "depends_on" => {
             let started = |name| (name, serde_json::json!({"condition": "service_started"}));
-            merge_value(key, base, names.iter().flat_map(texts).map(started).collect(), true)
+            merge_value(key, base, names.iter().flat_map(texts).map(started).collect(), rules)
         }
         (base, overlay) if key == "build" && base.is_string() != overlay.is_string() => {
-            merge_value(key, long_build(base), long_build(overlay), is_project)
+            merge_value(key, long_build(base), long_build(overlay), rules)
         }
         (base, overlay) if key == "args" && base.is_array() != overlay.is_array() => {
-            merge_value("environment", base, overlay, is_project)
+            merge_value("environment", base, overlay, rules)
         }
         (base, overlay) if PAIRS.contains(&key) => {
             merge_strings(elements(map_to_list(base)), elements(map_to_list(overlay)), |pair| {
@@ -126,36 +142,44 @@ fn merge_value(key: &str, base: Value, overlay: Value, is_project: bool) -> Valu
             merge_strings(one_or_more(base), one_or_more(overlay), |text| Some(text.to_owned()))
         }
         (base @ Value::Array(_), overlay @ Value::Object(_)) if matches!(key, "networks" | "depends_on") => {
-            merge_value(key, list_to_map(base), overlay, is_project)
+            merge_value(key, list_to_map(base), overlay, rules)
         }
         (base @ Value::Object(_), overlay @ Value::Array(_)) if matches!(key, "networks" | "depends_on") => {
-            merge_value(key, base, list_to_map(overlay), is_project)
+            merge_value(key, base, list_to_map(overlay), rules)
         }
         (Value::Object(base), Value::Object(overlay)) if key == "logging" && is_other_driver(&base, &overlay) => {
             Value::Object(overlay)
         }
-        (Value::Object(mut base), Value::Object(overlay)) => {
-            let has_names = NAMED.contains(&key) || key == "depends_on";
-            for (key, value) in overlay {
-                match base.get_mut(&key) {
-                    Some(before) => {
-                        let rule = if has_names { "" } else { &key };
-                        *before = merge_value(rule, before.take(), value, is_project);
-                    }
-                    None => drop(base.insert(key, value)),
-                }
-            }
-            Value::Object(base)
-        }
-        (Value::Array(base), Value::Array(overlay)) if is_project => merge_project_lists(key, base, overlay),
-        (Value::Array(base), Value::Array(overlay)) => match key {
-            "command" | "entrypoint" | "test" | "aliases" => Value::Array(overlay),
-            "ports" => merge_lists(base, overlay, published_port),
-            "volumes" => merge_entries(base, overlay, "target", |text| text.split(':').nth(1).or(Some(text))),
-            "secrets" | "configs" => merge_entries(base, overlay, "source", |text| Some(text)),
-            _ => merge_strings(base, overlay, |text| Some(text.to_owned())),
+        (Value::Object(base), Value::Object(overlay)) => merge_mappings(key, base, overlay, rules),
+        (Value::Array(base), Value::Array(overlay)) => match rules {
+            Rules::Stack => merge_stack_lists(key, base, overlay),
+            Rules::Project => merge_project_lists(key, base, overlay),
         },
         (_, overlay) => overlay,
+    }
+}
+
+fn merge_mappings(key: &str, mut base: Map<String, Value>, overlay: Map<String, Value>, rules: Rules) -> Value {
+    // A name that the user has chosen must not select a rule.
+    let has_names = NAMED.contains(&key) || key == "depends_on";
+    for (inner_key, value) in overlay {
+        if let Some(earlier) = base.get_mut(&inner_key) {
+            let rule = if has_names { "" } else { &inner_key };
+            *earlier = merge_value(rule, earlier.take(), value, rules);
+        } else {
+            base.insert(inner_key, value);
+        }
+    }
+    Value::Object(base)
+}
+
+fn merge_stack_lists(key: &str, base: Vec<Value>, overlay: Vec<Value>) -> Value {
+    match key {
+        "command" | "entrypoint" | "test" | "aliases" => Value::Array(overlay),
+        "ports" => merge_lists(base, overlay, published_port),
+        "volumes" => merge_entries(base, overlay, "target", |text| text.split(':').nth(1).or(Some(text))),
+        "secrets" | "configs" => merge_entries(base, overlay, "source", |text| Some(text)),
+        _ => merge_strings(base, overlay, |text| Some(text.to_owned())),
     }
 }
 
@@ -246,7 +270,10 @@ fn published_port(entry: &Value) -> Option<String> {
             entry["protocol"].as_str().unwrap_or("tcp"),
         ),
     };
-    (!matches!(published.as_str(), "" | "0" | "null")).then(|| format!("{published}/{}", protocol.to_lowercase()))
+    if matches!(published.as_str(), "" | "0" | "null") {
+        return None;
+    }
+    Some(format!("{published}/{}", protocol.to_lowercase()))
 }
 
 /// Merges two lists, replacing entries with the same identity. `of_text` extracts the identity from the short syntax,
@@ -266,6 +293,8 @@ fn merge_strings(base: Vec<Value>, overlay: Vec<Value>, identity: fn(&str) -> Op
     merge_lists(base, overlay, |entry| entry.as_str().and_then(identity))
 }
 
+/// Appends `overlay` to the entries of `base` that it does not replace. An entry without an identity is compared as a
+/// whole.
 fn merge_lists(mut base: Vec<Value>, overlay: Vec<Value>, identity: impl Fn(&Value) -> Option<String>) -> Value {
     // An entry replaces only entries of earlier files, never one beside it.
     let key = |entry: &Value| identity(entry).ok_or_else(|| entry.to_string());

@@ -68,7 +68,7 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
             if let Some(volume) = scope
                 .volumes
                 .get(&file.source)
-                .filter(|it| it.is_external() || !it.name.is_empty())
+                .filter(|volume| volume.is_external() || !volume.name.is_empty())
             {
                 mount.source = scope.name_of(&file.source, volume);
             }
@@ -80,7 +80,8 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
 
 /// Returns the type of a mount, if its source suits that type. Options of other types are passed to `ignore`.
 fn mount_type(file: &LongMount, ignore: impl Fn(&str)) -> Result<MountType, String> {
-    let (name, target) = (file.kind.as_str(), &file.target);
+    let name = file.kind.as_str();
+    let target = &file.target;
     let kind = match name {
         "bind" => MountType::Bind,
         "volume" => MountType::Volume,
@@ -107,11 +108,15 @@ fn mount_type(file: &LongMount, ignore: impl Fn(&str)) -> Result<MountType, Stri
     for (group, _) in groups.into_iter().filter(|(group, is_set)| *is_set && *group != name) {
         ignore(&format!("{group} options of the {name} mount at {target}"));
     }
-    match (kind, file.source.is_empty()) {
-        (MountType::Tmpfs, false) => Err(format!("the tmpfs mount at {target} has a source: remove it")),
-        (MountType::Volume | MountType::Tmpfs, _) | (_, false) => Ok(kind),
-        (_, true) => Err(format!("the {name} mount at {target} has no source: add one")),
+    let has_source = !file.source.is_empty();
+    let needs_source = !matches!(kind, MountType::Volume | MountType::Tmpfs);
+    if kind == MountType::Tmpfs && has_source {
+        return Err(format!("the tmpfs mount at {target} has a source: remove it"));
     }
+    if needs_source && !has_source {
+        return Err(format!("the {name} mount at {target} has no source: add one"));
+    }
+    Ok(kind)
 }
 
 /// Returns a volume's name in the swarm and the options with which nodes create it.
@@ -122,11 +127,10 @@ fn volume(
     scope: &Scope<'_>,
 ) -> Result<(String, Option<VolumeOptions>), StackError> {
     let Some(volume) = scope.volumes.get(key) else {
-        let (service, name) = (service.to_owned(), key.to_owned());
         return Err(StackError::Undeclared {
-            service,
+            service: service.to_owned(),
             section: "volumes",
-            name,
+            name: key.to_owned(),
         });
     };
     let name = scope.name_of(key, volume);
@@ -152,9 +156,11 @@ fn volume(
 /// Parses `[SOURCE:]TARGET[:OPTION,...]`. A source that looks like a path is a bind mount; any other is a volume name.
 pub(super) fn parse_short_syntax(text: &str, dialect: Dialect, ignore: impl Fn(&str)) -> Result<LongMount, String> {
     let mut parts = text.splitn(3, ':');
-    let (first, second) = (parts.next().unwrap_or_default(), parts.next());
+    let first = parts.next().unwrap_or_default();
+    let second = parts.next();
     let (source, target) = second.map_or(("", first), |target| (first, target));
-    if target.is_empty() || second.is_some() && source.is_empty() {
+    let has_empty_source = second.is_some() && source.is_empty();
+    if target.is_empty() || has_empty_source {
         return Err(format!(
             "invalid mount {text:?}: write [SOURCE:]TARGET[:OPTIONS], and check that its variables are set"
         ));
@@ -200,7 +206,9 @@ pub(super) fn tmpfs(text: &str, service: &str, scope: &Scope<'_>) -> Result<Moun
         ..Mount::default()
     };
     let mut options = TmpfsOptions::default();
-    let (mut exec, mut uid, mut gid) = (false, None::<u32>, None::<u32>);
+    let mut exec = false;
+    let mut uid: Option<u32> = None;
+    let mut gid: Option<u32> = None;
     for option in list.split(',').map(str::trim) {
         let invalid = |advice: &str| StackError::at(&path, format!("invalid option {option:?} in {text:?}: {advice}"));
         match option.split_once('=').unwrap_or((option, "")) {
@@ -220,11 +228,13 @@ pub(super) fn tmpfs(text: &str, service: &str, scope: &Scope<'_>) -> Result<Moun
             _ => return Err(invalid("use size, mode, uid, gid, ro or exec")),
         }
     }
-    options.options.extend(exec.then(|| vec!["exec".to_owned()]));
+    if exec {
+        options.options.push(vec!["exec".to_owned()]);
+    }
     for (name, id) in [("uid", uid), ("gid", gid)] {
-        options
-            .options
-            .extend(id.map(|id| vec![name.to_owned(), id.to_string()]));
+        if let Some(id) = id {
+            options.options.push(vec![name.to_owned(), id.to_string()]);
+        }
     }
     mount.tmpfs_options = (options != TmpfsOptions::default()).then_some(options);
     Ok(mount)

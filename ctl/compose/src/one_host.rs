@@ -1,4 +1,7 @@
 //! Gives the keys of a Compose project that assume one host their meaning in a swarm, or refuses them.
+//!
+//! `docker stack deploy` ignores these keys, so the normalization of a document would remove them. They are taken out
+//! before that, and arrive here as the *late keys*: a mapping from each service's name to its values of [`KEYS`].
 
 mod addresses;
 mod namespaces;
@@ -10,12 +13,12 @@ use shoal_syntax::label::VIRTUAL_IPS;
 
 pub(super) use self::addresses::take_static_addresses;
 use super::DEFAULT;
+use super::document::{take, texts, values_mut};
 use super::merge::list_to_map;
-use super::project::{take, texts};
 use super::shorthands::append;
 use crate::error::StackError;
 
-/// `expose` needs nothing, because a network reaches every port.
+/// The keys of a service that only a project reads. `expose` needs no work, because a network reaches every port.
 pub(super) const KEYS: [&str; 7] = [
     "container_name",
     "expose",
@@ -26,31 +29,29 @@ pub(super) const KEYS: [&str; 7] = [
     "security_opt",
 ];
 
-/// `document` is normalized, and `keys` has the values of [`KEYS`] by service. Returns the services whose old task must
+/// Applies the late keys to a normalized document. Returns the services whose old task must
 /// stop before a new one starts, because they share a namespace or bind a port to an address.
 pub(super) fn adapt(
     document: &mut Value,
-    keys: &mut Map<String, Value>,
+    late_keys: &mut Map<String, Value>,
     stack: &str,
 ) -> Result<BTreeSet<String>, StackError> {
-    for network in document["networks"]
-        .as_object_mut()
-        .into_iter()
-        .flat_map(Map::values_mut)
-    {
+    // A bridge network becomes an overlay network, which is the default.
+    for network in values_mut(&mut document["networks"]) {
         if network["driver"] == "bridge" {
             take(network, "driver");
         }
     }
     let mut exclusive = BTreeSet::new();
-    for name in keys.keys().cloned().collect::<Vec<_>>() {
+    for name in late_keys.keys().cloned().collect::<Vec<_>>() {
         let service = &mut document["services"][&name];
-        let owners = namespaces::join(service, keys, &name, stack)?;
-        if addresses::bind_ports(service, &name)? || !owners.is_empty() {
+        let owners = namespaces::join(service, late_keys, &name, stack)?;
+        let has_bound_port = addresses::bind_ports(service, &name)?;
+        if has_bound_port || !owners.is_empty() {
             exclusive.insert(name.clone());
         }
         exclusive.extend(owners);
-        let static_addresses = texts(&keys[&name][addresses::STATIC]);
+        let static_addresses = texts(&late_keys[&name][addresses::STATIC]);
         if !static_addresses.is_empty() {
             set_label(
                 &mut service["deploy"]["labels"],
@@ -58,23 +59,20 @@ pub(super) fn adapt(
                 &static_addresses.join(","),
             );
         }
-        set_networks(document, keys, &name)?;
+        set_networks(document, late_keys, &name)?;
     }
     Ok(exclusive)
 }
 
-fn set_networks(document: &mut Value, keys: &Map<String, Value>, name: &str) -> Result<(), StackError> {
-    let own = &keys[name];
+/// Turns `network_mode` into an attachment to a predefined network. Without that key, it adds the service's aliases.
+fn set_networks(document: &mut Value, late_keys: &Map<String, Value>, name: &str) -> Result<(), StackError> {
     let refuse = |reason: String| Err(StackError::at(format!("services.{name}.network_mode"), reason));
-    let network = match own["network_mode"].as_str() {
+    let network = match late_keys[name]["network_mode"].as_str() {
         None | Some("" | "default") => {
-            let links = keys.values().flat_map(|other| texts(&other["links"]));
-            let mut aliases: Vec<String> = links
-                .filter_map(|link| Some(link.strip_prefix(name)?.strip_prefix(':')?.to_owned()))
-                .collect();
-            aliases.extend(texts(&own["container_name"]));
-            aliases.retain(|alias| alias != name);
-            add_aliases(&mut document["services"][name]["networks"], &aliases);
+            add_aliases(
+                &mut document["services"][name]["networks"],
+                &aliases_of(late_keys, name),
+            );
             return Ok(());
         }
         Some(mode) if !document["services"][name]["networks"].is_null() => {
@@ -83,7 +81,8 @@ fn set_networks(document: &mut Value, keys: &Map<String, Value>, name: &str) -> 
             ));
         }
         Some(mode @ ("host" | "none" | "bridge")) => mode,
-        Some(_) if namespaces::owner(keys, name, "network_mode")?.is_some() => "none",
+        // A service that joins another's network namespace has no network of its own.
+        Some(_) if namespaces::owner(late_keys, name, "network_mode")?.is_some() => "none",
         Some(mode) => {
             return refuse(format!(
                 "invalid value {mode:?}: use host, none, bridge or service:NAME, or networks"
@@ -95,7 +94,22 @@ fn set_networks(document: &mut Value, keys: &Map<String, Value>, name: &str) -> 
     Ok(())
 }
 
-/// `labels` is a mapping, a list or null.
+/// Returns the other names by which the service must be found: those in any service's `links`, and its
+/// `container_name`.
+fn aliases_of(late_keys: &Map<String, Value>, name: &str) -> Vec<String> {
+    let link_prefix = format!("{name}:");
+    let mut aliases = Vec::new();
+    for link in late_keys.values().flat_map(|service| texts(&service["links"])) {
+        if let Some(alias) = link.strip_prefix(&link_prefix) {
+            aliases.push(alias.to_owned());
+        }
+    }
+    aliases.extend(texts(&late_keys[name]["container_name"]));
+    aliases.retain(|alias| alias != name);
+    aliases
+}
+
+/// Adds a label to `labels`, which may be a mapping, a list or null.
 fn set_label(labels: &mut Value, key: &str, value: &str) {
     match labels {
         Value::Array(pairs) => pairs.push(format!("{key}={value}").into()),
@@ -103,6 +117,7 @@ fn set_label(labels: &mut Value, key: &str, value: &str) {
     }
 }
 
+/// Adds the aliases on each of a service's networks, which become a mapping for that.
 fn add_aliases(networks: &mut Value, aliases: &[String]) {
     if networks.is_null() {
         *networks = json!([DEFAULT]);
@@ -110,7 +125,7 @@ fn add_aliases(networks: &mut Value, aliases: &[String]) {
     if networks.is_array() {
         *networks = list_to_map(networks.take());
     }
-    for attachment in networks.as_object_mut().into_iter().flat_map(Map::values_mut) {
+    for attachment in values_mut(networks) {
         append(&mut attachment["aliases"], aliases.to_vec());
     }
 }

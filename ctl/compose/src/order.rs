@@ -8,12 +8,12 @@ use shoal_syntax::label::{self, AT_MOST_ONE, DEVICES};
 
 use super::container::command_args;
 use super::container_file::ContainerFile;
+use super::document::{elements, entries, texts};
 use super::file::parse_bool;
 use super::merge::list_to_map;
-use super::project::texts;
 use super::schema::DEPENDS_ON;
 use super::scope::{Dialect, service_name};
-use super::{decode_at, shape};
+use super::{StackService, decode_at, shape};
 use crate::error::StackError;
 
 /// For each service, those that it waits for, each with the suffix that names its condition in the label.
@@ -21,7 +21,8 @@ pub(super) type Dependencies = BTreeMap<String, BTreeMap<String, &'static str>>;
 
 const COMPLETED: &str = ":completed";
 
-/// Earlier releases ignored the key, so an invalid one is an error only in an atomic release.
+/// Reads `depends_on` and `links` from the late keys of all `services`. Earlier releases of Shoal ignored `depends_on`,
+/// so an invalid one is an error only in an atomic dialect. Otherwise, its problems are added to `ignored`.
 pub(super) fn read(
     services: &Map<String, Value>,
     dialect: Dialect,
@@ -46,40 +47,13 @@ pub(super) fn read(
         if value.is_array() {
             value = list_to_map(value);
         }
-        for (other, options) in value.as_object().into_iter().flatten() {
-            if !services.contains_key(other) {
-                if flag(&options["required"]) != Some(false) {
-                    problems.push(StackError::at(
-                        &path,
-                        format!(
-                            "{other} is not among the active services: add it or its --profile, or set required: false"
-                        ),
-                    ));
-                }
-            } else if let Some(back) = route(&all, other, name) {
-                problems.push(StackError::at(&path, format!("the services depend on each other in a cycle: {name} -> {back}; remove one of these dependencies")));
-            } else {
-                let condition = match options["condition"].as_str() {
-                    Some("service_healthy") => ":healthy",
-                    Some("service_completed_successfully") => COMPLETED,
-                    _ => "",
-                };
-                all.entry(name.clone()).or_default().insert(other.clone(), condition);
+        for (needed, options) in entries(&value) {
+            if let Err(reason) = add_dependency(&mut all, services, name, needed, options) {
+                problems.push(StackError::at(&path, reason));
             }
         }
     }
-    // A link is a dependency too. Earlier releases accepted any, so one that cannot be is skipped.
-    for (name, keys) in services {
-        for link in texts(&keys["links"]) {
-            let other = link.split(':').next().unwrap_or_default();
-            if services.contains_key(other) && route(&all, other, name).is_none() {
-                all.entry(name.clone())
-                    .or_default()
-                    .entry(other.to_owned())
-                    .or_default();
-            }
-        }
-    }
+    add_links(&mut all, services);
     for problem in problems {
         if dialect.is_atomic() {
             return Err(problem);
@@ -89,11 +63,57 @@ pub(super) fn read(
     Ok(all)
 }
 
+/// Records that the service `name` waits for `needed`, or says why it cannot.
+fn add_dependency(
+    all: &mut Dependencies,
+    services: &Map<String, Value>,
+    name: &str,
+    needed: &str,
+    options: &Value,
+) -> Result<(), String> {
+    if !services.contains_key(needed) {
+        let is_optional = flag(&options["required"]) == Some(false);
+        if is_optional {
+            return Ok(());
+        }
+        return Err(format!(
+            "{needed} is not among the active services: add it or its --profile, or set required: false"
+        ));
+    }
+    if let Some(back) = route(all, needed, name) {
+        return Err(format!(
+            "the services depend on each other in a cycle: {name} -> {back}; remove one of these dependencies"
+        ));
+    }
+    let condition = match options["condition"].as_str() {
+        Some("service_healthy") => ":healthy",
+        Some("service_completed_successfully") => COMPLETED,
+        _ => "",
+    };
+    all.entry(name.to_owned())
+        .or_default()
+        .insert(needed.to_owned(), condition);
+    Ok(())
+}
+
+/// Makes each link a dependency. Earlier releases accepted any link, so one to an unknown service or in a cycle is
+/// skipped.
+fn add_links(all: &mut Dependencies, services: &Map<String, Value>) {
+    for (name, keys) in services {
+        for link in texts(&keys["links"]) {
+            let needed = link.split(':').next().unwrap_or_default();
+            if services.contains_key(needed) && route(all, needed, name).is_none() {
+                let dependencies = all.entry(name.clone()).or_default();
+                dependencies.entry(needed.to_owned()).or_default();
+            }
+        }
+    }
+}
+
 /// Returns the full names of the services for which a `depends_on` gives an option this value.
 pub(super) fn with_option(depends_on: &Value, stack: &str, option: &str, value: bool) -> BTreeSet<String> {
     let has_value = |options: &Value| options[option] == value || flag(&options[option]) == Some(value);
-    let entries = depends_on.as_object().into_iter().flatten();
-    entries
+    entries(depends_on)
         .filter(|(_, options)| has_value(options))
         .map(|(key, _)| service_name(stack, key))
         .collect()
@@ -107,12 +127,12 @@ fn route(all: &Dependencies, from: &str, to: &str) -> Option<String> {
         if name == to {
             return Some(route);
         }
-        let next = all
-            .get(name)
-            .into_iter()
-            .flat_map(BTreeMap::keys)
-            .filter(|next| seen.insert(*next));
-        open.extend(next.map(|next| (next.as_str(), format!("{route} -> {next}"))));
+        for next in all.get(name).into_iter().flat_map(BTreeMap::keys) {
+            let is_new = seen.insert(next);
+            if is_new {
+                open.push((next, format!("{route} -> {next}")));
+            }
+        }
     }
     None
 }
@@ -121,6 +141,7 @@ fn flag(value: &Value) -> Option<bool> {
     parse_bool(value.as_str()?).ok()
 }
 
+/// Lists the service's dependencies in the label by which the managers order a release.
 pub(super) fn set_label(name: &str, spec: &mut ServiceSpec, all: &Dependencies, stack: &str) {
     let prefix = format!("{stack}_");
     for (other, condition) in all.get(name).into_iter().flatten() {
@@ -131,14 +152,8 @@ pub(super) fn set_label(name: &str, spec: &mut ServiceSpec, all: &Dependencies, 
         // The managers add the prefix only to a name that does not begin with it.
         let full = service_name(stack, other);
         let short = &full[prefix.len()..];
-        label.extend([
-            if short.starts_with(&prefix) {
-                full.as_str()
-            } else {
-                short
-            },
-            *condition,
-        ]);
+        label.push_str(if short.starts_with(&prefix) { &full } else { short });
+        label.push_str(condition);
     }
 }
 
@@ -158,36 +173,42 @@ pub(super) fn set_defaults(name: &str, service: &mut Value, all: &Dependencies) 
     is_implied
 }
 
-/// A new task starts before the old one stops, unless the two could share data or might not fit together. A rollback has
-/// the order of an update.
-pub(super) fn set_update_order(spec: &mut ServiceSpec, has_order: bool, has_rollback_order: bool) {
-    let task = &spec.task_template;
-    let mut mounts = task.container_spec.iter().flat_map(|container| &container.mounts);
-    let is_exclusive = mounts
-        .any(|mount| !mount.read_only && !mount.source.is_empty() && mount.kind != Some(MountType::Image))
-        || task
-            .container_spec
-            .iter()
-            .any(|container| container.labels.contains_key(DEVICES))
-        || task.networks.iter().any(|network| network.target == "host")
-        || task
-            .resources
-            .iter()
-            .flat_map(|resources| &resources.reservations)
-            .any(|reserved| *reserved != Resources::default())
-        || spec.labels.contains_key(AT_MOST_ONE);
+/// Sets the orders that the file does not. A new task starts before the old one stops, if the two can run together. A
+/// rollback has the order of an update.
+pub(super) fn set_update_order(service: &mut StackService) {
+    let spec = &mut service.spec;
     let default = || UpdateConfig {
         parallelism: 1,
         ..UpdateConfig::default()
     };
-    if !has_order && !is_exclusive && spec.mode.replicated.is_some() {
+    if !service.has_order && spec.mode.replicated.is_some() && can_run_together(spec) {
         spec.update_config.get_or_insert_with(default).order = UpdateOrder::StartFirst;
     }
-    if !has_rollback_order && let Some(update) = &spec.update_config {
+    if !service.has_rollback_order
+        && let Some(update) = &spec.update_config
+    {
         spec.rollback_config.get_or_insert_with(default).order = update.order;
     }
 }
 
+/// Returns whether an old and a new task can run at once: they share no data, device or port, and will fit on a node.
+fn can_run_together(spec: &ServiceSpec) -> bool {
+    let task = &spec.task_template;
+    let mut mounts = task.container_spec.iter().flat_map(|container| &container.mounts);
+    let shares_data =
+        mounts.any(|mount| !mount.read_only && !mount.source.is_empty() && mount.kind != Some(MountType::Image));
+    let has_devices = task
+        .container_spec
+        .iter()
+        .any(|container| container.labels.contains_key(DEVICES));
+    let uses_host_network = task.networks.iter().any(|network| network.target == "host");
+    let mut reservations = task.resources.iter().flat_map(|resources| &resources.reservations);
+    let reserves_resources = reservations.any(|reserved| *reserved != Resources::default());
+    let is_at_most_one = spec.labels.contains_key(AT_MOST_ONE);
+    !(shares_data || has_devices || uses_host_network || reserves_resources || is_at_most_one)
+}
+
+/// Reads the steps that run once before a normalized service is deployed.
 pub(super) fn pre_start(path: &str, service: &Value) -> Result<Vec<OneOffSpec>, StackError> {
     let path = format!("{path}.pre_start");
     let read = |step: &Value| {
@@ -213,10 +234,5 @@ pub(super) fn pre_start(path: &str, service: &Value) -> Result<Vec<OneOffSpec>, 
             ..OneOffSpec::default()
         })
     };
-    service["pre_start"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(read)
-        .collect()
+    elements(&service["pre_start"]).map(read).collect()
 }

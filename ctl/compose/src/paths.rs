@@ -44,39 +44,46 @@ pub fn make_absolute(document: &mut Value, base: Base<'_>) {
         });
     }
     each(document.get_mut("services"), |service| {
-        match service.get_mut("build") {
-            Some(Value::Object(build)) => rewrite_context(build.entry("context").or_insert(".".into()), base),
-            Some(context) => rewrite_context(context, base),
-            None => {}
-        }
-        for key in ["env_file", "label_file"] {
-            match service.get_mut(key) {
-                Some(Value::Array(files)) => {
-                    for file in files {
-                        rewrite(
-                            if file.is_object() {
-                                file.get_mut("path")
-                            } else {
-                                Some(file)
-                            },
-                            base,
-                        );
-                    }
+        make_service_absolute(service, base)
+    });
+}
+
+fn make_service_absolute(service: &mut Value, base: Base<'_>) {
+    match service.get_mut("build") {
+        Some(Value::Object(build)) => rewrite_context(build.entry("context").or_insert(".".into()), base),
+        Some(context) => rewrite_context(context, base),
+        None => {}
+    }
+    for key in ["env_file", "label_file"] {
+        match service.get_mut(key) {
+            Some(Value::Array(files)) => {
+                for file in files {
+                    let path = if file.is_object() {
+                        file.get_mut("path")
+                    } else {
+                        Some(file)
+                    };
+                    rewrite(path, base);
                 }
-                file => rewrite(file, base),
             }
+            file => rewrite(file, base),
         }
-        each(service.get_mut("volumes"), |mount| match mount {
-            Value::String(text) if text.starts_with(['.', '~']) && text.contains(':') => {
-                let (source, rest) = text.split_once(':').unwrap_or((text, ""));
+    }
+    each(service.get_mut("volumes"), |mount| rewrite_bind_source(mount, base));
+}
+
+fn rewrite_bind_source(mount: &mut Value, base: Base<'_>) {
+    match mount {
+        Value::String(text) if text.starts_with(['.', '~']) => {
+            if let Some((source, rest)) = text.split_once(':') {
                 *text = format!("{}:{rest}", base.resolve(source).display());
             }
-            Value::Object(fields) if fields.get("type").is_some_and(|kind| kind == "bind") => {
-                rewrite(fields.get_mut("source"), base);
-            }
-            _ => {}
-        });
-    });
+        }
+        Value::Object(fields) if fields.get("type").is_some_and(|kind| kind == "bind") => {
+            rewrite(fields.get_mut("source"), base);
+        }
+        _ => {}
+    }
 }
 
 /// Resolves the `device` of the local volumes that bind a directory.
@@ -103,6 +110,7 @@ fn rewrite_context(context: &mut Value, base: Base<'_>) {
     }
 }
 
+/// Makes the value absolute, if it is a path.
 fn rewrite(value: Option<&mut Value>, base: Base<'_>) {
     // A path that starts with an uninterpolated variable cannot be resolved yet.
     if let Some(Value::String(text)) = value

@@ -3,41 +3,16 @@
 use serde_json::Value;
 
 use super::DECLARATIONS;
+use super::document::{entries, take, texts};
 use super::merge::merge_projects;
 use super::scope::Dialect;
 use crate::error::StackError;
-
-/// Returns a single value or the elements of a list, as text.
-pub fn texts(value: &Value) -> Vec<String> {
-    match value {
-        Value::Null => Vec::new(),
-        Value::Array(elements) => elements.iter().flat_map(texts).collect(),
-        Value::String(text) => vec![text.clone()],
-        other => vec![other.to_string()],
-    }
-}
-
-/// Removes a key from a mapping, and returns its value.
-pub fn take(mapping: &mut Value, key: &str) -> Value {
-    mapping
-        .as_object_mut()
-        .and_then(|entries| entries.shift_remove(key))
-        .unwrap_or_default()
-}
-
-pub fn services(document: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
-    document
-        .get_mut("services")
-        .and_then(Value::as_object_mut)
-        .into_iter()
-        .flatten()
-}
 
 /// Adds the objects of an included project. The same file may be included along several paths. In a project, an
 /// object that `document` already has is merged over the included one.
 pub fn include(document: &mut Value, included: &Value, dialect: Dialect) -> Result<(), StackError> {
     for section in DECLARATIONS.into_iter().chain(["services"]) {
-        for (name, object) in included[section].as_object().into_iter().flatten() {
+        for (name, object) in entries(&included[section]) {
             if let Some(known) = document[section].get(name).filter(|known| *known != object) {
                 if dialect == Dialect::Project {
                     document[section][name] = merge_projects(object.clone(), known.clone());
@@ -61,11 +36,13 @@ pub fn select_profiles(document: &mut Value, active: &[String]) -> Vec<String> {
     if let Some(Value::Object(services)) = document.get_mut("services") {
         services.retain(|name, service| {
             let profiles = texts(&take(service, "profiles"));
-            let is_active = profiles.is_empty()
-                || active
-                    .iter()
-                    .any(|profile| profile == "*" || profiles.contains(profile));
-            inactive.extend((!is_active).then(|| name.clone()));
+            let is_selected = active
+                .iter()
+                .any(|profile| profile == "*" || profiles.contains(profile));
+            let is_active = profiles.is_empty() || is_selected;
+            if !is_active {
+                inactive.push(name.clone());
+            }
             is_active
         });
     }

@@ -162,14 +162,15 @@ pub fn service_name(stack: &str, key: &str) -> String {
     const LENGTH_MAX: usize = 63;
     let name = format!("{stack}_{key}");
     let has_valid_end = key.ends_with(|last: char| last.is_ascii_alphanumeric());
-    let is_for_compose = key.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
-    if !is_for_compose || (has_valid_end && !key.contains('.') && name.len() <= LENGTH_MAX) {
+    let is_valid_in_compose = key
+        .chars()
+        .all(|character| character.is_ascii_alphanumeric() || "._-".contains(character));
+    let is_valid_in_swarm = has_valid_end && !key.contains('.') && name.len() <= LENGTH_MAX;
+    // A key that Compose would refuse too is left for the managers to report.
+    if is_valid_in_swarm || !is_valid_in_compose {
         return name;
     }
-    let hash: String = Sha256::digest(key)[..3]
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let hash = shoal_syntax::hex::encode(&Sha256::digest(key)[..3]);
     let mut key = key.replace('.', "-");
     key.truncate(LENGTH_MAX.saturating_sub(format!("{stack}_-{hash}").len()));
     format!("{stack}_{key}-{hash}")

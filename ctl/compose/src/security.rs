@@ -3,10 +3,11 @@
 use serde_json::Value;
 use shoal_api::types::{AppArmorOpts, Privileges, SeccompOpts, ServiceSpec};
 
-use super::project::texts;
+use super::document::texts;
 use super::schema::STANDALONE;
 use crate::error::StackError;
 
+/// Splits `NAME=VALUE` or `NAME:VALUE`. A name alone is a flag that is set.
 fn split(option: &str) -> (&str, &str) {
     option.split_once(['=', ':']).unwrap_or((option, "true"))
 }
@@ -20,7 +21,7 @@ pub fn seccomp_file(option: &str) -> Option<&str> {
     }
 }
 
-/// In `options`, a seccomp profile has already replaced the name of its file.
+/// Sets the container's privileges from `options`. The caller has replaced the name of a seccomp file with its JSON.
 pub(super) fn set_options(path: &str, options: &Value, spec: &mut ServiceSpec) -> Result<(), StackError> {
     let mut privileges = Privileges::default();
     for option in texts(options) {
@@ -44,6 +45,7 @@ pub(super) fn set_options(path: &str, options: &Value, spec: &mut ServiceSpec) -
                     mode: "disabled".to_owned(),
                 })
             }
+            // These ask for what a container has anyway.
             ("no-new-privileges", "false")
             | ("seccomp", "builtin")
             | ("apparmor", "docker-default")

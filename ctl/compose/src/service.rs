@@ -193,7 +193,8 @@ fn nanoseconds(duration: Option<PositiveNanoseconds>) -> Option<i64> {
 }
 
 fn mode(deploy: &Deploy) -> ServiceMode {
-    let (none, replicas) = (ServiceMode::default(), deploy.replicas);
+    let none = ServiceMode::default();
+    let replicas = deploy.replicas;
     match deploy.mode {
         Mode::Replicated => ServiceMode {
             replicated: Some(ReplicatedService { replicas }),
@@ -233,13 +234,10 @@ fn update(file: UpdateFile) -> UpdateConfig {
 }
 
 fn resources(file: ResourcesFile) -> ResourceRequirements {
-    let cpus_and_memory = |amounts: &ResourceAmounts| {
-        let cpus = amounts.cpus.map_or(0, |cpus| cpus.0);
-        (cpus, amounts.memory.map_or(0, |memory| memory.0))
-    };
-    let (limits, reservations) = (cpus_and_memory(&file.limits), cpus_and_memory(&file.reservations));
-    let generic = |it: GenericFile| {
-        let amount = it.discrete_resource_spec;
+    let nano_cpus = |amounts: &ResourceAmounts| amounts.cpus.map_or(0, |cpus| cpus.0);
+    let memory_bytes = |amounts: &ResourceAmounts| amounts.memory.map_or(0, |Bytes(bytes)| bytes);
+    let generic = |resource: GenericFile| {
+        let amount = resource.discrete_resource_spec;
         let amount = DiscreteGenericResource {
             kind: amount.kind,
             value: amount.value.unwrap_or_default(),
@@ -251,13 +249,13 @@ fn resources(file: ResourcesFile) -> ResourceRequirements {
     };
     ResourceRequirements {
         limits: Some(Limit {
-            nano_cpus: limits.0,
-            memory_bytes: limits.1,
+            nano_cpus: nano_cpus(&file.limits),
+            memory_bytes: memory_bytes(&file.limits),
             pids: file.limits.pids.unwrap_or_default(),
         }),
         reservations: Some(Resources {
-            nano_cpus: reservations.0,
-            memory_bytes: reservations.1,
+            nano_cpus: nano_cpus(&file.reservations),
+            memory_bytes: memory_bytes(&file.reservations),
             generic_resources: file.reservations.generic_resources.into_iter().map(generic).collect(),
         }),
         ..ResourceRequirements::default()
@@ -332,6 +330,7 @@ fn ports(file: PortFile) -> Result<Vec<PortConfig>, PublishError> {
             ports.parse::<PublishedPorts>().map(|ports| ports.0)
         }
         PortFile::Long(port) => {
+            // The flag's parser validates the fields, so they are written in its long syntax.
             let text = |name: &str, Scalar(value): &Scalar| {
                 if value.is_empty() {
                     String::new()
@@ -351,7 +350,9 @@ fn ports(file: PortFile) -> Result<Vec<PortConfig>, PublishError> {
                 text("host_ip", &port.host_ip),
             ];
             let mut ports = fields.concat().trim_start_matches(',').parse::<PublishedPorts>()?.0;
-            ports.iter_mut().for_each(|config| config.protocol = port.protocol);
+            for config in &mut ports {
+                config.protocol = port.protocol;
+            }
             Ok(ports)
         }
     }

@@ -66,8 +66,10 @@ fn check_version(version: &Value) -> Result<(), StackError> {
     }
 }
 
+/// Walks a document together with the schema.
 #[derive(Default)]
 struct Checker {
+    /// The document is one of several files, so a required key may be in another.
     is_part: bool,
     dialect: Dialect,
     ignored: BTreeSet<String>,
@@ -172,20 +174,13 @@ impl Checker {
             self.ignored.insert(key);
             return Ok(());
         }
-        Err(
-            match OTHER_VERSION_KEYS.iter().find(|(other, _)| is_service && *other == key) {
-                Some((_, instead)) => StackError::OtherVersion { location, key, instead },
-                None => {
-                    let ignored = if is_service { IGNORED_KEYS } else { &[] };
-                    let known = fields.iter().map(|(name, _)| *name).chain(ignored.iter().copied());
-                    StackError::Key {
-                        location,
-                        similar: most_similar(&key, known),
-                        key,
-                    }
-                }
-            },
-        )
+        if is_service && let Some((_, instead)) = OTHER_VERSION_KEYS.iter().find(|(name, _)| *name == key) {
+            return Err(StackError::OtherVersion { location, key, instead });
+        }
+        let ignored = if is_service { IGNORED_KEYS } else { &[] };
+        let known = fields.iter().map(|(name, _)| *name).chain(ignored.iter().copied());
+        let similar = most_similar(&key, known);
+        Err(StackError::Key { location, key, similar })
     }
 }
 

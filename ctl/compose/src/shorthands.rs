@@ -5,62 +5,70 @@ use std::str::FromStr;
 use serde_json::Value;
 use shoal_values::quantity::{Bytes, NanoCpus};
 
-use super::project::{take, texts};
+use super::document::{take, texts};
 use crate::error::StackError;
 
 /// The kernel's default for `cpu_period`.
 const CPU_PERIOD_MICROSECONDS: f64 = 100_000.0;
 
-/// `service` is normalized, and `path` is its location.
+/// Rewrites a normalized service, whose location is `path`.
 pub(super) fn rewrite(path: &str, service: &mut Value) -> Result<(), StackError> {
-    copy_to_deploy(path, service, "mem_limit", "resources.limits.memory", |size: Bytes| {
-        size.0
-    })?;
-    copy_to_deploy(
-        path,
-        service,
-        "mem_reservation",
-        "resources.reservations.memory",
-        |size: Bytes| size.0,
-    )?;
-    copy_to_deploy(path, service, "cpus", "resources.limits.cpus", |cpus: NanoCpus| cpus.0)?;
-    let positive = |key: &str| {
-        service[key]
-            .as_str()?
-            .parse::<f64>()
-            .ok()
-            .filter(|number| *number > 0.0)
-    };
-    if let Some(quota) = positive("cpu_quota") {
-        let cpus = quota / positive("cpu_period").unwrap_or(CPU_PERIOD_MICROSECONDS);
-        service["cpu_quota"] = format!("{cpus:.9}").into();
-        copy_to_deploy(path, service, "cpu_quota", "resources.limits.cpus", |cpus: NanoCpus| {
-            cpus.0
-        })?;
-    }
-    for pointer in ["/pids_limit", "/deploy/resources/limits/pids"] {
-        // Both mean no limit, but a service accepts only 0.
-        if let Some(limit) = service.pointer_mut(pointer).filter(|limit| **limit == "-1") {
-            *limit = "0".into();
-        }
-    }
-    copy_to_deploy(path, service, "pids_limit", "resources.limits.pids", |count: i64| count)?;
-    copy_to_deploy(path, service, "scale", "replicas", |count: i64| count)?;
+    copy_resources(path, service)?;
     if let Some(platform) = service["platform"].as_str().filter(|platform| !platform.is_empty()) {
         let constraints =
             platform_constraints(platform).map_err(|reason| StackError::at(format!("{path}.platform"), reason))?;
         append(&mut service["deploy"]["placement"]["constraints"], constraints);
     }
-    let reserved = service
-        .pointer_mut("/deploy/resources/reservations")
-        .map(|it| take(it, "devices"));
-    for gpus in [service["gpus"].clone(), reserved.unwrap_or_default()]
-        .iter()
-        .filter(|gpus| !gpus.is_null())
-    {
-        let devices = gpu_devices(gpus).map_err(|reason| StackError::at(format!("{path}.gpus"), reason))?;
-        append(&mut service["devices"], devices);
+    add_gpu_devices(path, service)?;
+    check_runtime(path, service)
+}
+
+/// Copies the limits, the reservation and the scale to their places under `deploy`.
+fn copy_resources(path: &str, service: &mut Value) -> Result<(), StackError> {
+    let bytes = |Bytes(bytes)| bytes;
+    let nano_cpus = |NanoCpus(cpus)| cpus;
+    let count = |count: i64| count;
+    copy_to_deploy(path, service, "mem_limit", "resources.limits.memory", bytes)?;
+    copy_to_deploy(path, service, "mem_reservation", "resources.reservations.memory", bytes)?;
+    copy_to_deploy(path, service, "cpus", "resources.limits.cpus", nano_cpus)?;
+    if let Some(quota) = positive_number(&service["cpu_quota"]) {
+        let period = positive_number(&service["cpu_period"]).unwrap_or(CPU_PERIOD_MICROSECONDS);
+        service["cpu_quota"] = format!("{:.9}", quota / period).into();
+        copy_to_deploy(path, service, "cpu_quota", "resources.limits.cpus", nano_cpus)?;
     }
+    for pointer in ["/pids_limit", "/deploy/resources/limits/pids"] {
+        // Both -1 and 0 mean no limit, but a service accepts only 0.
+        if let Some(limit) = service.pointer_mut(pointer)
+            && *limit == "-1"
+        {
+            *limit = "0".into();
+        }
+    }
+    copy_to_deploy(path, service, "pids_limit", "resources.limits.pids", count)?;
+    copy_to_deploy(path, service, "scale", "replicas", count)
+}
+
+fn positive_number(value: &Value) -> Option<f64> {
+    value.as_str()?.parse().ok().filter(|number| *number > 0.0)
+}
+
+/// Adds the GPUs that `gpus` and the reservations ask for to `devices`.
+fn add_gpu_devices(path: &str, service: &mut Value) -> Result<(), StackError> {
+    let reserved = match service.pointer_mut("/deploy/resources/reservations") {
+        Some(reservations) => take(reservations, "devices"),
+        None => Value::Null,
+    };
+    for gpus in [service["gpus"].clone(), reserved] {
+        if !gpus.is_null() {
+            let devices = gpu_devices(&gpus).map_err(|reason| StackError::at(format!("{path}.gpus"), reason))?;
+            append(&mut service["devices"], devices);
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a `runtime`, unless Shoal's own does the same for this service.
+fn check_runtime(path: &str, service: &Value) -> Result<(), StackError> {
     let has_gpus = texts(&service["devices"])
         .iter()
         .any(|device| device.starts_with("nvidia.com/"));
@@ -76,6 +84,7 @@ pub(super) fn rewrite(path: &str, service: &mut Value) -> Result<(), StackError>
     ))
 }
 
+/// Copies the value of `key` to the path `target` under `deploy`. Fails if another `amount` is already there.
 fn copy_to_deploy<T: FromStr>(
     path: &str,
     service: &mut Value,
@@ -86,18 +95,19 @@ fn copy_to_deploy<T: FromStr>(
     let Some(value) = service.get(key).cloned() else {
         return Ok(());
     };
-    let other = target
+    let in_deploy = target
         .split('.')
         .fold(&mut service["deploy"], |parent, key| &mut parent[key]);
     let parse = |value: &Value| value.as_str()?.parse().ok().map(amount);
-    if !other.is_null() && parse(other) != parse(&value) {
-        let reason = format!("{value} differs from {other} in deploy.{target}: remove one of them");
+    if !in_deploy.is_null() && parse(in_deploy) != parse(&value) {
+        let reason = format!("{value} differs from {in_deploy} in deploy.{target}: remove one of them");
         return Err(StackError::at(format!("{path}.{key}"), reason));
     }
-    *other = value;
+    *in_deploy = value;
     Ok(())
 }
 
+/// Appends to a list, which may be null.
 pub(super) fn append(list: &mut Value, texts: Vec<String>) {
     let earlier = list.as_array().cloned().unwrap_or_default();
     *list = earlier.into_iter().chain(texts.into_iter().map(Value::from)).collect();

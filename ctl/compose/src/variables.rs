@@ -1,5 +1,8 @@
 //! Variable interpolation in stack files: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME:?message}` and
 //! `${NAME:+other}`. `$$` is a literal dollar sign. Without the colon, an empty variable counts as set.
+//!
+//! The parameter `nests` selects Compose's rules instead of those of `docker stack deploy`: a default can itself have
+//! variables, and a dollar sign that starts no name is literal.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +10,10 @@ use serde_json::Value;
 
 use crate::error::VariableError;
 
-/// The most that variables, and keys such as `extends`, can add to a stack. Without it, a few lines that each repeat the
-/// one before would fill the memory. It is many times the size of the largest release.
+/// The most that variables, and keys such as `extends`, can add to a stack. Without this limit, a few lines that each
+/// repeat the one before would fill the memory. It is many times the size of the largest release.
 const EXPANDED_MIB_MAX: usize = 64;
-/// What a copied value counts as, in addition to its text.
+/// The bytes that each copied value counts as, in addition to its text.
 const VALUE_BYTES: usize = 32;
 
 /// Returns the value of a variable.
@@ -32,10 +35,12 @@ pub fn expand(
 pub struct Expansion {
     /// The variables that were used without a value.
     pub unset: BTreeSet<String>,
+    /// How much has been added so far.
     bytes: usize,
 }
 
 impl Expansion {
+    /// Counts text that was added to the stack. Fails once the total is too large.
     pub fn count(&mut self, bytes: usize) -> Result<(), VariableError> {
         self.bytes += bytes;
         if self.bytes > EXPANDED_MIB_MAX << 20 {
@@ -58,25 +63,33 @@ impl Expansion {
         Ok(())
     }
 
+    /// Returns a variable's value, and counts it.
     pub fn look_up(&mut self, name: &str, variable: Lookup<'_>) -> Result<Option<String>, VariableError> {
         let value = variable(name);
         self.count(value.as_ref().map_or(0, String::len))?;
         Ok(value)
     }
 
-    /// With `nests`, as in Compose, a default can have variables, and a dollar sign that starts no name is literal.
+    /// Interpolates variables in every string of a value.
     pub fn value(&mut self, value: &mut Value, variable: Lookup<'_>, nests: bool) -> Result<(), VariableError> {
         match value {
             Value::String(text) if text.contains('$') => *text = self.text(text, variable, nests)?,
-            Value::Array(elements) => elements.iter_mut().try_for_each(|it| self.value(it, variable, nests))?,
-            Value::Object(members) => members
-                .values_mut()
-                .try_for_each(|it| self.value(it, variable, nests))?,
+            Value::Array(elements) => {
+                for element in elements {
+                    self.value(element, variable, nests)?;
+                }
+            }
+            Value::Object(members) => {
+                for member in members.values_mut() {
+                    self.value(member, variable, nests)?;
+                }
+            }
             _ => {}
         }
         Ok(())
     }
 
+    /// Interpolates the variables in one string.
     pub(super) fn text(&mut self, text: &str, variable: Lookup<'_>, nests: bool) -> Result<String, VariableError> {
         let mut expanded = String::new();
         let mut rest = text;
@@ -87,7 +100,8 @@ impl Expansion {
                 rest = after;
                 continue;
             }
-            if nests && !after.starts_with('{') && name_length(after) == 0 {
+            let starts_variable = after.starts_with('{') || name_length(after) > 0;
+            if nests && !starts_variable {
                 expanded.push('$');
                 rest = after;
                 continue;
@@ -102,7 +116,10 @@ impl Expansion {
             if name.is_empty() {
                 return Err(invalid());
             }
-            expanded.push_str(&self.value_of(name, modifier, variable, nests)?.ok_or_else(invalid)?);
+            let Some(value) = self.value_of(name, modifier, variable, nests)? else {
+                return Err(invalid());
+            };
+            expanded.push_str(&value);
             rest = after;
         }
         expanded.push_str(rest);
@@ -128,39 +145,43 @@ impl Expansion {
             }
             return Ok(Some(value.unwrap_or_default()));
         }
-        let mut operand = |text: &str| {
-            if nests {
-                self.text(text, variable, nests)
-            } else {
-                Ok(text.to_owned())
+        let result = match (modifier.split_at_checked(1), value) {
+            (Some(("-" | "?", _)), Some(value)) => value,
+            (Some(("-", default)), None) => self.operand(default, variable, nests)?,
+            (Some(("+", replacement)), Some(_)) => self.operand(replacement, variable, nests)?,
+            (Some(("+", _)), None) => String::new(),
+            (Some(("?", message)), None) => {
+                return Err(VariableError::Required {
+                    name: name.to_owned(),
+                    message: message.to_owned(),
+                });
             }
+            _ => return Ok(None),
         };
-        Ok(
-            match modifier.split_at(modifier.chars().next().map_or(0, char::len_utf8)) {
-                ("-", default) => Some(value.map_or_else(|| operand(default), Ok)?),
-                ("+", other) => Some(value.map(|_| operand(other)).transpose()?.unwrap_or_default()),
-                ("?", message) => match value {
-                    Some(value) => Some(value),
-                    None => {
-                        return Err(VariableError::Required {
-                            name: name.to_owned(),
-                            message: message.to_owned(),
-                        });
-                    }
-                },
-                _ => None,
-            },
-        )
+        Ok(Some(result))
+    }
+
+    /// Returns the text after `-` or `+`. Only Compose interpolates it.
+    fn operand(&mut self, text: &str, variable: Lookup<'_>, nests: bool) -> Result<String, VariableError> {
+        if nests {
+            self.text(text, variable, nests)
+        } else {
+            Ok(text.to_owned())
+        }
     }
 }
 
 /// Returns the length of the variable name at the start of `text`.
 fn name_length(text: &str) -> usize {
-    let is_part =
-        |(index, byte): (usize, u8)| byte == b'_' || byte.is_ascii_alphabetic() || (index > 0 && byte.is_ascii_digit());
-    text.bytes().enumerate().take_while(|part| is_part(*part)).count()
+    if text.starts_with(|first: char| first.is_ascii_digit()) {
+        return 0;
+    }
+    text.bytes()
+        .take_while(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')
+        .count()
 }
 
+/// Splits the text after `${` at the matching brace, or at the first one if the braces are not balanced.
 fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
     let mut depth = 0;
     for (index, byte) in text.bytes().enumerate() {

@@ -3,53 +3,85 @@
 //! Unlike in a stack, `#` starts no comment, `\n` and `\t` are escapes, `$(...)` and backticks keep their spaces, and
 //! the command ends at a shell's operator such as `&&`.
 
-/// Returns the words, and whether an operator ended the command.
-pub(super) fn split(text: &str) -> Result<(Vec<String>, bool), &'static str> {
+/// A command after splitting.
+pub(super) struct Command {
+    pub(super) words: Vec<String>,
+    /// An operator has ended the command, and the rest of the text was dropped.
+    pub(super) is_cut: bool,
+}
+
+/// What the current character is inside of.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Inside {
+    Nothing,
+    SingleQuotes,
+    DoubleQuotes,
+    /// `$(...)`, whose text is kept as it is, with its quotes.
+    Substitution,
+}
+
+/// Splits the text. The error tells the user what to correct.
+pub(super) fn split(text: &str) -> Result<Command, &'static str> {
     let mut words = Vec::new();
+    // `None` between words. A pair of quotes starts a word even if it stays empty.
     let mut word: Option<String> = None;
-    // The character that ends the open quote, or the open `$(`.
-    let mut quote = None;
+    let mut inside = Inside::Nothing;
     let mut in_backticks = false;
     let mut characters = text.chars();
-    while let Some(mut character) = characters.next() {
-        match (character, quote) {
-            ('\\', None | Some('"' | ')')) => {
-                character = match characters
+    while let Some(character) = characters.next() {
+        match (inside, character) {
+            (Inside::Nothing | Inside::DoubleQuotes | Inside::Substitution, '\\') => {
+                let escaped = characters
                     .next()
-                    .ok_or("it ends with a backslash: double it or remove it")?
-                {
-                    'n' => '\n',
-                    't' => '\t',
-                    other => other,
-                };
+                    .ok_or("it ends with a backslash: double it or remove it")?;
+                word.get_or_insert_default().push(unescape(escaped));
             }
-            (')', Some(')')) => quote = None,
-            ('\'' | '"', None | Some('\'' | '"')) if quote.is_none_or(|open| open == character) => {
-                quote = quote.xor(Some(character));
+            (Inside::Nothing, '\'') => {
+                inside = Inside::SingleQuotes;
                 word.get_or_insert_default();
-                continue;
             }
-            (_, Some(_)) => {}
-            ('`', None) => in_backticks = !in_backticks,
-            (_, None) if in_backticks => {}
-            ('(', None) if word.as_ref().is_some_and(|word| word.ends_with('$')) => quote = Some(')'),
-            (' ' | '\t' | '\r' | '\n', None) => {
-                words.extend(word.take());
-                continue;
+            (Inside::Nothing, '"') => {
+                inside = Inside::DoubleQuotes;
+                word.get_or_insert_default();
             }
-            (';' | '&' | '|' | '<' | '>', None) => {
+            (Inside::SingleQuotes, '\'') | (Inside::DoubleQuotes, '"') => inside = Inside::Nothing,
+            (Inside::Nothing, ' ' | '\t' | '\r' | '\n') if !in_backticks => words.extend(word.take()),
+            (Inside::Nothing, ';' | '&' | '|' | '<' | '>') if !in_backticks => {
                 // The digit in `2>` belongs to the operator.
-                word.take_if(|word| character == '>' && word.starts_with(|first: char| first.is_ascii_digit()));
-                words.extend(word);
-                return Ok((words, true));
+                let starts_with_digit = word
+                    .as_ref()
+                    .is_some_and(|word| word.starts_with(|first: char| first.is_ascii_digit()));
+                let is_descriptor = character == '>' && starts_with_digit;
+                if !is_descriptor {
+                    words.extend(word);
+                }
+                return Ok(Command { words, is_cut: true });
             }
-            (_, None) => {}
+            // Every other character is part of the word, even if it opens or closes something.
+            _ => {
+                let word = word.get_or_insert_default();
+                match (inside, character) {
+                    (Inside::Nothing, '`') => in_backticks = !in_backticks,
+                    (Inside::Nothing, '(') if !in_backticks && word.ends_with('$') => inside = Inside::Substitution,
+                    (Inside::Substitution, ')') => inside = Inside::Nothing,
+                    _ => {}
+                }
+                word.push(character);
+            }
         }
-        word.get_or_insert_default().push(character);
     }
-    if quote.is_some() {
+    if inside != Inside::Nothing {
         return Err("a quote or a $( is never closed: close it, or write the command as a list");
     }
     words.extend(word);
-    Ok((words, false))
+    Ok(Command { words, is_cut: false })
+}
+
+/// Returns what a character means after a backslash.
+fn unescape(character: char) -> char {
+    match character {
+        'n' => '\n',
+        't' => '\t',
+        literal => literal,
+    }
 }

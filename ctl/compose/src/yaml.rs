@@ -60,17 +60,24 @@ pub fn with_line(error: StackError, text: &str) -> StackError {
 pub(super) fn line_of(text: &str, path: &str) -> Option<usize> {
     let mut exact = None;
     let mut same_name = Vec::new();
+    let last_key = path.rsplit('.').next().unwrap_or_default();
     visit(text, |_, line, here, open| {
-        if open.last().is_some_and(|parent| {
-            parent.is_mapping && !parent.expects_key() && path.rsplit('.').next() == Some(&parent.key)
-        }) {
+        // After a key, its mapping expects the value.
+        if let Some(parent) = open.last()
+            && parent.is_mapping
+            && !parent.expects_key()
+            && parent.key == last_key
+        {
             same_name.push(line);
         }
         if here == path {
             exact.get_or_insert(line);
         }
     });
-    exact.or(if let [line] = same_name[..] { Some(line) } else { None })
+    match same_name[..] {
+        [only_line] => exact.or(Some(only_line)),
+        _ => exact,
+    }
 }
 
 /// The keys that lead to a value.
@@ -87,9 +94,11 @@ pub fn apply_tags(text: &str, document: &mut Value) -> Result<Vec<TagPath>, Yaml
         let is_direct =
             open.iter().all(|parent| parent.is_mapping) && path.first().is_some_and(|key| !key.starts_with("x-"));
         if !is_direct || !matches!(tag.as_str(), "!reset" | "!override") {
-            return paths.push(Err(YamlError(format!(
+            let message = format!(
                 "line {line}: {tag} has no effect here: put !reset or !override directly on the key that it replaces"
-            ))));
+            );
+            paths.push(Err(YamlError(message)));
+            return;
         }
         if tag == "!reset" {
             super::merge::cut(document, &path);
@@ -216,10 +225,11 @@ fn describe(error: &Error) -> String {
 fn normalize_numbers(value: &mut Value) {
     match value {
         Value::Number(number) if number.is_f64() => {
-            let whole = number
-                .as_f64()
-                .and_then(|number| number.to_string().parse::<i64>().ok());
-            *value = whole.map_or_else(|| value.clone(), Value::from);
+            if let Some(float) = number.as_f64()
+                && let Ok(whole) = float.to_string().parse::<i64>()
+            {
+                *value = whole.into();
+            }
         }
         Value::Array(elements) => elements.iter_mut().for_each(normalize_numbers),
         Value::Object(members) => members.values_mut().for_each(normalize_numbers),

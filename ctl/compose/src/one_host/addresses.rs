@@ -6,92 +6,97 @@ use serde_json::{Map, Value, json};
 use shoal_syntax::label::HOME;
 use shoal_values::publish::PublishedPorts;
 
+use crate::document::{elements, services, take, texts, values_mut};
 use crate::error::StackError;
-use crate::project::{take, texts};
 
 /// The entry among a service's late keys that lists its static addresses.
 pub(super) const STATIC: &str = "ipv4_address";
 
-/// Moves the static addresses to `keys`, before the schema reports them as ignored.
-pub(crate) fn take_static_addresses(document: &mut Value, keys: &mut Map<String, Value>) {
-    for (name, service) in document
-        .get_mut("services")
-        .and_then(Value::as_object_mut)
-        .into_iter()
-        .flatten()
-    {
+/// Moves the static addresses to the late keys, before the schema reports them as ignored.
+pub(crate) fn take_static_addresses(document: &mut Value, late_keys: &mut Map<String, Value>) {
+    for (name, service) in services(document) {
         let mut addresses = Vec::new();
-        let networks = service.get_mut("networks").and_then(Value::as_object_mut);
-        for attachment in networks.into_iter().flat_map(Map::values_mut) {
-            addresses.extend(
-                texts(&take(attachment, STATIC))
-                    .into_iter()
-                    .filter(|address| !address.is_empty()),
-            );
+        if let Some(networks) = service.get_mut("networks") {
+            for attachment in values_mut(networks) {
+                addresses.extend(texts(&take(attachment, STATIC)));
+            }
         }
-        keys[name][STATIC] = addresses.into();
+        addresses.retain(|address| !address.is_empty());
+        late_keys[name][STATIC] = addresses.into();
     }
 }
 
-/// Publishes each port that has an address in host mode. Returns whether there is one.
+/// Publishes each port that has an address in host mode, because the routing mesh serves all addresses. Returns whether
+/// the service has such a port.
 pub(super) fn bind_ports(service: &mut Value, name: &str) -> Result<bool, StackError> {
     let path = format!("services.{name}.ports");
     let mut ports = Vec::new();
-    let mut is_bound = false;
-    for port in service["ports"].as_array().into_iter().flatten() {
+    let mut has_bound_port = false;
+    for port in elements(&service["ports"]) {
         let Some((address, rest)) = split_address(port) else {
-            is_bound |= port["host_ip"].is_string();
-            add(&mut ports, port.clone());
+            // A port that is already in host mode keeps its address.
+            has_bound_port |= port["host_ip"].is_string();
+            add_once(&mut ports, port.clone());
             continue;
         };
-        let address = if address.is_empty() {
-            "::"
-        } else {
-            address.trim_matches(['[', ']'])
-        };
-        let address: IpAddr = address
-            .parse()
-            .map_err(|_| StackError::at(&path, format!("{address:?} is not an IP address")))?;
+        let address = parse_address(address).map_err(|reason| StackError::at(&path, reason))?;
         if address.is_unspecified() {
-            add(&mut ports, rest.into());
-            continue;
-        }
-        is_bound = true;
-        for config in rest
-            .parse::<PublishedPorts>()
-            .map_err(|source| StackError::at(&path, source))?
-            .0
-        {
-            if config.published_port != 0 && has_replicas_at_home(service) {
-                let reason = format!(
-                    "only one replica can bind {address} port {}: use one replica, or omit the address or the published port",
-                    config.published_port
-                );
-                return Err(StackError::at(&path, reason));
-            }
-            ports.push(json!({
-                "mode": "host",
-                "host_ip": address,
-                "published": config.published_port,
-                "target": config.target_port,
-                "protocol": config.protocol,
-            }));
+            add_once(&mut ports, rest.into());
+        } else {
+            has_bound_port = true;
+            ports.extend(host_ports(&path, service, address, &rest)?);
         }
     }
     if !ports.is_empty() {
         service["ports"] = ports.into();
     }
-    Ok(is_bound)
+    Ok(has_bound_port)
 }
 
-/// Files list a port for both `0.0.0.0` and `[::]`, and an ordinary port has both.
-fn add(ports: &mut Vec<Value>, port: Value) {
+/// Parses a port's address, which may be in brackets. An empty one stands for all addresses.
+fn parse_address(text: &str) -> Result<IpAddr, String> {
+    let address = if text.is_empty() {
+        "::"
+    } else {
+        text.trim_matches(['[', ']'])
+    };
+    address.parse().map_err(|_| format!("{address:?} is not an IP address"))
+}
+
+/// Converts a port or a range in the short syntax to ports in host mode, in the long syntax.
+fn host_ports(path: &str, service: &Value, address: IpAddr, short_syntax: &str) -> Result<Vec<Value>, StackError> {
+    let PublishedPorts(configs) = short_syntax
+        .parse::<PublishedPorts>()
+        .map_err(|source| StackError::at(path, source))?;
+    let mut ports = Vec::new();
+    for config in configs {
+        let published = config.published_port;
+        if published != 0 && has_replicas_on_one_node(service) {
+            let reason = format!(
+                "only one replica can bind {address} port {published}: use one replica, or omit the address or the published port"
+            );
+            return Err(StackError::at(path, reason));
+        }
+        ports.push(json!({
+            "mode": "host",
+            "host_ip": address,
+            "published": published,
+            "target": config.target_port,
+            "protocol": config.protocol,
+        }));
+    }
+    Ok(ports)
+}
+
+/// Adds a port unless it is there. Files often list one for both `0.0.0.0` and `[::]`, which an ordinary port covers.
+fn add_once(ports: &mut Vec<Value>, port: Value) {
     if !ports.contains(&port) {
         ports.push(port);
     }
 }
 
-/// Returns a port's address, and the rest in the short syntax. A port in host mode needs no conversion.
+/// Returns a port's address, and the rest of the port in the short syntax. Returns `None` if the port needs no
+/// conversion, because it has no address or is in host mode.
 fn split_address(port: &Value) -> Option<(&str, String)> {
     if let Some(text) = port.as_str() {
         let (front, target) = text.rsplit_once(':')?;
@@ -111,13 +116,19 @@ fn split_address(port: &Value) -> Option<(&str, String)> {
     Some((port["host_ip"].as_str()?, rest))
 }
 
-/// Without a home, each replica can have a node of its own.
-fn has_replicas_at_home(service: &Value) -> bool {
+/// Returns whether several replicas will share a node. A service with a bound port gets one node as its home, unless
+/// the label `shoal.home` is false.
+fn has_replicas_on_one_node(service: &Value) -> bool {
     let deploy = &service["deploy"];
-    let mut counts = [&service["scale"], &deploy["replicas"]]
-        .into_iter()
-        .filter_map(Value::as_str);
+    let is_several = |count: &Value| {
+        count
+            .as_str()
+            .and_then(|count| count.parse::<u64>().ok())
+            .is_some_and(|count| count > 1)
+    };
+    let has_several_replicas = is_several(&service["scale"]) || is_several(&deploy["replicas"]);
+    // The labels are a mapping or a list.
     let labels = &deploy["labels"];
-    let opts_out = labels[HOME] == "false" || texts(labels).contains(&format!("{HOME}=false"));
-    counts.any(|count| count.parse::<u64>().is_ok_and(|count| count > 1)) && !opts_out
+    let refuses_home = labels[HOME] == "false" || texts(labels).contains(&format!("{HOME}=false"));
+    has_several_replicas && !refuses_home
 }
