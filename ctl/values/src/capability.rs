@@ -21,7 +21,8 @@ pub fn normalize(names: &[String]) -> Capabilities {
 /// Returns the add and drop lists for a new service. `ALL` replaces the rest of its list, and an added capability is
 /// never dropped.
 pub fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
-    let (add, mut drop) = (collapse(normalize(add)), collapse(normalize(drop)));
+    let add = collapse(normalize(add));
+    let mut drop = collapse(normalize(drop));
     drop.retain(|name| !add.contains(name));
     (add, drop)
 }
@@ -29,8 +30,11 @@ pub fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) 
 /// Returns the add and drop lists after a service update. Adding a dropped capability only cancels the drop, and vice
 /// versa. `RESET` clears a list first.
 pub fn updated(current: (&[String], &[String]), add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
-    let (mut added, mut dropped) = (normalize(current.0), normalize(current.1));
-    let (to_add, mut to_drop) = (normalize(add), normalize(drop));
+    let (current_add, current_drop) = current;
+    let mut added = normalize(current_add);
+    let mut dropped = normalize(current_drop);
+    let to_add = normalize(add);
+    let mut to_drop = normalize(drop);
     if to_add.contains(RESET) {
         added.clear();
     }

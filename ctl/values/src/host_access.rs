@@ -24,11 +24,6 @@ pub fn merge_devices(labels: &mut StringMap, add: &[Device], remove: &[String]) 
         return Ok(());
     }
     let mut devices = host_access::devices(labels.get(DEVICES).map_or("", String::as_str))?;
-    let is_named = |device: &Device, name: &String| {
-        device.key() == name
-            || matches!(device, Device::Path { host, .. } if host == name)
-            || name.parse().as_ref() == Ok(device)
-    };
     devices.retain(|device| !remove.iter().any(|name| is_named(device, name)));
     for device in add {
         devices.retain(|known| known.key() != device.key());
@@ -41,9 +36,19 @@ pub fn merge_devices(labels: &mut StringMap, add: &[Device], remove: &[String]) 
     Ok(())
 }
 
+/// Returns whether `name` is the device's path in the container or on the host, its CDI name, or its whole description.
+fn is_named(device: &Device, name: &str) -> bool {
+    let is_host_path = matches!(device, Device::Path { host, .. } if host == name);
+    let is_whole_description = name.parse::<Device>().is_ok_and(|parsed| parsed == *device);
+    device.key() == name || is_host_path || is_whole_description
+}
+
+/// Sets the label, or removes it if there is no value.
 fn set_label(labels: &mut StringMap, label: &str, value: Option<String>) {
-    labels.remove(label);
-    labels.extend(value.map(|value| (label.to_owned(), value)));
+    match value {
+        Some(value) => labels.insert(label.to_owned(), value),
+        None => labels.remove(label),
+    };
 }
 
 #[cfg(test)]

@@ -61,20 +61,20 @@ pub fn ip_address(text: &str) -> Result<String, HostEntryError> {
 /// Parses a DNS search domain. A single dot means no search domain.
 pub fn search_domain(text: &str) -> Result<String, HostEntryError> {
     let text = text.trim();
-    let label = |label: &str| {
-        !label.is_empty()
-            && label.len() <= 63
-            && label
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-    };
+    if text == "." {
+        return Ok(text.to_owned());
+    }
     let domain = text.trim_end_matches('.');
-    let is_valid = text == "." || (domain.len() < 255 && domain.split('.').all(label));
-    if is_valid {
-        Ok(if text == "." { text } else { domain }.to_owned())
+    if domain.len() < 255 && domain.split('.').all(is_dns_label) {
+        Ok(domain.to_owned())
     } else {
         Err(HostEntryError::Domain(text.to_owned()))
     }
+}
+
+fn is_dns_label(label: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    (1..=63).contains(&label.len()) && label.bytes().all(is_allowed)
 }
 
 #[cfg(test)]

@@ -117,16 +117,8 @@ fn parse_short_syntax(text: &str) -> Result<PublishedPorts, PublishError> {
             target: target.to_owned(),
         });
     }
-    let single = targets.len() == 1;
-    let first = *targets.start();
-    let targets = targets.chain(std::iter::repeat(first));
-    let pairs = publishes.zip(targets).map(|(published, target)| {
-        if single {
-            (published, first)
-        } else {
-            (published, target)
-        }
-    });
+    // A single target repeats for every published port.
+    let pairs = publishes.zip(targets.cycle());
     Ok(PublishedPorts(
         pairs
             .map(|(published, target)| config(published, target, proto))

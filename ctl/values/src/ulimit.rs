@@ -39,12 +39,11 @@ impl FromStr for UlimitFlag {
             Some((soft, hard)) => (number(soft)?, number(hard)?),
             None => (number(limits)?, number(limits)?),
         };
-        if hard != -1 && (soft == -1 || soft > hard) {
-            return Err(if soft == -1 {
-                UlimitError::Unlimited { hard }
-            } else {
-                UlimitError::Order { soft, hard }
-            });
+        if hard != UNLIMITED && soft == UNLIMITED {
+            return Err(UlimitError::Unlimited { hard });
+        }
+        if hard != UNLIMITED && soft > hard {
+            return Err(UlimitError::Order { soft, hard });
         }
         Ok(Self {
             name: name.to_owned(),
@@ -53,6 +52,8 @@ impl FromStr for UlimitFlag {
         })
     }
 }
+
+const UNLIMITED: i64 = -1;
 
 const NAMES: [&str; 15] = [
     "core",
