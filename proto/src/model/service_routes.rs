@@ -132,6 +132,11 @@ impl ServiceRoutes {
         Self::with_defaults(labels, &Labels::new())
     }
 
+    /// Reads only the label `shoal.route`, without the options of the routes.
+    pub fn named_in(labels: &Labels) -> Result<Vec<Route>, LabelError> {
+        parse_routes(labels)
+    }
+
     /// Like [`Self::from_labels`]. Defaults that have passed [`Self::check_defaults`] cause no error.
     pub fn with_defaults(labels: &Labels, defaults: &Labels) -> Result<Option<Self>, LabelError> {
         if !labels.contains_key(ROUTE) {

@@ -423,6 +423,19 @@ fn each_dangerous_field_is_refused_on_every_path_until_it_is_allowed() {
     }
 }
 
+#[test]
+fn an_invalid_option_does_not_hide_a_route_from_the_allow_list() {
+    let mut swarm = Swarm::new();
+    let spec = web(|spec| {
+        label(&mut spec.labels, "shoal.route=bank.com:80");
+        label(&mut spec.labels, "shoal.route.max-body=much");
+    });
+    let create = ControlRequest::CreateService { spec: Box::new(spec) };
+    assert!(swarm.check("deployer", create.clone()).is_none());
+    swarm.allow("host=bank.com").unwrap();
+    assert!(swarm.check("deployer", create).is_some());
+}
+
 /// Gives a service routes without admission, which would need the ingress network.
 fn put_routes(swarm: &mut Swarm, name: &str, edit: impl FnOnce(&mut ServiceSpec)) {
     let id = swarm.0.tables().service_named(name).unwrap().id;

@@ -8,7 +8,7 @@ use shoal_proto::model::{
     BindOptions, CONFINED, ContainerSpec, DEPENDS_ON, DnsConfig, EndpointSpec, HealthCheck, Labels, LogDriver, Mount,
     MountKind, MountPropagation, NetworkAttachmentSpec, NetworkDriver, NetworkSpec, Placement, PortConfig, Privileges,
     ROUTE, Resources, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec,
-    ServiceSpec, TaskSpec, TmpfsOptions, VolumeOptions,
+    ServiceRoutes, ServiceSpec, TaskSpec, TmpfsOptions, VolumeOptions,
 };
 use shoal_syntax::access::Allowance;
 use shoal_syntax::hooks::Hook;
@@ -196,10 +196,11 @@ impl<'a> AllowList<'a> {
     }
 
     fn routes(&mut self, spec: &ServiceSpec) {
-        let routes = effective_routes(spec);
-        for route in &routes.routes {
+        // An invalid option keeps the routes out of effect only until someone corrects it.
+        for route in ServiceRoutes::named_in(&spec.labels).unwrap_or_default() {
             self.require(Allowance::Host, &route.host);
         }
+        let routes = effective_routes(spec);
         for auth in routes.forward_auths() {
             if self
                 .tables
