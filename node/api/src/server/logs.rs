@@ -1,7 +1,5 @@
 //! The wire format of logs: optional timestamp and details prefixes on each line, wrapped in stdcopy frames.
 
-use std::fmt::Write as _;
-
 use axum::Extension;
 use axum::body::Body;
 use axum::http::header;
@@ -9,6 +7,7 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures_util::stream::TryReadyChunksError;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use time::macros::format_description;
 use tokio_util::sync::CancellationToken;
 
@@ -19,6 +18,9 @@ use super::version::ApiVersion;
 use crate::limits::LOG_BATCH_LINES_MAX;
 use crate::types::{StringMap, Timestamp};
 use crate::{ApiError, GREP_HEADER, LogFeed, LogRecord, LogStreams, LogsQuery};
+
+/// The characters that Go's `url.QueryEscape` encodes.
+const QUERY_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// How lines are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,21 +107,22 @@ fn batches(chunks: impl Stream<Item = Result<Bytes, ApiError>>) -> impl Stream<I
 /// Ends the logs with a message at the first error or at a shutdown. Without frames, a client cannot tell that message
 /// from a line, so the connection is then broken.
 pub(super) fn body(chunks: Chunks, is_framed: bool, shutdown: &CancellationToken) -> Body {
-    response::body(
-        response::until_shutdown(chunks, shutdown)
-            .flat_map(move |chunk| {
-                let abort = chunk.as_ref().err().filter(|_| !is_framed).cloned();
-                let message = |error| {
-                    notice(
-                        is_framed,
-                        FrameStream::SystemError,
-                        &format!("Error grabbing logs: {error}"),
-                    )
-                };
-                futures_util::stream::iter([Ok(chunk.unwrap_or_else(message))].into_iter().chain(abort.map(Err)))
-            })
-            .boxed(),
-    )
+    let chunks = response::until_shutdown(chunks, shutdown).flat_map(move |chunk| {
+        let (bytes, abort) = match chunk {
+            Ok(bytes) => (bytes, None),
+            Err(error) => {
+                let message = notice(
+                    is_framed,
+                    FrameStream::SystemError,
+                    &format!("Error grabbing logs: {error}"),
+                );
+                let abort = if is_framed { None } else { Some(Err(error)) };
+                (message, abort)
+            }
+        };
+        futures_util::stream::iter([Ok(bytes)].into_iter().chain(abort))
+    });
+    response::body(chunks.boxed())
 }
 
 fn line(record: &LogRecord, line_format: LineFormat) -> Bytes {
@@ -162,15 +165,13 @@ fn details(details: &StringMap) -> String {
     text
 }
 
-/// Go's `url.QueryEscape`.
+/// Appends `part` as Go's `url.QueryEscape` encodes it, with `+` for a space.
 fn escape(text: &mut String, part: &str) {
-    for byte in part.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => text.push(char::from(byte)),
-            b' ' => text.push('+'),
-            // Writing to a String cannot fail.
-            _ => drop(write!(text, "%{byte:02X}")),
+    for (index, word) in part.split(' ').enumerate() {
+        if index > 0 {
+            text.push('+');
         }
+        text.extend(utf8_percent_encode(word, QUERY_ESCAPED));
     }
 }
 

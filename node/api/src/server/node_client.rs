@@ -7,6 +7,7 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use percent_encoding::percent_encode_byte;
 use serde::de::DeserializeOwned;
 
 use crate::limits::NODE_RESPONSE_BYTES_MAX;
@@ -27,7 +28,7 @@ pub async fn get_from_node<T: DeserializeOwned>(node: &dyn RemoteNode, path_and_
 /// Fails if the node is unreachable or refuses.
 pub async fn remove_volume_from_node(node: &dyn RemoteNode, name: &str) -> Result<(), NodeError> {
     // A plugin's volume can have any name.
-    let escaped: String = name.bytes().map(|byte| format!("%{byte:02X}")).collect();
+    let escaped: String = name.bytes().map(percent_encode_byte).collect();
     exchange(node, Method::DELETE, &format!("/volumes/{escaped}"))
         .await
         .map(drop)
@@ -55,8 +56,10 @@ fn unavailable(error: ApiError) -> NodeError {
     NodeError::Unavailable(error.message)
 }
 
+/// The header in which a manager tells a node, in JSON, on whose behalf it asks.
 const CALLER_HEADER: &str = "shoal-caller";
 
+/// Names the current caller in the headers of a request to another node.
 pub(super) fn add_caller(headers: &mut HeaderMap) -> Result<(), ApiError> {
     let encoded = serde_json::to_vec(&*Caller::current()).map_err(|error| ApiError::from_source(&error))?;
     headers.insert(
@@ -66,7 +69,8 @@ pub(super) fn add_caller(headers: &mut HeaderMap) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns the caller that a manager has named. Without one, the manager asks for itself, or has only administrators.
+/// Returns the caller that a manager has named. A manager that names none either asks for itself, or is of a version
+/// whose callers are all administrators.
 pub(super) fn caller_in(headers: &HeaderMap) -> Caller {
     let Some(encoded) = headers.get(CALLER_HEADER) else {
         return Caller::host("(manager)");
@@ -75,7 +79,8 @@ pub(super) fn caller_in(headers: &HeaderMap) -> Caller {
         .unwrap_or_else(|_| Caller::anonymous("the container's node is too old: upgrade it"))
 }
 
-/// The connection closes when the response, or the stream that it was upgraded to, is dropped.
+/// Sends a request on a new connection, which closes when the response, or the stream that it was upgraded to, is
+/// dropped.
 pub(super) async fn send(node: &dyn RemoteNode, mut request: Request<Body>) -> Result<Response<Incoming>, ApiError> {
     request
         .headers_mut()

@@ -8,6 +8,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use percent_encoding::percent_encode_byte;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::limits::HEADER_SCAN_BYTES;
@@ -41,15 +42,15 @@ enum ScanState {
 }
 
 impl Scanner {
-    /// Appends `bytes` to the output buffer, with request lines encoded.
-    fn read(&mut self, bytes: &[u8], read: &mut Vec<u8>) {
+    /// Appends `bytes` to `output`, with request lines encoded.
+    fn read(&mut self, bytes: &[u8], output: &mut Vec<u8>) {
         for (position, byte) in bytes.iter().enumerate() {
             match (self.state, byte) {
-                (ScanState::Passthrough, _) => return read.extend_from_slice(&bytes[position..]),
-                (ScanState::RequestLine, b'"') => read.extend_from_slice(b"%22"),
-                (ScanState::RequestLine, b'<') => read.extend_from_slice(b"%3C"),
-                (ScanState::RequestLine, b'>') => read.extend_from_slice(b"%3E"),
-                _ => read.push(*byte),
+                (ScanState::Passthrough, _) => return output.extend_from_slice(&bytes[position..]),
+                (ScanState::RequestLine, b'"' | b'<' | b'>') => {
+                    output.extend_from_slice(percent_encode_byte(*byte).as_bytes())
+                }
+                (ScanState::RequestLine | ScanState::Headers, _) => output.push(*byte),
             }
             if *byte == b'\n' {
                 self.end_line();
@@ -72,8 +73,9 @@ impl Scanner {
         let has_body = line
             .strip_prefix(b"content-length:")
             .is_some_and(|length| length.trim_ascii() != b"0");
-        let others: [&[u8]; 2] = [b"transfer-encoding:", b"upgrade:"];
-        self.has_body_or_upgrade |= has_body || others.iter().any(|other| line.starts_with(other));
+        let is_chunked = line.starts_with(b"transfer-encoding:");
+        let is_upgrade = line.starts_with(b"upgrade:");
+        self.has_body_or_upgrade |= has_body || is_chunked || is_upgrade;
     }
 }
 
@@ -148,7 +150,8 @@ mod tests {
         let expected =
             "\r\nGET /x?filters={%22a%22:[%22%3Cb%3E%22]} HTTP/1.1\r\nHost: \"h\"\r\nContent-Length: 0\r\n\r\n";
         for size in [1, 7, sent.len()] {
-            let (mut scanner, mut read) = (Scanner::default(), Vec::new());
+            let mut scanner = Scanner::default();
+            let mut read = Vec::new();
             sent.as_bytes()
                 .chunks(size)
                 .for_each(|piece| scanner.read(piece, &mut read));

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use shoal_api::types::EventMessage;
 use shoal_api::{ListenAccess, ListenAddress, serve_with_idle_timeout};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -65,15 +65,8 @@ async fn idle_connections_time_out_but_a_silent_stream_does_not() {
 
 #[tokio::test]
 async fn ping_answers_behind_1100_idle_connections() {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(
-        Resource::Nofile,
-        Rlimit {
-            current: maximum,
-            maximum,
-        },
-    )
-    .unwrap();
+    let (_, maximum) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+    setrlimit(Resource::RLIMIT_NOFILE, maximum, maximum).unwrap();
     for has_sent_a_request in [false, true] {
         let server = TestServer::start().await;
         let events = keep_alive(&server.socket, "GET /events").await;

@@ -223,13 +223,12 @@ impl Exec {
     fn apply_size(&self) {
         let TerminalSize { rows, columns } = self.size;
         if let Some(terminal) = &self.terminal {
-            let size = rustix::termios::Winsize {
-                ws_row: rows,
-                ws_col: columns,
-                ws_xpixel: 0,
-                ws_ypixel: 0,
-            };
-            rustix::termios::tcsetwinsize(terminal, size).unwrap();
+            // stty sets one dimension at a time. The rows come last, so a process can wait for them and then read both.
+            let status = std::process::Command::new("stty")
+                .args(["cols", &columns.to_string(), "rows", &rows.to_string()])
+                .stdin(terminal.try_clone().unwrap())
+                .status();
+            assert!(status.unwrap().success());
         }
     }
 }
