@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use shoal_backoff::Backoff;
+
 /// The lifetime of a root CA. It matches Docker Swarm's and outlives the hosts.
 pub const ROOT_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 
@@ -90,12 +92,12 @@ pub const BATCH_BYTES: usize = 1 << 20;
 /// The number of unsent frames that a peer connection may hold.
 pub const BATCHES_IN_FLIGHT: usize = 4;
 
-/// The initial backoff before reconnecting to a peer. It is short so that a restarted manager does not wait for the
-/// others.
-pub const RECONNECT_FIRST: Duration = Duration::from_millis(50);
-
-/// The maximum reconnect backoff. A manager that returns takes part again within half an election timeout.
-pub const RECONNECT_LAST: Duration = Duration::from_millis(500);
+/// The delays before reconnecting to a peer. The first is short, so that a restarted manager does not wait for the
+/// others. With the longest, a manager that returns takes part again within half an election timeout.
+pub const RECONNECT_BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(50),
+    longest: Duration::from_millis(500),
+};
 
 /// The number of snapshots queued for one peer. Raft sends the next only after the previous one has finished.
 pub const SNAPSHOTS_IN_FLIGHT: usize = 1;

@@ -4,6 +4,8 @@ pub(crate) mod metrics;
 
 use std::time::Duration;
 
+use shoal_backoff::Backoff;
+
 /// How long the API holds clients while the node loads or rejoins its swarm. That is enough to read a log of a few
 /// hundred megabytes, and short enough that a service manager does not time out.
 pub const SWARM_LOAD_TIMEOUT: Duration = Duration::from_secs(20);
@@ -84,11 +86,13 @@ pub const IMAGE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of concurrent CSI controller calls, because cloud providers rate-limit them.
 pub const VOLUME_CALLS: usize = 16;
 
-/// Initial delay before retrying a volume's failed call; it doubles with each failure. Also how soon a new leader
-/// starts making calls.
+/// How soon a new leader starts making CSI calls, and how often it looks for calls that are due for a retry.
 pub const VOLUME_RETRY: Duration = Duration::from_secs(1);
-/// Upper bound for the backoff that starts at [`VOLUME_RETRY`].
-pub const VOLUME_RETRY_MAX: Duration = Duration::from_secs(30);
+/// The delays before a volume's failed call is retried.
+pub const VOLUME_BACKOFF: Backoff = Backoff {
+    first: VOLUME_RETRY,
+    longest: Duration::from_secs(30),
+};
 
 /// Maximum number of validation errors reported for one request. Users do not read more.
 pub const VALIDATION_ERRORS_MAX: usize = 20;
@@ -149,10 +153,12 @@ pub(crate) const PLUGIN_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between checks while a plugin starts or stops: too short for a user to notice.
 pub(crate) const PLUGIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Delay before a plugin that exited is started again. It doubles with each failure, as for a container.
-pub(crate) const PLUGIN_RESTART_DELAY: Duration = Duration::from_millis(100);
-/// Upper bound for that delay, because containers wait for the plugin.
-pub(crate) const PLUGIN_RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
+/// The delays before a plugin that exited is started again. They grow as for a container, but not far, because
+/// containers wait for the plugin.
+pub(crate) const PLUGIN_RESTART_BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(100),
+    longest: Duration::from_secs(30),
+};
 /// A plugin that ran this long is restarted after the initial delay again, as a container is.
 pub(crate) const PLUGIN_STABLE_AFTER: Duration = Duration::from_secs(10);
 

@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Certificates, PeerEvent};
 use crate::grpc::REMOVED;
-use crate::limits::{BATCH_BYTES, BATCHES_IN_FLIGHT, RECONNECT_FIRST, RECONNECT_LAST};
+use crate::limits::{BATCH_BYTES, BATCHES_IN_FLIGHT, RECONNECT_BACKOFF};
 use crate::tls::ManagerConnector;
 
 /// Sends queued messages to one peer for as long as it is a member.
@@ -28,15 +28,12 @@ pub(super) struct Peer {
 
 impl Peer {
     pub(super) async fn run(mut self) {
-        let mut pause = RECONNECT_FIRST;
+        let mut delays = RECONNECT_BACKOFF.start();
         loop {
-            match self
-                .connector
-                .connect_member(&self.member.address, self.certificates.expected_peer(self.member.node))
-                .await
-            {
+            let expected = self.certificates.expected_peer(self.member.node);
+            match self.connector.connect_member(&self.member.address, expected).await {
                 Ok(channel) => {
-                    pause = RECONNECT_FIRST;
+                    delays.reset();
                     self.report(PeerEvent::Reachable(self.member.raft_id)).await;
                     self.deliver(RaftClient::new(channel)).await;
                 }
@@ -51,8 +48,7 @@ impl Peer {
             // Queued messages will be stale by the time the peer is back.
             while self.messages.try_recv().is_ok() {}
             self.report(PeerEvent::Unreachable(self.member.raft_id)).await;
-            sleep(jittered(pause)).await;
-            pause = (pause * 2).min(RECONNECT_LAST);
+            sleep(jittered(delays.advance())).await;
         }
     }
 
@@ -66,14 +62,11 @@ impl Peer {
             address: self.own.address.clone(),
         };
         let pump = async {
-            if batches
-                .send(RaftBatch {
-                    messages: Vec::new(),
-                    sender: Some(sender),
-                })
-                .await
-                .is_err()
-            {
+            let greeting = RaftBatch {
+                messages: Vec::new(),
+                sender: Some(sender),
+            };
+            if batches.send(greeting).await.is_err() {
                 return;
             }
             while let Some(batch) = next_batch(&mut self.messages).await {

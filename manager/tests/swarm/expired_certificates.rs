@@ -7,7 +7,7 @@ use shoal_proto::model::{ControlReply, ControlRequest, NodeId, Role};
 use tonic::{Code, Status};
 
 use crate::access::{control, renew};
-use crate::host::{Host, Swarm, create, leader_of, service_names, with_deadline};
+use crate::host::{Swarm, TestHost, create, leader_of, service_names, with_deadline};
 use crate::worker::Worker;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -97,7 +97,7 @@ async fn node_removed_while_offline_is_rejected() {
 }
 
 /// Opens a Raft stream and sends no messages.
-async fn open_raft_stream(tls: &NodeTls, to: &Host) -> Result<(), Status> {
+async fn open_raft_stream(tls: &NodeTls, to: &TestHost) -> Result<(), Status> {
     let channel = ManagerConnector::new(&tls.client_allow_expired)
         .connect(&to.address)
         .await
@@ -107,7 +107,7 @@ async fn open_raft_stream(tls: &NodeTls, to: &Host) -> Result<(), Status> {
         .map(|_| ())
 }
 
-async fn remove(host: &Host, node: NodeId) {
+async fn remove(host: &TestHost, node: NodeId) {
     let request = ControlRequest::RemoveNode {
         reference: node.to_string(),
         force: true,

@@ -39,7 +39,7 @@ pub(crate) struct Swarm {
 
 /// A host that is, or was, a manager.
 #[derive(Debug)]
-pub(crate) struct Host {
+pub(crate) struct TestHost {
     pub(crate) node: NodeId,
     pub(crate) tls: NodeTls,
     pub(crate) directory: TempDir,
@@ -72,10 +72,10 @@ impl Swarm {
     }
 
     /// Starts the first manager.
-    pub(crate) async fn bootstrap(&self) -> Host {
+    pub(crate) async fn bootstrap(&self) -> TestHost {
         let node = NodeId::from_random(rand::random());
         let tls = self.authority.tls(node, Role::Manager);
-        let mut host = Host::new(node, tls);
+        let mut host = TestHost::new(node, tls);
         let manager = Manager::bootstrap(self.config(&host), self.init()).await.unwrap();
         host.address = manager.listen_address().to_string();
         host.manager = Some(manager);
@@ -83,15 +83,15 @@ impl Swarm {
     }
 
     /// Adds a manager using the join token.
-    pub(crate) async fn join(&self, through: &str) -> Host {
+    pub(crate) async fn join(&self, through: &str) -> TestHost {
         let (node, tls) = self.admit(through, &self.tokens.manager).await.unwrap();
-        let mut host = Host::new(node, tls);
+        let mut host = TestHost::new(node, tls);
         host.join(self, through).await;
         host
     }
 
     /// Starts three managers and waits until they are connected voters with a leader.
-    pub(crate) async fn three_managers(&self) -> [Host; 3] {
+    pub(crate) async fn three_managers(&self) -> [TestHost; 3] {
         let first = self.bootstrap().await;
         let second = self.join(&first.address).await;
         let third = self.join(&second.address).await;
@@ -140,7 +140,7 @@ impl Swarm {
         }
     }
 
-    pub(crate) fn config(&self, host: &Host) -> ManagerConfig {
+    pub(crate) fn config(&self, host: &TestHost) -> ManagerConfig {
         ManagerConfig {
             on_idle: || (),
             other_protocol: None,
@@ -156,7 +156,7 @@ impl Swarm {
     }
 }
 
-impl Host {
+impl TestHost {
     pub(crate) fn new(node: NodeId, tls: NodeTls) -> Self {
         let directory = TempDir::new().unwrap();
         Self {
@@ -224,8 +224,8 @@ async fn issue(
 }
 
 /// Returns the indexes of the leader and of the other hosts.
-pub(crate) fn leader_of(hosts: &[Host]) -> (usize, Vec<usize>) {
-    let is_leader = |host: &&Host| host.manager.is_some() && host.handle().local_status().is_leader;
+pub(crate) fn leader_of(hosts: &[TestHost]) -> (usize, Vec<usize>) {
+    let is_leader = |host: &&TestHost| host.manager.is_some() && host.handle().local_status().is_leader;
     let leader = hosts.iter().position(|host| is_leader(&host)).unwrap();
     (leader, (0..hosts.len()).filter(|index| *index != leader).collect())
 }

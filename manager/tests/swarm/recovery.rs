@@ -5,9 +5,9 @@ use std::fs;
 use shoal_manager::{Manager, ManagerError, ManagerExit};
 use shoal_proto::model::{ControlErrorKind, ControlReply, ControlRequest, Id, NodeId, Role};
 
-use crate::host::{Host, Swarm, create, leader_of, service_names, with_deadline};
+use crate::host::{Swarm, TestHost, create, leader_of, service_names, with_deadline};
 
-async fn recover(host: &mut Host, swarm: &Swarm) {
+async fn recover(host: &mut TestHost, swarm: &Swarm) {
     host.kill().await;
     host.manager = Some(
         with_deadline("recovery", Manager::recover(swarm.config(host)))
@@ -100,7 +100,7 @@ async fn interrupted_recovery_is_completed_by_the_next_start() {
 async fn recovery_rejects_a_non_member_directory_without_changing_it() {
     let swarm = Swarm::new();
     let node = NodeId::from_random(rand::random());
-    let host = Host::new(node, swarm.authority.tls(node, Role::Manager));
+    let host = TestHost::new(node, swarm.authority.tls(node, Role::Manager));
     let result = Manager::recover(swarm.config(&host)).await;
     assert!(matches!(result, Err(ManagerError::Vacant { .. })), "{result:?}");
     assert!(fs::read_dir(host.directory.path()).unwrap().next().is_none());

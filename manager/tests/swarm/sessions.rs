@@ -14,7 +14,7 @@ use shoal_proto::model::{
 };
 use tonic::Code;
 
-use crate::host::{Host, Swarm, leader_of, service, with_deadline};
+use crate::host::{Swarm, TestHost, leader_of, service, with_deadline};
 use crate::worker::Worker;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -252,7 +252,7 @@ async fn a_worker_that_does_not_read_loses_its_session() {
         .await;
 }
 
-async fn state_of(host: &Host, node: NodeId) -> NodeState {
+async fn state_of(host: &TestHost, node: NodeId) -> NodeState {
     let request = ControlRequest::GetNode {
         reference: node.to_string(),
     };

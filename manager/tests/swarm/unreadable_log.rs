@@ -5,10 +5,10 @@ use shoal_manager::{Manager, ManagerError};
 use shoal_manager_core::{Persist, RecoveryError, RestoreError};
 use shoal_proto::model::{ControlErrorKind, ControlRequest};
 
-use crate::host::{Host, Swarm, create, service_names, with_deadline};
+use crate::host::{Swarm, TestHost, create, service_names, with_deadline};
 
 /// Renames an enum variant in every entry of a stopped manager's log.
-fn rename_variant(swarm: &Swarm, host: &Host, from: &[u8], to: &[u8]) {
+fn rename_variant(swarm: &Swarm, host: &TestHost, from: &[u8], to: &[u8]) {
     let config = swarm.config(host);
     let (mut log, restored) = FileLog::open(&config.data_dir.join("raft"), config.data_keys).unwrap();
     let mut entries = restored.entries;

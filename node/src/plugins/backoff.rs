@@ -2,21 +2,25 @@
 
 use std::time::Duration;
 
-use crate::limits::{PLUGIN_RESTART_DELAY, PLUGIN_RESTART_DELAY_MAX, PLUGIN_STABLE_AFTER};
+use shoal_backoff::Delays;
 
-#[derive(Debug, Default)]
-pub(super) struct Backoff(Duration);
+use crate::limits::{PLUGIN_RESTART_BACKOFF, PLUGIN_STABLE_AFTER};
 
-impl Backoff {
+/// The delays between the restarts of one plugin. They start over after a run that lasted long enough.
+#[derive(Debug)]
+pub(super) struct RestartDelays(Delays);
+
+impl RestartDelays {
+    pub(super) fn new() -> Self {
+        Self(PLUGIN_RESTART_BACKOFF.start())
+    }
+
     /// Returns the delay after a failure. `uptime` is zero if the plugin did not start.
     pub(super) fn after(&mut self, uptime: Duration) -> Duration {
-        let previous = if uptime >= PLUGIN_STABLE_AFTER {
-            Duration::ZERO
-        } else {
-            self.0
-        };
-        self.0 = (previous * 2).clamp(PLUGIN_RESTART_DELAY, PLUGIN_RESTART_DELAY_MAX);
-        self.0
+        if uptime >= PLUGIN_STABLE_AFTER {
+            self.0.reset();
+        }
+        self.0.advance()
     }
 }
 
@@ -26,12 +30,10 @@ mod tests {
 
     #[test]
     fn the_delay_doubles_up_to_a_limit_and_a_stable_run_resets_it() {
-        let mut backoff = Backoff::default();
+        let shoal_backoff::Backoff { first, longest } = PLUGIN_RESTART_BACKOFF;
+        let mut backoff = RestartDelays::new();
         let delays: Vec<Duration> = (0..20).map(|_| backoff.after(Duration::ZERO)).collect();
-        assert_eq!(
-            [delays[0], delays[1], delays[19]],
-            [PLUGIN_RESTART_DELAY, PLUGIN_RESTART_DELAY * 2, PLUGIN_RESTART_DELAY_MAX]
-        );
-        assert_eq!(backoff.after(PLUGIN_STABLE_AFTER), PLUGIN_RESTART_DELAY);
+        assert_eq!([delays[0], delays[1], delays[19]], [first, first * 2, longest]);
+        assert_eq!(backoff.after(PLUGIN_STABLE_AFTER), first);
     }
 }

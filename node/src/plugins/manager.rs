@@ -17,7 +17,7 @@ use shoal_plugin::Plugins;
 use shoal_runtime::client::Keeper;
 use shoal_runtime::state::{ContainerStatus, Event};
 
-use super::backoff::Backoff;
+use super::backoff::RestartDelays;
 use super::error::ManagedPluginError as Error;
 use super::store::{Installed, Record, Store};
 use super::{process, settings};
@@ -180,7 +180,8 @@ impl ManagedPlugins {
             let is_kept = |name: &str| settings::survives_upgrade(&plugin.config, &config, name);
             let dropped = plugin.record.settings.extract_if(.., |name, _| !is_kept(name));
             let dropped = dropped.map(|(name, _)| name).collect();
-            (plugin.config, plugin.record.reference) = (config, reference.to_owned());
+            plugin.config = config;
+            plugin.record.reference = reference.to_owned();
             plugin.save_with(content)?;
             self.publish(plugin);
             Ok(dropped)
@@ -325,7 +326,8 @@ impl ManagedPlugins {
     }
 
     fn spawn_supervisor(&self, plugin: &Installed) {
-        let (manager, supervised) = (self.clone(), plugin.clone());
+        let manager = self.clone();
+        let supervised = plugin.clone();
         if let Err(error) = thread::Builder::new()
             .name("plugin".to_owned())
             .spawn(move || manager.supervise(&supervised))
@@ -336,7 +338,8 @@ impl ManagedPlugins {
 
     /// Keeps a plugin running until it is disabled.
     fn supervise(&self, plugin: &Installed) {
-        let (events, mut backoff) = (self.0.keeper.subscribe(), Backoff::default());
+        let events = self.0.keeper.subscribe();
+        let mut backoff = RestartDelays::new();
         let may_be_exit = |event: Event| {
             matches!(&event, Event::Exited { id, .. } if *id == plugin.container) || matches!(event, Event::Lagged)
         };

@@ -19,7 +19,8 @@ use crate::host::admit;
 #[ignore = "part of a benchmark, which starts the manager"]
 async fn joins_fake_workers_until_input_ends() {
     let setting = |name: &str| env::var(name).unwrap_or_else(|error| panic!("{name}: {error}"));
-    let (manager, token) = (setting("SHOAL_BENCH_MANAGER"), setting("SHOAL_BENCH_TOKEN"));
+    let manager = setting("SHOAL_BENCH_MANAGER");
+    let token = setting("SHOAL_BENCH_TOKEN");
     let client = anonymous_tls(&setting("SHOAL_BENCH_ROOT_CA"));
     let size: usize = setting("SHOAL_BENCH_WORKERS").parse().unwrap();
 

@@ -33,7 +33,8 @@ async fn measures_leader_failover() {
     let mut before = fleet
         .until("all tasks to be assigned", |totals| totals.started == TASKS)
         .await;
-    let (mut elections, mut reconnects) = (Vec::new(), Vec::new());
+    let mut elections = Vec::new();
+    let mut reconnects = Vec::new();
     for _ in 0..FAILOVERS {
         let (leader, followers) = leader_of(&hosts);
         let others = followers.into_iter().map(|index| hosts[index].handle()).collect();

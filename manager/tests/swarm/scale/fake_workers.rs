@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use shoal_backoff::Backoff;
 use shoal_manager::tls::NodeTls;
 use shoal_proto::grpc::manager_frame::Kind;
 use shoal_proto::model::{NodeDescription, TaskId, TaskReport, TaskState, TaskStatus};
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, interval, sleep_until, timeout};
 use tonic::Status;
 
-use crate::host::{DEADLINE, Host, Swarm, leader_of};
+use crate::host::{DEADLINE, Swarm, TestHost, leader_of};
 use crate::sessions::running;
 use crate::worker::Worker;
 
@@ -22,7 +23,10 @@ use crate::worker::Worker;
 pub(super) const ADMITTED_AT_ONCE: usize = 32;
 
 /// The initial and maximum backoff for finding the leader, as in real workers.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+const RECONNECT_BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(100),
+    longest: Duration::from_secs(2),
+};
 
 /// A set of fake workers, which stop when it is dropped.
 #[derive(Debug)]
@@ -62,7 +66,7 @@ struct FakeWorker {
 
 impl FakeWorkers {
     /// Starts `size` workers, including the managers' own nodes, and waits until each has a session.
-    pub(super) async fn start(swarm: &Swarm, hosts: &[Host], size: usize) -> Self {
+    pub(super) async fn start(swarm: &Swarm, hosts: &[TestHost], size: usize) -> Self {
         let leader = &hosts[leader_of(hosts).0].address;
         let admitted = stream::iter(hosts.len()..size).map(|_| swarm.admit(leader, &swarm.tokens.worker));
         let mut credentials: Vec<NodeTls> = admitted
@@ -144,7 +148,7 @@ impl Drop for FakeWorkers {
 impl FakeWorker {
     async fn run(mut self) {
         let mut next_manager = rand::random_range(0..self.managers.len());
-        let mut pause = PAUSES.0;
+        let mut delays = RECONNECT_BACKOFF.start();
         let mut hint = None;
         loop {
             let address = hint
@@ -152,7 +156,7 @@ impl FakeWorker {
                 .unwrap_or_else(|| self.managers[next_manager % self.managers.len()].clone());
             let end = match Worker::open_as(&self.description, &self.tls, &address).await {
                 Ok(worker) => {
-                    pause = PAUSES.0;
+                    delays.reset();
                     self.serve(worker).await
                 }
                 Err(error) => error,
@@ -164,8 +168,7 @@ impl FakeWorker {
             hint = hint.filter(|leader| !leader.is_empty());
             if hint.is_none() {
                 next_manager += 1;
-                sleep_until(Instant::now() + pause.mul_f64(rand::random_range(0.5..=1.0))).await;
-                pause = (pause * 2).min(PAUSES.1);
+                sleep_until(Instant::now() + delays.advance().mul_f64(rand::random_range(0.5..=1.0))).await;
             }
         }
     }
@@ -208,7 +211,8 @@ impl FakeWorker {
     /// Applies the latest assignments and acknowledges them.
     async fn apply_assignments(&mut self, worker: &Worker) -> Result<(), Status> {
         let assigned = &worker.assignments.tasks;
-        let (mut started, mut stopped) = (0, 0);
+        let mut started = 0;
+        let mut stopped = 0;
         self.tasks.retain(|task, state| {
             let is_known = assigned.contains_key(task);
             stopped += u64::from(!is_known && !state.is_terminal());

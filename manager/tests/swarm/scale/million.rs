@@ -11,7 +11,7 @@ use shoal_manager_core::{Persist, SnapshotRecord};
 use shoal_proto::model::{ClusterSpec, ControlRequest, RaftConfig, ServiceMode, ServiceSpec};
 
 use super::{millis, percentile, row};
-use crate::host::{DEADLINE, Host, Swarm, service, with_deadline};
+use crate::host::{DEADLINE, Swarm, TestHost, service, with_deadline};
 
 #[path = "../../../core/examples/decisions/shapes.rs"]
 #[expect(dead_code, reason = "the other benchmark uses the remaining shapes")]
@@ -88,7 +88,7 @@ async fn measures_a_million_tasks() {
 }
 
 /// Puts a million tasks into a manager's log, as if they had been created one by one.
-async fn grow(swarm: &Swarm, host: &mut Host) {
+async fn grow(swarm: &Swarm, host: &mut TestHost) {
     let raft_id = host.handle().local_status().raft_id;
     let store = host.handle().snapshot(DEADLINE).await.unwrap();
     host.kill().await;
@@ -120,7 +120,7 @@ async fn grow(swarm: &Swarm, host: &mut Host) {
 }
 
 /// Returns the names of the snapshot files on a manager's disk.
-fn snapshots(host: &Host) -> BTreeSet<OsString> {
+fn snapshots(host: &TestHost) -> BTreeSet<OsString> {
     let files = std::fs::read_dir(host.directory.path().join("swarm/raft"))
         .unwrap()
         .map(|file| file.unwrap().file_name());
