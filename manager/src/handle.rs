@@ -35,10 +35,11 @@ use crate::tls::{ConnectError, ManagerConnector};
 
 /// A handle to a running manager.
 #[derive(Debug, Clone)]
-pub struct ManagerHandle(pub(crate) Arc<Shared>);
+pub struct ManagerHandle(pub(crate) Arc<ManagerParts>);
 
+/// The identity and the running parts of a manager, which all clones of its handle share.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct ManagerParts {
     pub(crate) node: NodeId,
     pub(crate) cluster: ClusterId,
     pub(crate) raft_id: u64,

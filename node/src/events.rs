@@ -28,7 +28,7 @@ use crate::swarm::{Membership, SwarmHandle, SwarmView, now};
 /// Distributes swarm events to subscribers. Clones share the same bus.
 #[derive(Debug, Clone)]
 pub struct EventBus {
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<BusState>>,
 }
 
 /// Past and live events, with no gap or overlap between them.
@@ -49,7 +49,7 @@ pub struct SwarmEvents {
 
 /// The lock keeps the history and the broadcast consistent. Files are written while it is held.
 #[derive(Debug)]
-struct Shared {
+struct BusState {
     journal: Option<Journal>,
     /// Events are boxed, because the channel allocates all of its slots when it is created.
     live: broadcast::Sender<Box<EventMessage>>,
@@ -171,14 +171,14 @@ fn is_worker_or_inactive(view: &SwarmView) -> bool {
 impl EventBus {
     fn new() -> Self {
         Self {
-            shared: Arc::new(Mutex::new(Shared {
+            shared: Arc::new(Mutex::new(BusState {
                 journal: None,
                 live: broadcast::channel(EVENT_LAG_MAX).0,
             })),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Shared> {
+    fn lock(&self) -> MutexGuard<'_, BusState> {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -12,7 +12,7 @@ use crate::config::ManagerConfig;
 use crate::driver::{Driver, DriverExit, DriverState, Mailbox, View};
 use crate::error::ManagerError;
 use crate::grpc::GrpcServer;
-use crate::handle::{ManagerHandle, Shared};
+use crate::handle::{ManagerHandle, ManagerParts};
 use crate::leader_client::LeaderClient;
 use crate::limits::{CHANGES_KEPT, PEER_EVENTS};
 use crate::member_file::MemberFile;
@@ -58,7 +58,7 @@ pub(super) fn launch(config: &ManagerConfig, parts: Parts) -> Result<Manager, Ma
     let floating_command = crate::floating_runs::start(&mailbox);
     let address_records = crate::floating_runs::start(&mailbox);
     let state = DriverState::default();
-    let handle = ManagerHandle(Arc::new(Shared {
+    let handle = ManagerHandle(Arc::new(ManagerParts {
         node: config.node,
         cluster: config.cluster,
         raft_id: member.raft_id,

@@ -6,32 +6,32 @@ use super::*;
 use crate::convert::TASK_EVENT;
 use crate::limits::EVENT_FILE_BYTES_VOLATILE;
 
-struct Host {
-    roots: Roots,
+struct TestRoots {
+    paths: Roots,
     _directory: tempfile::TempDir,
 }
 
-impl Host {
+impl TestRoots {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let roots = Roots {
+        let paths = Roots {
             durable: directory.path().join("data"),
             volatile: directory.path().join("exec"),
         };
         Self {
-            roots,
+            paths,
             _directory: directory,
         }
     }
 
     fn start(&self, member: u64, has_autolock: bool) -> EventBus {
         let bus = EventBus::new();
-        bus.open_history(&self.roots, member, has_autolock);
+        bus.open_history(&self.paths, member, has_autolock);
         bus
     }
 
     fn reboot(&self) {
-        shoal_fs::remove_tree(&self.roots.volatile).unwrap();
+        shoal_fs::remove_tree(&self.paths.volatile).unwrap();
     }
 }
 
@@ -73,8 +73,8 @@ fn timestamps_increase_and_stay_near_the_clock() {
 
 #[test]
 fn history_survives_a_reboot_and_is_deleted_for_a_new_membership() {
-    let host = Host::new();
-    let bus = host.start(1, false);
+    let roots = TestRoots::new();
+    let bus = roots.start(1, false);
     bus.publish(Some(7), vec![event("service", 1), event(TASK_EVENT, 2)]);
     bus.publish(Some(8), vec![event(TASK_EVENT, 3)]);
     let (past, mut live) = bus.subscribe().unwrap().since(2).unwrap();
@@ -88,8 +88,8 @@ fn history_survives_a_reboot_and_is_deleted_for_a_new_membership() {
         "an entry is published only once"
     );
 
-    host.reboot();
-    let bus = host.start(1, false);
+    roots.reboot();
+    let bus = roots.start(1, false);
     bus.publish(Some(9), vec![event("node", 6)]);
     assert_eq!(
         times(&bus),
@@ -102,41 +102,45 @@ fn history_survives_a_reboot_and_is_deleted_for_a_new_membership() {
         [1, 5, 6, 2, 3],
         "timestamps continue from the last stored one"
     );
-    bus.open_history(&host.roots, 2, false);
+    bus.open_history(&roots.paths, 2, false);
     bus.publish(Some(3), vec![event("node", 7)]);
     assert_eq!(times(&bus), [7]);
-    bus.delete_history(&host.roots);
-    assert!(times(&bus).is_empty() && !host.roots.durable.exists());
+    bus.delete_history(&roots.paths);
+    assert!(times(&bus).is_empty() && !roots.paths.durable.exists());
 }
 
 #[test]
 fn autolock_moves_the_history_off_the_disk_and_back() {
-    let host = Host::new();
-    let bus = host.start(1, false);
+    let roots = TestRoots::new();
+    let bus = roots.start(1, false);
     bus.publish(Some(1), vec![event("service", 1), event(TASK_EVENT, 2)]);
-    bus.open_history(&host.roots, 1, true);
+    bus.open_history(&roots.paths, 1, true);
     bus.publish(Some(2), vec![event("node", 3)]);
     assert_eq!(times(&bus), [1, 3, 2]);
-    assert!(!host.roots.durable.exists());
+    assert!(!roots.paths.durable.exists());
 
     // Releases before format version 14 leave the same files. The first attempt to move them was interrupted.
-    fs::create_dir_all(host.roots.durable.join("1")).unwrap();
-    fs::copy(host.roots.volatile.join("1/tasks"), host.roots.durable.join("1/tasks")).unwrap();
-    host.start(1, false);
-    assert!(!host.roots.volatile.exists());
-    assert_eq!(times(&host.start(1, false)), [1, 3, 2]);
+    fs::create_dir_all(roots.paths.durable.join("1")).unwrap();
+    fs::copy(
+        roots.paths.volatile.join("1/tasks"),
+        roots.paths.durable.join("1/tasks"),
+    )
+    .unwrap();
+    roots.start(1, false);
+    assert!(!roots.paths.volatile.exists());
+    assert_eq!(times(&roots.start(1, false)), [1, 3, 2]);
 }
 
 #[test]
 fn events_are_published_once_while_they_cannot_be_stored() {
-    let host = Host::new();
-    let bus = host.start(1, false);
+    let roots = TestRoots::new();
+    let bus = roots.start(1, false);
     let mut live = bus.subscribe().unwrap().live;
     for _manager_start in 0..2 {
-        bus.open_history(&host.roots, 1, false);
-        fs::write(&host.roots.durable, "not a directory").unwrap();
+        bus.open_history(&roots.paths, 1, false);
+        fs::write(&roots.paths.durable, "not a directory").unwrap();
         bus.publish(Some(1), vec![event("node", 1)]);
-        fs::remove_file(&host.roots.durable).unwrap();
+        fs::remove_file(&roots.paths.durable).unwrap();
     }
     bus.publish(Some(2), vec![event("node", 2)]);
     assert_eq!(
@@ -148,8 +152,8 @@ fn events_are_published_once_while_they_cannot_be_stored() {
 
 #[test]
 fn a_crash_loop_displaces_only_its_own_events() {
-    let host = Host::new();
-    let bus = host.start(1, true);
+    let roots = TestRoots::new();
+    let bus = roots.start(1, true);
     let of_task = |service: &str, error_bytes: u64| {
         let mut event = event(TASK_EVENT, 0);
         event

@@ -42,7 +42,7 @@ impl ContainerMetrics {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .update(&samples, read);
-        let host = spawn_blocking(Host::read).await.ok().and_then(logged);
+        let host = spawn_blocking(HostSample::read).await.ok().and_then(logged);
         ContainerSeries {
             samples,
             services,
@@ -52,6 +52,7 @@ impl ContainerMetrics {
     }
 }
 
+/// Logs an error, and returns `None` for it.
 fn logged<T>(outcome: Result<T, impl fmt::Display>) -> Option<T> {
     outcome
         .inspect_err(|error| tracing::warn!(%error, "failed to sample resource usage for metrics"))
@@ -59,13 +60,13 @@ fn logged<T>(outcome: Result<T, impl fmt::Display>) -> Option<T> {
 }
 
 #[derive(Debug)]
-struct Host {
+struct HostSample {
     cpus: u32,
     memory: u64,
     interfaces: BTreeMap<String, InterfaceCounters>,
 }
 
-impl Host {
+impl HostSample {
     fn read() -> Result<Self, ContainerError> {
         Ok(Self {
             cpus: HostCpu::read()?.online_cpus,
@@ -80,7 +81,7 @@ impl Host {
 pub(super) struct ContainerSeries {
     samples: Vec<ContainerUsage>,
     services: Vec<ServiceTotals>,
-    host: Option<Host>,
+    host: Option<HostSample>,
     read: Timestamp,
 }
 
@@ -128,8 +129,10 @@ impl Collector for ContainerSeries {
         CPU_CORES.gauge(&mut out, self.host.iter().map(|host| (NO_LABELS, host.cpus)))?;
         MEMORY.gauge(&mut out, self.host.iter().map(|host| (NO_LABELS, host.memory)))?;
         for (index, family) in SERVICE_TRAFFIC.iter().enumerate() {
-            let totals = self.services.iter();
-            let totals = totals.map(|it| ([("service", &it.service), ("stack", &it.stack)], it.traffic[index]));
+            let totals = self.services.iter().map(|totals| {
+                let labels = [("service", &totals.service), ("stack", &totals.stack)];
+                (labels, totals.traffic[index])
+            });
             family.counter(&mut out, totals)?;
         }
         Ok(())
@@ -141,23 +144,23 @@ type Value = fn(&ContainerUsage) -> Option<u64>;
 
 /// Counters whose values are converted from nanoseconds.
 const TIMES: [(Family, Value); 4] = [
-    (Family::new("container_cpu_usage_seconds", "CPU time used."), |it| {
-        Some(it.cgroup.cpu_total)
+    (Family::new("container_cpu_usage_seconds", "CPU time used."), |usage| {
+        Some(usage.cgroup.cpu_total)
     }),
     (
         Family::new("container_cpu_user_seconds", "CPU time used in user space."),
-        |it| Some(it.cgroup.cpu_user),
+        |usage| Some(usage.cgroup.cpu_user),
     ),
     (
         Family::new("container_cpu_system_seconds", "CPU time used in the kernel."),
-        |it| Some(it.cgroup.cpu_kernel),
+        |usage| Some(usage.cgroup.cpu_kernel),
     ),
     (
         Family::new(
             "container_cpu_cfs_throttled_seconds",
             "Time spent waiting because of the CPU limit.",
         ),
-        |it| Some(it.cgroup.throttling?.throttled_time),
+        |usage| Some(usage.cgroup.throttling?.throttled_time),
     ),
 ];
 
@@ -167,81 +170,83 @@ const COUNTERS: [(Family, Value); 7] = [
             "container_cpu_cfs_periods",
             "Periods of the CPU limit in which the container ran.",
         ),
-        |it| Some(it.cgroup.throttling?.periods),
+        |usage| Some(usage.cgroup.throttling?.periods),
     ),
     (
         Family::new(
             "container_cpu_cfs_throttled_periods",
             "Periods in which the CPU limit was reached.",
         ),
-        |it| Some(it.cgroup.throttling?.throttled_periods),
+        |usage| Some(usage.cgroup.throttling?.throttled_periods),
     ),
     (
         Family::new("container_oom_events", "Processes killed for lack of memory."),
-        |it| Some(it.cgroup.oom_kills),
+        |usage| Some(usage.cgroup.oom_kills),
     ),
-    (Family::new("container_fs_reads", "Reads from block devices."), |it| {
-        Some(it.cgroup.reads)
-    }),
-    (Family::new("container_fs_writes", "Writes to block devices."), |it| {
-        Some(it.cgroup.writes)
-    }),
+    (
+        Family::new("container_fs_reads", "Reads from block devices."),
+        |usage| Some(usage.cgroup.reads),
+    ),
+    (
+        Family::new("container_fs_writes", "Writes to block devices."),
+        |usage| Some(usage.cgroup.writes),
+    ),
     (
         Family::new("container_fs_reads_bytes", "Bytes read from block devices."),
-        |it| Some(it.cgroup.bytes_read),
+        |usage| Some(usage.cgroup.bytes_read),
     ),
     (
         Family::new("container_fs_writes_bytes", "Bytes written to block devices."),
-        |it| Some(it.cgroup.bytes_written),
+        |usage| Some(usage.cgroup.bytes_written),
     ),
 ];
 
 const GAUGES: [(Family, Value); 9] = [
     (
         Family::new("container_memory_usage_bytes", "Memory in use, with page cache."),
-        |it| Some(it.cgroup.memory_usage),
+        |usage| Some(usage.cgroup.memory_usage),
     ),
     (
         Family::new(
             "container_memory_working_set_bytes",
             "Memory in use, without inactive page cache.",
         ),
-        |it| Some(it.cgroup.working_set()),
+        |usage| Some(usage.cgroup.working_set()),
     ),
     (
         Family::new("container_memory_rss", "Anonymous memory in bytes."),
-        |it| Some(it.cgroup.memory_anonymous),
+        |usage| Some(usage.cgroup.memory_anonymous),
     ),
-    (Family::new("container_memory_cache", "Page cache in bytes."), |it| {
-        Some(it.cgroup.memory_cache)
+    (Family::new("container_memory_cache", "Page cache in bytes."), |usage| {
+        Some(usage.cgroup.memory_cache)
     }),
     (
         Family::new(
             "container_spec_memory_limit_bytes",
             "The memory limit, or 0 without one.",
         ),
-        |it| it.record.resources.limits.memory_bytes.try_into().ok(),
+        |usage| usage.record.resources.limits.memory_bytes.try_into().ok(),
     ),
     (
         Family::new("container_spec_cpu_quota", "The CPU limit in microseconds per period."),
-        |it| Some(it.cgroup.throttling?.quota_us),
+        |usage| Some(usage.cgroup.throttling?.quota_us),
     ),
     (
         Family::new(
             "container_spec_cpu_period",
             "The period of the CPU limit in microseconds.",
         ),
-        |it| Some(it.cgroup.throttling?.period_us),
+        |usage| Some(usage.cgroup.throttling?.period_us),
     ),
-    (Family::new("container_threads", "Processes and threads."), |it| {
-        Some(it.cgroup.pids)
+    (Family::new("container_threads", "Processes and threads."), |usage| {
+        Some(usage.cgroup.pids)
     }),
     (
         Family::new(
             "container_start_time_seconds",
             "When the container started, in Unix time.",
         ),
-        |it| unix_seconds(it.started_at).try_into().ok(),
+        |usage| unix_seconds(usage.started_at).try_into().ok(),
     ),
 ];
 
@@ -300,7 +305,7 @@ mod tests {
         text(ContainerSeries {
             samples,
             services,
-            host: Some(Host {
+            host: Some(HostSample {
                 cpus: 2,
                 memory: 4096,
                 interfaces,
@@ -345,9 +350,11 @@ mod tests {
 
     #[test]
     fn a_standalone_container_has_only_composes_labels_and_they_stay_text() {
-        let (mut container, hostile) = (example_task_usage("t1"), "a\"} 1\nb\\");
+        let mut container = example_task_usage("t1");
+        let hostile = "a\"} 1\nb\\";
         let record = Arc::make_mut(&mut container.record);
-        (record.owner, record.name) = (Owner::User { prepared: true }, hostile.to_owned());
+        record.owner = Owner::User { prepared: true };
+        record.name = hostile.to_owned();
         for key in ["com.docker.compose.project", "private"] {
             record.config.labels.insert(key.to_owned(), hostile.to_owned());
         }

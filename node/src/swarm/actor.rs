@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use super::address::{AddressFlags, host_addresses};
 use super::dial::Connector;
-use super::handle::Request;
+use super::handle::SwarmCommand;
 use super::member::{ManagerEvent, Member};
 use super::state::{StateFile, SwarmState};
 use super::watch::AddressWatch;
@@ -33,7 +33,7 @@ pub struct SwarmNode {
     pub(super) worker: WorkerHandle,
     pub(super) peers: Peers,
     events: mpsc::Receiver<WorkerEvent>,
-    requests: mpsc::Receiver<Request>,
+    requests: mpsc::Receiver<SwarmCommand>,
     view: watch::Sender<Arc<SwarmView>>,
     pub(super) member: Option<Member>,
     /// Set instead of `member` while this manager is locked.
@@ -136,7 +136,7 @@ impl SwarmNode {
             tokio::select! {
                 request = self.requests.recv() => match request {
                     None => break,
-                    Some(Request::Stop(done)) => {
+                    Some(SwarmCommand::Stop(done)) => {
                         self.stop().await;
                         // The requester may have disconnected.
                         let _sent = done.send(());
@@ -196,39 +196,39 @@ impl SwarmNode {
         }
     }
 
-    async fn handle_request(&mut self, request: Request) {
+    async fn handle_request(&mut self, request: SwarmCommand) {
         match request {
-            Request::Init(parameters, reply) => {
+            SwarmCommand::Init(parameters, reply) => {
                 let outcome = self.init(*parameters).await;
                 self.publish_view();
                 drop(reply.send(outcome));
             }
-            Request::Recover(parameters, reply) => {
+            SwarmCommand::Recover(parameters, reply) => {
                 let outcome = self.recover(&parameters).await;
                 self.publish_view();
                 drop(reply.send(outcome));
             }
-            Request::Restore(parameters, reply) => {
+            SwarmCommand::Restore(parameters, reply) => {
                 let outcome = self.restore(*parameters).await;
                 self.publish_view();
                 drop(reply.send(outcome));
             }
-            Request::Join(parameters, reply) => {
+            SwarmCommand::Join(parameters, reply) => {
                 let outcome = self.join(*parameters).await;
                 self.publish_view();
                 drop(reply.send(outcome));
             }
-            Request::Leave(reply) => {
+            SwarmCommand::Leave(reply) => {
                 let outcome = self.leave().await;
                 self.publish_view();
                 drop(reply.send(outcome));
             }
-            Request::Unlock(key, reply) => {
+            SwarmCommand::Unlock(key, reply) => {
                 let outcome = self.unlock(&key).await;
                 self.publish_view();
                 drop(reply.send(outcome));
             }
-            Request::Stop(done) => {
+            SwarmCommand::Stop(done) => {
                 let _sent = done.send(());
             }
         }

@@ -38,11 +38,11 @@ pub struct JoinParameters {
 /// A handle to the membership actor.
 #[derive(Debug, Clone)]
 pub struct SwarmHandle {
-    pub(super) requests: mpsc::Sender<Request>,
+    pub(super) requests: mpsc::Sender<SwarmCommand>,
     pub(super) view: watch::Receiver<Arc<SwarmView>>,
 }
 
-pub(super) enum Request {
+pub(super) enum SwarmCommand {
     Init(Box<InitParameters>, oneshot::Sender<Result<NodeId, SwarmError>>),
     Recover(Box<InitParameters>, oneshot::Sender<Result<NodeId, SwarmError>>),
     Restore(Box<RestoreParameters>, oneshot::Sender<Result<NodeId, SwarmError>>),
@@ -83,7 +83,9 @@ impl SwarmHandle {
     /// # Errors
     /// On failure, the node is in no swarm.
     pub async fn init(&self, parameters: InitParameters) -> Result<NodeId, SwarmError> {
-        let node = self.call(|reply| Request::Init(Box::new(parameters), reply)).await??;
+        let node = self
+            .call(|reply| SwarmCommand::Init(Box::new(parameters), reply))
+            .await??;
         // The swarm exists even if this times out.
         self.wait_until_registered().await;
         Ok(node)
@@ -95,7 +97,8 @@ impl SwarmHandle {
     /// # Errors
     /// On failure, the manager either continues unchanged or completes the recovery on its next start.
     pub async fn recover(&self, parameters: InitParameters) -> Result<NodeId, SwarmError> {
-        self.call(|reply| Request::Recover(Box::new(parameters), reply)).await?
+        self.call(|reply| SwarmCommand::Recover(Box::new(parameters), reply))
+            .await?
     }
 
     /// Restores a swarm from a backup, with this node as its only manager.
@@ -103,7 +106,8 @@ impl SwarmHandle {
     /// # Errors
     /// On failure, the node is in no swarm.
     pub async fn restore(&self, parameters: RestoreParameters) -> Result<NodeId, SwarmError> {
-        self.call(|reply| Request::Restore(Box::new(parameters), reply)).await?
+        self.call(|reply| SwarmCommand::Restore(Box::new(parameters), reply))
+            .await?
     }
 
     /// Joins a swarm and waits until a manager has accepted this node's session. A manager also waits briefly until it
@@ -113,7 +117,8 @@ impl SwarmHandle {
     /// After [`SwarmError::JoinTimeout`], the join continues in the background. After any other error, the node is in
     /// no swarm.
     pub async fn join(&self, parameters: JoinParameters) -> Result<(), SwarmError> {
-        self.call(|reply| Request::Join(Box::new(parameters), reply)).await??;
+        self.call(|reply| SwarmCommand::Join(Box::new(parameters), reply))
+            .await??;
         if !self.wait_until_registered().await {
             return Err(SwarmError::JoinTimeout);
         }
@@ -142,7 +147,7 @@ impl SwarmHandle {
     /// # Errors
     /// Fails if the node is not in a swarm, or a file cannot be removed.
     pub async fn leave(&self) -> Result<(), SwarmError> {
-        self.call(Request::Leave).await?
+        self.call(SwarmCommand::Leave).await?
     }
 
     /// Unlocks and starts this node's manager.
@@ -150,7 +155,7 @@ impl SwarmHandle {
     /// # Errors
     /// Fails if the manager is not locked or the key is wrong. A wrong key changes nothing.
     pub async fn unlock(&self, key: String) -> Result<(), SwarmError> {
-        self.call(|reply| Request::Unlock(key, reply)).await?
+        self.call(|reply| SwarmCommand::Unlock(key, reply)).await?
     }
 
     /// Waits, with a timeout, until this node's manager has applied `key` as its unlock key. The manager applies the
@@ -165,7 +170,7 @@ impl SwarmHandle {
 
     /// Stops the manager gracefully, transferring leadership, and then the actor. Containers keep running.
     pub async fn stop(&self) {
-        if let Err(error) = self.call(Request::Stop).await {
+        if let Err(error) = self.call(SwarmCommand::Stop).await {
             tracing::debug!(%error, "the swarm actor had already stopped");
         }
     }
@@ -192,7 +197,7 @@ impl SwarmHandle {
         self.view.clone()
     }
 
-    async fn call<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Result<T, SwarmError> {
+    async fn call<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> SwarmCommand) -> Result<T, SwarmError> {
         let (reply, response) = oneshot::channel();
         self.requests
             .send(request(reply))
