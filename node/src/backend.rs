@@ -9,7 +9,6 @@ mod alerts;
 mod audit;
 mod audit_copies;
 mod audit_notes;
-mod backup;
 mod backups;
 mod build;
 mod buildkit;
@@ -37,6 +36,7 @@ mod secrets;
 mod services;
 mod stack_files;
 mod swarm;
+mod swarm_backup;
 mod swarm_usage;
 mod system;
 mod usage;
@@ -113,30 +113,34 @@ pub(crate) struct Components {
     pub(crate) peers: Peers,
 }
 
-impl Daemon {
-    /// Assembles the parts. `engine_id` identifies this engine for the lifetime of its data root.
-    pub(crate) fn new(settings: Arc<Settings>, engine_id: Arc<str>, components: Components) -> Self {
-        let Components {
-            swarm,
-            worker,
-            managed_plugins,
-            events,
-            peers,
-        } = components;
+/// The parts that other parts or the daemon call too. They are created first.
+struct CommonParts {
+    nodes: NodeQueries,
+    builder: Builder,
+    access: Arc<Access>,
+    admin: Arc<SwarmAdmin>,
+    audit: Arc<Audit>,
+    backups: Arc<Backups>,
+    builds: Arc<Builds>,
+    containers: Arc<Containers>,
+    image_watch: Arc<ImageWatch>,
+    images: Arc<Images>,
+    networks: Arc<Networks>,
+    plugins: Arc<Plugins>,
+    routes: Arc<Routes>,
+    users: Arc<Users>,
+    volumes: Arc<Volumes>,
+}
+
+impl CommonParts {
+    fn new(settings: &Arc<Settings>, components: &Components) -> Self {
+        let Components { swarm, worker, .. } = components;
         let nodes = NodeQueries {
             swarm: swarm.clone(),
-            peers,
+            peers: components.peers.clone(),
         };
         let builder = Builder::new(worker.containers().clone(), worker.images().clone());
         let buildkit = BuildKit::new(builder.clone());
-
-        let access = Arc::new(Access::new(nodes.clone(), worker.clone(), &settings.exec_root));
-        let audit = Arc::new(Audit::new(nodes.clone(), &settings.data_root));
-        let users = Arc::new(Users::new(swarm.clone()));
-        let containers = Arc::new(Containers {
-            settings: settings.clone(),
-            worker: worker.clone(),
-        });
         let images = Arc::new(Images {
             swarm: swarm.clone(),
             worker: worker.clone(),
@@ -146,120 +150,144 @@ impl Daemon {
             swarm: swarm.clone(),
             worker: worker.clone(),
         });
-        let volumes = Arc::new(Volumes {
-            swarm: swarm.clone(),
-            worker: worker.clone(),
-        });
-        let plugins = Arc::new(Plugins {
-            managed: managed_plugins,
-            worker: worker.clone(),
-        });
-        let builds = Arc::new(Builds {
-            builder: builder.clone(),
-            buildkit,
-            networks: networks.clone(),
-        });
-        let admin = Arc::new(SwarmAdmin {
-            swarm: swarm.clone(),
-            worker: worker.clone(),
-        });
-        let backups = Arc::new(Backups::new(nodes.clone(), worker.clone()));
-        let routes = Arc::new(Routes {
-            nodes: nodes.clone(),
-            proxy: worker.proxy().clone(),
-        });
-        let image_watch = Arc::new(ImageWatch {
-            swarm: swarm.clone(),
-            images: images.clone(),
-            checks: ImageChecks::default(),
-        });
-        let usage = Usage {
-            worker: worker.clone(),
-            images: images.clone(),
-            containers: containers.clone(),
-            volumes: volumes.clone(),
-        };
-        let swarm_usage = SwarmUsage {
-            settings: settings.clone(),
-            nodes: nodes.clone(),
-            worker: worker.clone(),
-        };
-        let doctor = SwarmDoctor {
-            swarm: swarm.clone(),
-            nodes: admin.clone(),
-            backups: backups.clone(),
-            routes: routes.clone(),
-            users: users.clone(),
-        };
-
-        let api = Arc::new(Backend {
-            access: access.clone(),
-            alerts: Arc::new(Alerts { swarm: swarm.clone() }),
-            audit: audit.clone(),
-            buildkit: builds.clone(),
-            builds,
-            containers: containers.clone(),
-            files: Arc::new(Files { worker: worker.clone() }),
-            http_routes: routes,
-            image_transfer: Arc::new(ImageTransfer {
-                store: worker.images().clone(),
-            }),
-            images: images.clone(),
-            lifecycle: Arc::new(Lifecycle {
-                settings: settings.clone(),
+        Self {
+            access: Arc::new(Access::new(nodes.clone(), worker.clone(), &settings.exec_root)),
+            admin: Arc::new(SwarmAdmin {
+                swarm: swarm.clone(),
                 worker: worker.clone(),
-                containers: containers.clone(),
+            }),
+            audit: Arc::new(Audit::new(nodes.clone(), &settings.data_root)),
+            backups: Arc::new(Backups::new(nodes.clone(), worker.clone())),
+            builds: Arc::new(Builds {
+                builder: builder.clone(),
+                buildkit,
                 networks: networks.clone(),
             }),
-            moves: Arc::new(Moves {
-                nodes: nodes.clone(),
-                worker: worker.clone(),
-            }),
-            networks,
-            plugins: plugins.clone(),
-            backups,
-            releases: Arc::new(Releases {
-                images: images.clone(),
+            containers: Arc::new(Containers {
                 settings: settings.clone(),
-                swarm: swarm.clone(),
                 worker: worker.clone(),
             }),
-            remote: Arc::new(Remote {
-                nodes: nodes.clone(),
-                worker: worker.clone(),
-            }),
-            secrets: Arc::new(Secrets { swarm: swarm.clone() }),
-            services: Arc::new(Services {
+            image_watch: Arc::new(ImageWatch {
                 swarm: swarm.clone(),
-                worker: worker.clone(),
                 images: images.clone(),
-                image_watch: image_watch.clone(),
+                checks: ImageChecks::default(),
             }),
-            stack_files: Arc::new(StackFiles::new(nodes.clone(), worker.clone())),
-            swarm: admin,
-            swarm_usage: Arc::new(swarm_usage),
-            usage: Arc::new(usage),
-            users: users.clone(),
-            volumes,
-            system: Arc::new(System {
-                settings,
-                engine_id,
-                swarm,
-                worker,
-                events,
-                images,
-                plugins,
-                doctor,
+            plugins: Arc::new(Plugins {
+                managed: components.managed_plugins.clone(),
+                worker: worker.clone(),
             }),
-        });
-        Self {
-            api,
+            routes: Arc::new(Routes {
+                nodes: nodes.clone(),
+                proxy: worker.proxy().clone(),
+            }),
+            users: Arc::new(Users::new(swarm.clone())),
+            volumes: Arc::new(Volumes {
+                swarm: swarm.clone(),
+                worker: worker.clone(),
+            }),
             nodes,
             builder,
-            access,
-            audit,
-            users,
-            image_watch,
+            images,
+            networks,
+        }
+    }
+}
+
+/// Adds the parts that only the API calls to the common ones.
+fn api_backend(parts: &CommonParts, settings: Arc<Settings>, engine_id: Arc<str>, components: Components) -> Backend {
+    let Components {
+        swarm, worker, events, ..
+    } = components;
+    let doctor = SwarmDoctor {
+        swarm: swarm.clone(),
+        nodes: parts.admin.clone(),
+        backups: parts.backups.clone(),
+        routes: parts.routes.clone(),
+        users: parts.users.clone(),
+    };
+    Backend {
+        access: parts.access.clone(),
+        alerts: Arc::new(Alerts { swarm: swarm.clone() }),
+        audit: parts.audit.clone(),
+        backups: parts.backups.clone(),
+        buildkit: parts.builds.clone(),
+        builds: parts.builds.clone(),
+        containers: parts.containers.clone(),
+        files: Arc::new(Files { worker: worker.clone() }),
+        http_routes: parts.routes.clone(),
+        image_transfer: Arc::new(ImageTransfer {
+            store: worker.images().clone(),
+        }),
+        images: parts.images.clone(),
+        lifecycle: Arc::new(Lifecycle {
+            settings: settings.clone(),
+            worker: worker.clone(),
+            containers: parts.containers.clone(),
+            networks: parts.networks.clone(),
+        }),
+        moves: Arc::new(Moves {
+            nodes: parts.nodes.clone(),
+            worker: worker.clone(),
+        }),
+        networks: parts.networks.clone(),
+        plugins: parts.plugins.clone(),
+        releases: Arc::new(Releases {
+            images: parts.images.clone(),
+            settings: settings.clone(),
+            swarm: swarm.clone(),
+            worker: worker.clone(),
+        }),
+        remote: Arc::new(Remote {
+            nodes: parts.nodes.clone(),
+            worker: worker.clone(),
+        }),
+        secrets: Arc::new(Secrets { swarm: swarm.clone() }),
+        services: Arc::new(Services {
+            swarm: swarm.clone(),
+            worker: worker.clone(),
+            images: parts.images.clone(),
+            image_watch: parts.image_watch.clone(),
+        }),
+        stack_files: Arc::new(StackFiles::new(parts.nodes.clone(), worker.clone())),
+        swarm: parts.admin.clone(),
+        swarm_usage: Arc::new(SwarmUsage {
+            settings: settings.clone(),
+            nodes: parts.nodes.clone(),
+            worker: worker.clone(),
+        }),
+        usage: Arc::new(Usage {
+            worker: worker.clone(),
+            images: parts.images.clone(),
+            containers: parts.containers.clone(),
+            volumes: parts.volumes.clone(),
+        }),
+        users: parts.users.clone(),
+        volumes: parts.volumes.clone(),
+        system: Arc::new(System {
+            settings,
+            engine_id,
+            swarm,
+            worker,
+            events,
+            images: parts.images.clone(),
+            plugins: parts.plugins.clone(),
+            doctor,
+        }),
+    }
+}
+
+impl Daemon {
+    /// Assembles the parts. `engine_id` identifies this engine for the lifetime of its data root.
+    pub(crate) fn new(settings: Arc<Settings>, engine_id: Arc<str>, components: Components) -> Self {
+        let parts = CommonParts::new(&settings, &components);
+        Self {
+            api: Arc::new(api_backend(&parts, settings, engine_id, components)),
+            nodes: parts.nodes,
+            builder: parts.builder,
+            access: parts.access,
+            audit: parts.audit,
+            users: parts.users,
+            image_watch: parts.image_watch,
         }
     }
 

@@ -1,4 +1,7 @@
-//! API backend for backups and standby copies. It also gives the worker this manager's state to back up.
+//! API backend for the backups and standby copies of services' volumes. It also gives the worker this manager's state to
+//! back up.
+//!
+//! A subject is what is backed up: a service, or the swarm's state. Its home is the node that holds its data.
 
 use futures_util::FutureExt;
 use shoal_api::types::{BackupStatus, StoredBackup};
@@ -10,8 +13,8 @@ use shoal_proto::model::{self, ControlRequest, Timestamp};
 use shoal_spawn::spawn_blocking;
 use shoal_worker::{BackupEntry, WorkerHandle, list_backups_on};
 
-use super::backup::SNAPSHOT_TIMEOUT;
 use super::remote::NodeQueries;
+use super::swarm_backup::SNAPSHOT_TIMEOUT;
 use crate::convert;
 use crate::swarm::now;
 
@@ -23,16 +26,15 @@ pub(super) struct Backups {
 
 impl Backups {
     pub(super) fn new(nodes: NodeQueries, worker: WorkerHandle) -> Self {
-        // A handle would keep the swarm actor alive, which owns the worker.
+        // A `SwarmHandle` would keep the swarm actor alive, which owns the worker.
         let view = nodes.swarm.watch();
-        worker
-            .swarm_state()
-            .0
-            .get_or_init(|| Box::new(move || export_state(view.borrow().manager.clone()).boxed()));
+        let export = move || export_state(view.borrow().manager.clone()).boxed();
+        worker.swarm_state().0.get_or_init(|| Box::new(export));
         Self { nodes, worker }
     }
 }
 
+/// Returns the swarm's ID, and its state as an unencrypted backup file.
 async fn export_state(manager: Option<ManagerHandle>) -> Result<(String, Vec<u8>), String> {
     let manager = manager.ok_or("this node is not a manager")?;
     let cluster = manager
@@ -46,12 +48,10 @@ async fn export_state(manager: Option<ManagerHandle>) -> Result<(String, Vec<u8>
         .map_err(|error| error.to_string())?;
     // restic encrypts it.
     let written = spawn_blocking(move || backup::write(&snapshot, now(), None)).await;
-    Ok((
-        cluster.to_string(),
-        written
-            .map_err(|error| error.to_string())?
-            .map_err(|error| shoal_fs::chain(&error))?,
-    ))
+    let file = written
+        .map_err(|error| error.to_string())?
+        .map_err(|error| shoal_fs::chain(&error))?;
+    Ok((cluster.to_string(), file))
 }
 
 #[boxed_async]
@@ -84,11 +84,12 @@ impl BackupBackend for Backups {
         let repository = backups::repository(&tables, &view.object).map_err(ApiError::invalid_parameter)?;
         let swarm = repository.swarm.clone();
         let subjects: Vec<String> = views.iter().map(|view| view.object.subject()).collect();
-        let home = view
-            .object
-            .home
-            .filter(|home| view.is_home_up && *home != control.manager().node());
-        let listed = match home.and_then(|home| tables.node(home)) {
+        // The home lists the backups if it is another node and is up. Otherwise this node does.
+        let remote_home = match view.object.home {
+            Some(home) if view.is_home_up && home != control.manager().node() => tables.node(home),
+            Some(_) | None => None,
+        };
+        let listed = match remote_home {
             Some(node) => list_backups_on(&self.nodes.peers, node, repository, subjects)
                 .await
                 .map_err(|reason| format!("node {}: {reason}", view.home_name)),

@@ -14,9 +14,9 @@ use shoal_manager::signing::Signer;
 use shoal_proto::model::{ClusterSpec, ControlRequest, NodeView, Reachability, Role, Rotation, Version};
 use shoal_worker::WorkerHandle;
 
-use super::backup::{create_backup, restore_backup};
 use super::control::bad_request;
 use super::plugins::check_log_plugin;
+use super::swarm_backup::{create_backup, restore_backup};
 use crate::convert;
 use crate::swarm::address::{self, AddressFlags};
 use crate::swarm::{InitParameters, JoinParameters, Membership, SwarmError, SwarmHandle, now};

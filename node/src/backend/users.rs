@@ -11,8 +11,8 @@ use shoal_proto::model::{AccessRequest, ControlRequest, Id, Issued, Meta, Timest
 use shoal_syntax::access::{Allowances, DENIED, Right};
 use tokio::sync::watch;
 
-use super::backup::SNAPSHOT_TIMEOUT;
 use super::control::to_api_error;
+use super::swarm_backup::SNAPSHOT_TIMEOUT;
 use crate::convert;
 use crate::limits::{OIDC_CERTIFICATE_LIFETIME, USER_CERTIFICATE_LIFETIME, USER_CERTIFICATE_LIFETIME_MAX};
 use crate::swarm::SwarmHandle;

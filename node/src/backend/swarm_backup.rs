@@ -1,4 +1,5 @@
-//! API backend for swarm backups: creates one from this manager's state, verifies one, or restores from one.
+//! API backend for the swarm's own backup file: creates one from this manager's state, verifies one, or restores from
+//! one. The backups of services' volumes are in `backups`.
 
 use std::time::Duration;
 
@@ -16,16 +17,16 @@ use crate::swarm::{RestoreParameters, SwarmHandle, now};
 
 /// Creates a backup file. Encryption is slow, so it runs on a blocking thread.
 pub(super) async fn create_backup(swarm: &SwarmHandle, request: BackupRequest) -> Result<Bytes, ApiError> {
-    let passphrase = match (request.passphrase.is_empty(), request.unencrypted) {
-        (false, false) => Some(Sensitive(request.passphrase)),
-        (true, true) => None,
-        (true, false) => return Err(ApiError::invalid_parameter(PASSPHRASE_REQUIRED)),
-        (false, true) => {
-            return Err(ApiError::invalid_parameter(
-                "a passphrase and Unencrypted are mutually exclusive",
-            ));
-        }
-    };
+    let has_passphrase = !request.passphrase.is_empty();
+    if !has_passphrase && !request.unencrypted {
+        return Err(ApiError::invalid_parameter(PASSPHRASE_REQUIRED));
+    }
+    if has_passphrase && request.unencrypted {
+        return Err(ApiError::invalid_parameter(
+            "a passphrase and Unencrypted are mutually exclusive",
+        ));
+    }
+    let passphrase = has_passphrase.then_some(Sensitive(request.passphrase));
     let snapshot = swarm
         .control()?
         .manager()
@@ -54,20 +55,12 @@ pub(super) async fn restore_backup(
     if query.dry_run {
         return Ok(summary);
     }
-    let RestoreQuery {
-        listen_addr: listen,
-        advertise_addr: advertise,
-        data_path_addr: data_path,
-        ..
-    } = query;
-    let parameters = RestoreParameters {
-        backup,
-        addresses: AddressFlags {
-            listen,
-            advertise,
-            data_path,
-        },
+    let addresses = AddressFlags {
+        listen: query.listen_addr,
+        advertise: query.advertise_addr,
+        data_path: query.data_path_addr,
     };
+    let parameters = RestoreParameters { backup, addresses };
     let node = swarm.restore(parameters).await.map_err(membership_error)?;
     Ok(BackupSummary {
         node_id: node.to_string(),
