@@ -7,6 +7,8 @@ mod formats;
 mod mail;
 mod secrets;
 
+use std::sync::Arc;
+
 use hyper::header::RETRY_AFTER;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
@@ -15,7 +17,7 @@ use shoal_manager_core::alerts::{Due, Message, Planner, SendError, Standing, fin
 use shoal_manager_core::{Change, problems};
 use shoal_proto::model::{AlertRequest, ChannelKind, ControlRequest, Reachability};
 use shoal_spawn::boxed;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, broadcast};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -23,20 +25,22 @@ use crate::driver::Clock;
 use crate::http::{http_connector, retry_after};
 use crate::limits::{ALERT_PASS_INTERVAL, ALERT_SEND_TIMEOUT, LEADER_WAIT};
 use crate::log_broker::now;
-use crate::{LocalStatus, ManagerHandle};
+use crate::{ChangeSet, LocalStatus, ManagerHandle};
 pub use channel::parse_channel;
 
-/// What a node remembers from one of its managers to the next.
+/// Keeps the planner's state when this node's manager exits, for the next manager that the node starts.
 #[derive(Debug, Default)]
 pub struct Memory(Mutex<Option<Planner>>);
 
+/// The result of a background job.
 enum Finished {
     Sent(Message, Result<(), SendError>),
-    /// `None` if the leader has not stored the report.
-    Reported(Option<Box<AlertRequest>>),
+    /// The leader has stored this report.
+    Reported(Box<AlertRequest>),
+    ReportFailed,
 }
 
-/// Returns when the manager exits.
+/// Sends the notifications that are due, and plans again after each change. Returns when the manager exits.
 pub async fn maintain(manager: &ManagerHandle, memory: &Memory) {
     let mut memory = memory.0.lock().await;
     let previous = memory.take();
@@ -56,33 +60,36 @@ pub async fn maintain(manager: &ManagerHandle, memory: &Memory) {
             jobs.spawn(boxed(report(manager.clone(), request)));
         }
         let pause = due.wake.map(|at| at.since(clock.now()));
-        let changed = async {
-            let matters = |change: &Change| {
-                matches!(
-                    change,
-                    Change::ProblemRecord(_) | Change::AlertChannel(_) | Change::Silence(_) | Change::Cluster(_)
-                )
-            };
-            while changes
-                .recv()
-                .await
-                .is_ok_and(|set| !set.resynced && !set.changes.iter().any(matters))
-            {}
-            sleep(ALERT_PASS_INTERVAL).await;
-        };
         tokio::select! {
             Some(Ok(finished)) = jobs.join_next() => match finished {
                 Finished::Sent(message, result) => planner.sent(message, result, clock.now()),
-                Finished::Reported(request) => request.iter().for_each(|request| planner.stored(request)),
+                Finished::Reported(request) => planner.stored(&request),
+                Finished::ReportFailed => {}
             },
-            () = changed => {}
+            () = relevant_change(&mut changes) => {}
             () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
             next = manager.wait_for_status(|next| *next != status) => if next.is_none() { return },
         }
     }
 }
 
-/// Returns `None` if the manager has exited.
+/// Waits for a change that can affect notifications, and then a little longer, so that one pass handles a burst.
+async fn relevant_change(changes: &mut broadcast::Receiver<Arc<ChangeSet>>) {
+    let is_relevant = |change: &Change| {
+        matches!(
+            change,
+            Change::ProblemRecord(_) | Change::AlertChannel(_) | Change::Silence(_) | Change::Cluster(_)
+        )
+    };
+    while let Ok(set) = changes.recv().await {
+        if set.resynced || set.changes.iter().any(is_relevant) {
+            break;
+        }
+    }
+    sleep(ALERT_PASS_INTERVAL).await;
+}
+
+/// Asks the planner what is due. Returns `None` if the manager has exited.
 async fn plan(manager: &ManagerHandle, planner: &mut Planner, status: &LocalStatus, clock: &mut Clock) -> Option<Due> {
     let mut tables = manager.tables().await?;
     let standing = if status.is_leader && tables.alert_channels().next().is_some() {
@@ -98,16 +105,13 @@ async fn plan(manager: &ManagerHandle, planner: &mut Planner, status: &LocalStat
     } else if status.members.iter().any(|member| member.is_leader) {
         Standing::Follower
     } else {
-        let reachable = status
+        let reachable_others = status
             .members
             .iter()
-            .filter(|it| it.reachability == Reachability::Reachable);
-        Standing::Leaderless(
-            reachable
-                .map(|it| it.member.node)
-                .filter(|node| *node != manager.node())
-                .collect(),
-        )
+            .filter(|peer| peer.reachability == Reachability::Reachable)
+            .map(|peer| peer.member.node)
+            .filter(|node| *node != manager.node());
+        Standing::Leaderless(reachable_others.collect())
     };
     Some(planner.plan(&tables, &standing, clock.now()))
 }
@@ -126,16 +130,14 @@ async fn deliver(message: Message) -> Finished {
 
 async fn report(manager: ManagerHandle, request: AlertRequest) -> Finished {
     let request = Box::new(request);
-    match manager
-        .call(ControlRequest::Alert {
-            request: request.clone(),
-        })
-        .await
-    {
-        Ok(_) => Finished::Reported(Some(request)),
+    let change = ControlRequest::Alert {
+        request: request.clone(),
+    };
+    match manager.call(change).await {
+        Ok(_) => Finished::Reported(request),
         Err(error) => {
             tracing::debug!(%error, "failed to store the result of a notification");
-            Finished::Reported(None)
+            Finished::ReportFailed
         }
     }
 }
@@ -154,34 +156,33 @@ pub async fn test(manager: &ManagerHandle, name: &str) -> Result<(), String> {
     send(&Message::test(&tables, channel, now()))
         .await
         .map_err(|error| error.message)?;
-    report(
-        manager.clone(),
-        AlertRequest::Delivered {
-            channel: channel.id,
-            records: Vec::new(),
-        },
-    )
-    .await;
+    let delivered = AlertRequest::Delivered {
+        channel: channel.id,
+        records: Vec::new(),
+    };
+    report(manager.clone(), delivered).await;
     Ok(())
 }
 
 async fn send(message: &Message) -> Result<(), SendError> {
     let spec = &message.channel.spec;
-    // The heartbeat of a restored swarm.
-    if let ("", Some(failure)) = (spec.url.0.as_str(), &message.channel.failure) {
+    // The heartbeat channel of a restored swarm has no URL, and its failure explains why.
+    if spec.url.0.is_empty()
+        && let Some(failure) = &message.channel.failure
+    {
         return Err(failure.message.clone().into());
     }
     let sending = async {
         match spec.kind {
             ChannelKind::Email => Ok(mail::send(message).await?),
-            _ => request(message).await,
+            _ => send_http(message).await,
         }
     };
     let late = |_| format!("{} did not respond within {ALERT_SEND_TIMEOUT:?}", spec.destination);
     timeout(ALERT_SEND_TIMEOUT, sending).await.map_err(late)?
 }
 
-async fn request(message: &Message) -> Result<(), SendError> {
+async fn send_http(message: &Message) -> Result<(), SendError> {
     let spec = &message.channel.spec;
     let destination = &spec.destination;
     let connector = http_connector(&spec.ca_pem).await.map_err(|error| chain(&error))?;

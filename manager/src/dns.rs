@@ -25,7 +25,7 @@ type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 /// A change of one name's records.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Change<'a> {
-    /// Other values stay, because a wildcard and its parent have their challenges at one name.
+    /// Adds a TXT record. Other values stay, because a wildcard and its parent have their challenges at one name.
     AddText(&'a str),
     RemoveText(&'a str),
     /// Replaces the records of one family with at least one address.
@@ -42,7 +42,7 @@ impl Change<'_> {
     }
 }
 
-/// `name` has no final dot.
+/// Makes one change through the provider, within a time limit. `name` has no final dot.
 pub(crate) async fn apply(provider: &Provider, name: &str, change: Change<'_>) -> Result<(), String> {
     let applying = async {
         match &provider.api {
@@ -62,11 +62,14 @@ pub(crate) async fn apply(provider: &Provider, name: &str, change: Change<'_>) -
     ))
 }
 
-/// Tries every host, and returns the first error.
+/// Sets the address records of the published hosts. Tries every host, and returns the first error.
 pub(crate) async fn publish(records: &AddressRecords) -> Result<(), String> {
     let updates = records.hosts.iter().map(|(host, provider)| async move {
         let provider = provider.as_ref().map_err(String::clone)?;
-        for family in records.addresses.chunk_by(|one, next| one.is_ipv4() == next.is_ipv4()) {
+        for family in records
+            .addresses
+            .chunk_by(|address, next| address.is_ipv4() == next.is_ipv4())
+        {
             apply(provider, host, Change::SetAddresses(family)).await?;
         }
         Ok(())

@@ -110,7 +110,8 @@ impl Driver {
         loop {
             // Batch the previous iteration's feedback with new messages, so that a chain of follow-up work cannot
             // starve them.
-            let (mut inputs, mut is_due) = (std::mem::take(&mut self.state.feedback), false);
+            let mut inputs = std::mem::take(&mut self.state.feedback);
+            let mut is_due = false;
             tokio::select! {
                 // Handle messages before ticks, so that a heartbeat queued behind a slow disk write does not count as
                 // missed.
@@ -138,7 +139,8 @@ impl Driver {
             if is_due || ticks.tick().now_or_never().is_some() {
                 self.push_tick_inputs(&mut inputs);
             }
-            let (started, count) = (Instant::now(), inputs.len());
+            let started = Instant::now();
+            let count = inputs.len();
             self.state.writing = Duration::ZERO;
             if let Err(error) = self.handle(inputs) {
                 self.fail_pending_requests(&error);
@@ -198,20 +200,20 @@ impl Driver {
         inputs.push(Input::Tick);
     }
 
+    /// Adds the waiting peer events to the batch, and then the waiting messages until the batch is full.
     fn drain(&mut self, inputs: &mut Vec<Input>) {
         while let Ok(event) = self.events.try_recv() {
             self.accept_peer_event(event, inputs);
         }
-        let (mut counted, mut weight) = (0, 0);
+        let mut counted = 0;
+        let mut weight = 0;
         loop {
             weight += inputs[counted..].iter().map(weight_of).sum::<usize>();
             counted = inputs.len();
-            let next = if weight < INPUT_BATCH_MAX {
-                self.inbox.try_next()
-            } else {
-                None
-            };
-            let Some(message) = next else { return };
+            if weight >= INPUT_BATCH_MAX {
+                return;
+            }
+            let Some(message) = self.inbox.try_next() else { return };
             self.accept_message(message, inputs);
         }
     }
@@ -302,7 +304,9 @@ impl Driver {
         }
         let now = self.state.clock.now();
         let outputs = self.core.handle_all(now, inputs);
-        if let Some(reason) = self.core.halted().filter(|_| self.view.borrow().halted.is_none()) {
+        if let Some(reason) = self.core.halted()
+            && self.view.borrow().halted.is_none()
+        {
             tracing::error!("{reason}");
             self.view.send_modify(|view| view.halted = Some(reason.to_owned()));
         }
@@ -323,8 +327,11 @@ impl Driver {
             Instant::now(),
         );
         let voters = self.core.voters();
-        self.view
-            .send_if_modified(|view| std::mem::replace(&mut view.voters, voters) != view.voters);
+        self.view.send_if_modified(|view| {
+            let has_changed = view.voters != voters;
+            view.voters = voters;
+            has_changed
+        });
         if std::mem::take(&mut self.state.swarm_info_changed) {
             self.publish_swarm_info();
         }
@@ -341,7 +348,8 @@ impl Driver {
     fn perform(&mut self, output: Output) -> Result<(), LogError> {
         match output {
             Output::Persist(persist) => {
-                let (number, started) = (persist.number, Instant::now());
+                let number = persist.number;
+                let started = Instant::now();
                 self.state.commits.writing(&persist, started);
                 self.log.append(persist)?;
                 self.state.writing += started.elapsed();
@@ -359,11 +367,8 @@ impl Driver {
                 message,
                 snapshot: Some(store),
             } => {
-                if self
-                    .peers
-                    .send_snapshot(to, OutgoingSnapshot { message, store })
-                    .is_err()
-                {
+                let snapshot = OutgoingSnapshot { message, store };
+                if self.peers.send_snapshot(to, snapshot).is_err() {
                     let outcome = SnapshotOutcome::Failed;
                     self.state.feedback.push(Input::SnapshotSent { raft_id: to, outcome });
                 }
@@ -512,7 +517,8 @@ impl Driver {
 
     /// Returns the reason to exit after this iteration, if any.
     fn exit_reason(&self) -> Option<DriverExit> {
-        if self.state.removed || (self.state.was_member && !self.is_member()) {
+        let has_left_members = self.state.was_member && !self.is_member();
+        if self.state.removed || has_left_members {
             return Some(DriverExit::Demoted);
         }
         let deadline = self.state.stop_by?;

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::limits::FLOATING_OUTPUT_BYTES;
 
-/// The error completes the sentence "Its last run ...".
+/// Runs the command once, and logs its output. The error completes the sentence "Its last run ...".
 pub(crate) async fn run(command: &FloatingCommand, time_limit: Duration) -> Result<(), String> {
     let mut output = Vec::new();
     let result = match timeout(time_limit, execute(command, &mut output)).await {
@@ -32,7 +32,7 @@ pub(crate) async fn run(command: &FloatingCommand, time_limit: Duration) -> Resu
     result
 }
 
-/// Stores the start of the output.
+/// Runs the command in a shell until it exits. The first bytes of its stdout and stderr are stored in `output`.
 async fn execute(command: &FloatingCommand, output: &mut Vec<u8>) -> io::Result<ExitStatus> {
     let (reader, writer) = io::pipe()?;
     let mut reader = pipe::Receiver::from_owned_fd(reader.into())?;

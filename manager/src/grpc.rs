@@ -75,12 +75,8 @@ impl GrpcServer {
     ) -> std::io::Result<Self> {
         let rejections = Arc::new(RejectionLog::default());
         let peers = PeerRuntime::start(config.on_idle)?;
-        let (listener, connections) = Listener::new(
-            listener,
-            config,
-            (Arc::clone(&rejections), peers.handle()),
-            stop.clone(),
-        );
+        let (listener, connections) =
+            Listener::new(listener, config, Arc::clone(&rejections), peers.handle(), stop.clone());
         let listening = shoal_spawn::spawn(listener.run());
         Ok(Self {
             connections,
@@ -107,10 +103,8 @@ impl GrpcServer {
         let Connections { managers, others } = self.connections;
         // If either server exits, stop the other.
         let serve = |connections, keep_alive| {
-            let (served, stop) = (
-                services.clone().serve(connections, keep_alive),
-                stop.clone().drop_guard(),
-            );
+            let served = services.clone().serve(connections, keep_alive);
+            let stop = stop.clone().drop_guard();
             async move {
                 let _stop = stop;
                 served.await

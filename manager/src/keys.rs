@@ -325,7 +325,8 @@ mod tests {
             "the format that earlier releases wrote"
         );
         assert_eq!(file.load(None).unwrap(), Some(first.clone()));
-        let (old, new) = (UnlockKey::generate(), UnlockKey::generate());
+        let old = UnlockKey::generate();
+        let new = UnlockKey::generate();
         let both = first.rotated();
         file.store(&both, Some(&old)).unwrap();
         assert!(matches!(file.load(None), Err(KeyError::Locked)));

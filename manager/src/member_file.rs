@@ -88,7 +88,8 @@ mod tests {
     fn reads_what_it_writes() {
         let directory = tempfile::TempDir::new().unwrap();
         assert_eq!(MemberFile::load(directory.path()).unwrap(), None);
-        let (node, cluster) = (NodeId::from_random(1), ClusterId::from_random(2));
+        let node = NodeId::from_random(1);
+        let cluster = ClusterId::from_random(2);
         let file = MemberFile {
             raft_id: u64::MAX,
             node,

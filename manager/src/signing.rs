@@ -208,7 +208,8 @@ impl<'a> Signer<'a> {
 }
 
 fn node_request(request_pem: &str, issuance: &IssueParams) -> SignRequest {
-    let (node, unit) = (issuance.node.to_string(), role_name(issuance.role).to_owned());
+    let node = issuance.node.to_string();
+    let unit = role_name(issuance.role).to_owned();
     let mut hosts = vec![node.clone(), unit.clone()];
     if issuance.role == Role::Manager {
         hosts.push(SWARM_CA_NAME.to_owned());

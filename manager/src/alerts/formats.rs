@@ -15,10 +15,14 @@ use shoal_manager_core::alerts::{Item, Message, Purpose};
 use shoal_proto::model::{ChannelKind, Problem, Rule, Severity, Timestamp};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use url::Url;
 
 use super::secrets::{decode, parameter, parse_url, signing_key};
 use crate::limits::{DISCORD_TEXT_BYTES, MESSAGE_TEXT_BYTES};
 
+const NANOS_PER_SECOND: i64 = 1_000_000_000;
+
+/// Builds the request that delivers `message`. A user and a password in the channel's URL become basic authentication.
 pub(super) fn request(message: &Message, now: Timestamp) -> Result<Request<Full<Bytes>>, String> {
     let spec = &message.channel.spec;
     let mut url = parse_url(spec)?;
@@ -34,44 +38,27 @@ pub(super) fn request(message: &Message, now: Timestamp) -> Result<Request<Full<
         url.query_pairs_mut().append_pair("wait", "true");
     }
     head = head.uri(url.as_str());
-    let body = match (spec.kind, message.items.first()) {
-        (ChannelKind::Heartbeat | ChannelKind::Email, _) | (_, None) => return finish(head, String::new()),
-        (ChannelKind::Ntfy, Some(item)) => return ntfy(head.method(Method::POST), message, item),
-        (ChannelKind::Slack, _) => {
-            let escape = |text: &str| {
-                in_block(text)
-                    .replace('&', "&amp;")
-                    .replace('<', "&lt;")
-                    .replace('>', "&gt;")
-            };
-            json!({"text": format!("```\n{}\n```", message.text(MESSAGE_TEXT_BYTES, escape)), "unfurl_links": false})
-        }
-        (ChannelKind::Discord, _) => json!({
-            "content": format!("```\n{}\n```", message.text(DISCORD_TEXT_BYTES, in_block)),
-            "allowed_mentions": {"parse": []},
-        }),
-        (ChannelKind::Teams, _) => teams(message),
-        (ChannelKind::Telegram, _) => {
-            // Telegram finds no mentions, commands or links inside a `pre` entity.
-            let text = message.text(MESSAGE_TEXT_BYTES, without_mentions);
-            json!({
-                "chat_id": parameter(&url, "chat_id"),
-                "entities": [{"type": "pre", "offset": 0, "length": text.encode_utf16().count()}],
-                "text": text,
-                "link_preview_options": {"is_disabled": true},
-            })
-        }
-        (ChannelKind::PagerDuty, Some(item)) => pager_duty(message, item),
-        (ChannelKind::Webhook, Some(item)) => webhook(message, item),
-    }
-    .to_string();
+    let Some(item) = message.items.first() else {
+        return finish(head, String::new());
+    };
+    let document = match spec.kind {
+        ChannelKind::Heartbeat | ChannelKind::Email => return finish(head, String::new()),
+        ChannelKind::Ntfy => return ntfy(head.method(Method::POST), message, item),
+        ChannelKind::Slack => slack(message),
+        ChannelKind::Discord => discord(message),
+        ChannelKind::Teams => teams(message),
+        ChannelKind::Telegram => telegram(message, &url),
+        ChannelKind::PagerDuty => pager_duty(message, item),
+        ChannelKind::Webhook => webhook(message, item),
+    };
+    let body = document.to_string();
     if spec.kind == ChannelKind::Webhook {
-        let seconds = now.0 / 1_000_000_000;
+        let seconds = now.0 / NANOS_PER_SECOND;
         let signature = sign(&spec.secret.0, &format!("{}.{seconds}.{body}", message.id))?;
         head = head
             .header("webhook-id", &message.id)
-            .header("webhook-timestamp", seconds);
-        head = head.header("webhook-signature", signature);
+            .header("webhook-timestamp", seconds)
+            .header("webhook-signature", signature);
     }
     finish(head.method(Method::POST).header(CONTENT_TYPE, "application/json"), body)
 }
@@ -99,7 +86,35 @@ fn in_block(text: &str) -> String {
     without_mentions(text).replace("``", "''")
 }
 
-/// A `TextRun` is not Markdown, unlike a `TextBlock`.
+fn slack(message: &Message) -> Value {
+    let escape = |text: &str| {
+        in_block(text)
+            .replace('&', "&amp;")
+            .replace('<', "&lt;")
+            .replace('>', "&gt;")
+    };
+    json!({"text": format!("```\n{}\n```", message.text(MESSAGE_TEXT_BYTES, escape)), "unfurl_links": false})
+}
+
+fn discord(message: &Message) -> Value {
+    json!({
+        "content": format!("```\n{}\n```", message.text(DISCORD_TEXT_BYTES, in_block)),
+        "allowed_mentions": {"parse": []},
+    })
+}
+
+fn telegram(message: &Message, url: &Url) -> Value {
+    // Telegram finds no mentions, commands or links inside a `pre` entity.
+    let text = message.text(MESSAGE_TEXT_BYTES, without_mentions);
+    json!({
+        "chat_id": parameter(url, "chat_id"),
+        "entities": [{"type": "pre", "offset": 0, "length": text.encode_utf16().count()}],
+        "text": text,
+        "link_preview_options": {"is_disabled": true},
+    })
+}
+
+/// Builds an Adaptive Card. Each line is a `TextRun`, which is not parsed as Markdown, unlike a `TextBlock`.
 fn teams(message: &Message) -> Value {
     let escape = |text: &str| {
         without_mentions(text)
@@ -212,6 +227,6 @@ pub(super) fn sign(secret: &str, content: &str) -> Result<String, &'static str> 
 }
 
 fn utc(time: Timestamp) -> String {
-    let time = OffsetDateTime::from_unix_timestamp(time.0 / 1_000_000_000).ok();
+    let time = OffsetDateTime::from_unix_timestamp(time.0 / NANOS_PER_SECOND).ok();
     time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
 }

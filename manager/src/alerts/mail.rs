@@ -17,63 +17,77 @@ use crate::limits::{ALERT_SEND_TIMEOUT, MAIL_TEXT_BYTES};
 pub(super) struct Account {
     host: String,
     port: u16,
-    tls: Option<fn(TlsParameters) -> Tls>,
+    security: Security,
     user: String,
     password: String,
     from: Mailbox,
     to: Vec<Mailbox>,
 }
 
+/// How the connection to the mail server is encrypted.
+#[derive(Clone, Copy)]
+enum Security {
+    /// TLS from the first byte, for `smtps://`.
+    ImplicitTls,
+    /// The server must offer STARTTLS, because a password follows.
+    RequiredStartTls,
+    /// STARTTLS if the server offers it.
+    OptionalStartTls,
+    /// No encryption, for `tls=off`.
+    Off,
+}
+
 impl Account {
+    /// Parses a mail URL. `secret` is the password if the URL has none.
     pub(super) fn new(url: &Url, secret: &str) -> Result<Self, String> {
-        let invalid = |problem: &str| {
-            format!("invalid mail URL ({problem}): use smtp://[USER[:PASSWORD]@]HOST[:PORT]?from=ADDRESS&to=ADDRESS")
-        };
-        let mailbox = |text: &str| {
-            decode(text)
-                .parse::<Mailbox>()
-                .map_err(|_| invalid("an address is malformed"))
-        };
         let user = decode(url.username());
         let password = url.password().map_or_else(|| secret.to_owned(), decode);
-        let is_wrapped = url.scheme() == "smtps";
-        let mut tls: Option<fn(TlsParameters) -> Tls> = match (is_wrapped, user.is_empty()) {
-            (true, _) => Some(Tls::Wrapper),
-            (false, false) => Some(Tls::Required),
-            (false, true) => Some(Tls::Opportunistic),
+        let is_smtps = url.scheme() == "smtps";
+        let mut security = if is_smtps {
+            Security::ImplicitTls
+        } else if user.is_empty() {
+            Security::OptionalStartTls
+        } else {
+            Security::RequiredStartTls
         };
         let mut from = None;
         let mut to = Vec::new();
         // This is not form encoding, because `+` is common in addresses.
         for pair in url.query().unwrap_or_default().split_terminator('&') {
             match pair.split_once('=') {
-                Some(("from", address)) if from.is_none() => from = Some(mailbox(address)?),
-                Some(("to", list)) => list.split(',').try_for_each(|it| mailbox(it).map(|it| to.push(it)))?,
-                Some(("tls", "off")) if user.is_empty() && !is_wrapped => tls = None,
+                Some(("from", address)) if from.is_none() => from = Some(parse_mailbox(address)?),
+                Some(("to", list)) => {
+                    for address in list.split(',') {
+                        to.push(parse_mailbox(address)?);
+                    }
+                }
+                Some(("tls", "off")) if user.is_empty() && !is_smtps => security = Security::Off,
                 Some(("tls", "off")) => return Err("tls=off is only for smtp:// without a user: remove it".to_owned()),
-                _ => return Err(invalid("a parameter is unknown or repeated")),
+                _ => return Err(invalid_url("a parameter is unknown or repeated")),
             }
         }
         if url.password().is_some() && !secret.is_empty() {
             return Err("the password is given both in the URL and apart from it: give only one".to_owned());
         }
+        if url.path().len() > 1 {
+            return Err(invalid_url("it has a path"));
+        }
+        if user.is_empty() != password.is_empty() {
+            return Err(invalid_url("the user or the password is missing"));
+        }
         let from = match from {
-            _ if url.path().len() > 1 => return Err(invalid("it has a path")),
-            _ if user.is_empty() != password.is_empty() => return Err(invalid("the user or the password is missing")),
             Some(from) if !to.is_empty() => from,
-            Some(_) | None => return Err(invalid("from or to is missing")),
+            Some(_) | None => return Err(invalid_url("from or to is missing")),
         };
         let host = match url.host() {
             Some(Host::Ipv6(address)) => address.to_string(),
             _ => url.host_str().unwrap_or_default().to_owned(),
         };
-        let port = url
-            .port()
-            .unwrap_or(if is_wrapped { SUBMISSIONS_PORT } else { SUBMISSION_PORT });
+        let default_port = if is_smtps { SUBMISSIONS_PORT } else { SUBMISSION_PORT };
         Ok(Self {
             host,
-            port,
-            tls,
+            port: url.port().unwrap_or(default_port),
+            security,
             user,
             password,
             from,
@@ -86,29 +100,50 @@ impl Account {
             .from(self.from.clone())
             .subject(message.subject());
         mail = mail.message_id(Some(format!("<{}@{}>", message.id, self.from.email.domain())));
-        mail = self.to.iter().cloned().fold(mail, |mail, to| mail.to(to));
+        for recipient in &self.to {
+            mail = mail.to(recipient.clone());
+        }
         let text = message.text(MAIL_TEXT_BYTES, str::to_owned);
         mail.header(ContentType::TEXT_PLAIN)
             .body(text)
             .map_err(|error| format!("failed to compose the mail: {error}"))
     }
 
+    /// Hands the mail to the server. It blocks.
     fn submit(&self, mail: &lettre::Message, ca_pem: &str) -> Result<(), Error> {
+        let tls = match self.security {
+            Security::ImplicitTls => Tls::Wrapper(self.tls_parameters(ca_pem)?),
+            Security::RequiredStartTls => Tls::Required(self.tls_parameters(ca_pem)?),
+            Security::OptionalStartTls => Tls::Opportunistic(self.tls_parameters(ca_pem)?),
+            Security::Off => Tls::None,
+        };
         let mut server = SmtpTransport::builder_dangerous(&self.host)
             .port(self.port)
-            .timeout(Some(ALERT_SEND_TIMEOUT));
-        if let Some(tls) = self.tls {
-            let mut parameters = TlsParameters::builder(self.host.clone());
-            if !ca_pem.is_empty() {
-                parameters = parameters.add_root_certificate(Certificate::from_pem(ca_pem.as_bytes())?);
-            }
-            server = server.tls(tls(parameters.build()?));
-        }
+            .timeout(Some(ALERT_SEND_TIMEOUT))
+            .tls(tls);
         if !self.user.is_empty() {
             server = server.credentials(Credentials::new(self.user.clone(), self.password.clone()));
         }
         server.build().send(mail).map(drop)
     }
+
+    fn tls_parameters(&self, ca_pem: &str) -> Result<TlsParameters, Error> {
+        let mut parameters = TlsParameters::builder(self.host.clone());
+        if !ca_pem.is_empty() {
+            parameters = parameters.add_root_certificate(Certificate::from_pem(ca_pem.as_bytes())?);
+        }
+        parameters.build()
+    }
+}
+
+fn invalid_url(problem: &str) -> String {
+    format!("invalid mail URL ({problem}): use smtp://[USER[:PASSWORD]@]HOST[:PORT]?from=ADDRESS&to=ADDRESS")
+}
+
+fn parse_mailbox(encoded: &str) -> Result<Mailbox, String> {
+    decode(encoded)
+        .parse()
+        .map_err(|_| invalid_url("an address is malformed"))
 }
 
 pub(super) async fn send(message: &Message) -> Result<(), String> {
@@ -132,7 +167,7 @@ pub(super) async fn send(message: &Message) -> Result<(), String> {
         // Fails only if the caller has stopped waiting.
         let _ = reply.send(result);
     };
-    // The daemon would wait for a thread of the runtime when it stops.
+    // The mail gets a thread of its own, because a daemon that stops waits for the runtime's blocking threads.
     std::thread::Builder::new()
         .name("mail".to_owned())
         .spawn(submit)

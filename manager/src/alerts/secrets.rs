@@ -19,6 +19,7 @@ pub(super) fn parse_url(spec: &AlertChannelSpec) -> Result<Url, String> {
     ))
 }
 
+/// Decodes a webhook's secret, which has the format of the Standard Webhooks specification.
 pub(super) fn signing_key(secret: &str) -> Result<Vec<u8>, &'static str> {
     let key = secret
         .strip_prefix("whsec_")
@@ -34,6 +35,7 @@ pub(super) fn parameter(url: &Url, name: &str) -> Option<String> {
         .map(|(_, value)| value.into_owned())
 }
 
+/// Decodes a percent-encoded part of a URL.
 pub(super) fn decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }

@@ -71,14 +71,16 @@ mod tests {
 
     #[test]
     fn rejects_certificates_that_differ_from_the_request() {
-        let (root, other) = (RootSigner::generate(NOW).unwrap(), RootSigner::generate(NOW).unwrap());
+        let root = RootSigner::generate(NOW).unwrap();
+        let other = RootSigner::generate(NOW).unwrap();
         let requested = IssueParams {
             node: NodeId::from_random(1),
             role: Role::Manager,
             cluster: ClusterId::from_random(2),
             expiry: Duration::from_secs(3600),
         };
-        let (request, others) = (KeyAndRequest::generate().unwrap(), KeyAndRequest::generate().unwrap());
+        let request = KeyAndRequest::generate().unwrap();
+        let others = KeyAndRequest::generate().unwrap();
         let names = [
             requested.node.to_string(),
             "swarm-manager".to_owned(),
@@ -120,11 +122,9 @@ mod tests {
 
     #[test]
     fn cross_signed_certificate_must_match_signer_and_subject() {
-        let (root, other, third) = (
-            RootSigner::generate(NOW).unwrap(),
-            RootSigner::generate(NOW).unwrap(),
-            RootSigner::generate(NOW).unwrap(),
-        );
+        let root = RootSigner::generate(NOW).unwrap();
+        let other = RootSigner::generate(NOW).unwrap();
+        let third = RootSigner::generate(NOW).unwrap();
         let cross_signed = root.cross_sign(other.certificate_pem(), NOW).unwrap();
         let is_accepted = |root: &RootSigner, other: &RootSigner| {
             is_cross_signed(root.certificate_pem(), &cross_signed, other.certificate_pem()).unwrap()

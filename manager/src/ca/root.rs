@@ -135,7 +135,8 @@ impl RootSigner {
         let key = SubjectPublicKeyInfo::from_der(certificate.public_key().raw).map_err(create_error)?;
         let cross_signed = params.signed_by(&key, &self.issuer).map_err(create_error)?.pem();
         // Chain building compares names byte for byte.
-        let (theirs, ours) = (Issuer::from_pem(other_pem)?, Issuer::from_pem(&cross_signed)?);
+        let theirs = Issuer::from_pem(other_pem)?;
+        let ours = Issuer::from_pem(&cross_signed)?;
         if theirs == ours {
             Ok(cross_signed)
         } else {

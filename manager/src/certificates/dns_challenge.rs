@@ -15,19 +15,15 @@ use crate::log_broker::now;
 
 /// Adds the record and waits for the authoritative servers. Returns the advice in case the CA's validation fails.
 ///
-/// The end of the wait is no error, because the leader may see other servers than the CA, or none.
+/// A timeout of that wait is not an error, because the leader may reach other name servers than the CA does, or none.
 pub(super) async fn present(job: &mut Job<'_>, host: &str, value: &str) -> Result<String, JobError> {
     let provider = provider(&job.tables, host).map_err(JobError::outage)?;
     let start = format!("_acme-challenge.{}", host.trim_start_matches("*."));
     let name = follow_cnames(&provider, &start).await;
     let name = name.map_err(|error| JobError::outage(format!("failed to look up {start}: {error}")))?;
     // An earlier record gets one last try, so that a provider that cannot remove records still renews certificates.
-    if job
-        .certificate
-        .challenge_record
-        .as_ref()
-        .is_some_and(|earlier| earlier.name != name || earlier.value != value)
-    {
+    let earlier = job.certificate.challenge_record.as_ref();
+    if earlier.is_some_and(|earlier| earlier.name != name || earlier.value != value) {
         clean_up(job).await;
     }
     let record = ChallengeRecord {
@@ -53,6 +49,7 @@ pub(super) async fn present(job: &mut Job<'_>, host: &str, value: &str) -> Resul
     })
 }
 
+/// Removes the certificate's challenge record, if it has one, and notes the result in the certificate.
 pub(super) async fn clean_up(job: &mut Job<'_>) {
     let certificate = &mut job.certificate;
     let (CertificateSubject::Host(host), Some(record)) = (&certificate.subject, &certificate.challenge_record) else {

@@ -16,35 +16,45 @@ use tokio::time::timeout;
 use crate::http::exchange;
 use crate::limits::{ACME_RESPONSE_BYTES_MAX, SELF_TEST_ADDRESSES_MAX, SELF_TEST_TIMEOUT};
 
-/// Returns the result, and the reason unless it passed.
+const HTTP_PORT: u16 = 80;
+
+/// How a test of one address ended, unless it failed.
+enum Fetched {
+    /// The address gave this swarm's answer.
+    Answered,
+    /// The leader cannot test the address, as when it has no IPv6.
+    NoRoute,
+}
+
+/// Tests the addresses of `host`. Returns the result, and the reason unless it passed.
 pub(super) async fn run(tables: &Tables, host: &str) -> (SelfTest, String) {
-    let found = timeout(SELF_TEST_TIMEOUT, lookup_host((host, 80))).await;
-    let addresses: Vec<SocketAddr> = found
-        .into_iter()
-        .flatten()
-        .flatten()
-        .take(SELF_TEST_ADDRESSES_MAX)
-        .collect();
+    let addresses: Vec<SocketAddr> = match timeout(SELF_TEST_TIMEOUT, lookup_host((host, HTTP_PORT))).await {
+        Ok(Ok(found)) => found.take(SELF_TEST_ADDRESSES_MAX).collect(),
+        Ok(Err(_)) | Err(_) => Vec::new(),
+    };
     if addresses.is_empty() {
         return (SelfTest::NoAddress, "DNS has no address for the name".to_owned());
     }
     let account = AcmeSettings::of(tables).and_then(|acme| acme.account(tables));
-    match test_all(&addresses, host, account.map_or("", |account| &account.public)).await {
+    let thumbprint = account.map_or("", |account| &account.public);
+    match test_all(&addresses, host, thumbprint).await {
         Ok(()) => (SelfTest::Passed, String::new()),
         Err(reason) => (SelfTest::Failed, reason),
     }
 }
 
+/// Succeeds if the leader has a route to at least one address, and all such addresses answer correctly.
 async fn test_all(addresses: &[SocketAddr], host: &str, thumbprint: &str) -> Result<(), String> {
     let tests = addresses
         .iter()
         .map(|address| timeout(SELF_TEST_TIMEOUT, fetch(*address, host, thumbprint)));
     let mut has_answered = false;
     for (address, outcome) in addresses.iter().zip(join_all(tests).await) {
-        has_answered |= outcome
-            .map_err(|_| "timed out".to_owned())
-            .flatten()
-            .map_err(|it| format!("{address}: {it}"))?;
+        match outcome.unwrap_or_else(|_| Err("timed out".to_owned())) {
+            Ok(Fetched::Answered) => has_answered = true,
+            Ok(Fetched::NoRoute) => {}
+            Err(reason) => return Err(format!("{address}: {reason}")),
+        }
     }
     if has_answered {
         Ok(())
@@ -53,8 +63,8 @@ async fn test_all(addresses: &[SocketAddr], host: &str, thumbprint: &str) -> Res
     }
 }
 
-/// Returns false if the leader cannot test the address, as when it has no IPv6. An error never quotes the response.
-async fn fetch(address: SocketAddr, host: &str, thumbprint: &str) -> Result<bool, String> {
+/// Requests a random token from one address. An error never quotes the response.
+async fn fetch(address: SocketAddr, host: &str, thumbprint: &str) -> Result<Fetched, String> {
     let stream = match TcpStream::connect(address).await {
         Ok(stream) => stream,
         Err(error)
@@ -63,7 +73,7 @@ async fn fetch(address: SocketAddr, host: &str, thumbprint: &str) -> Result<bool
                 ErrorKind::NetworkUnreachable | ErrorKind::AddrNotAvailable
             ) =>
         {
-            return Ok(false);
+            return Ok(Fetched::NoRoute);
         }
         Err(error) => return Err(error.to_string()),
     };
@@ -76,7 +86,7 @@ async fn fetch(address: SocketAddr, host: &str, thumbprint: &str) -> Result<bool
         .await
         .map_err(|error| error.to_string())?;
     if status == 200 && body == format!("{token}.{thumbprint}") {
-        Ok(true)
+        Ok(Fetched::Answered)
     } else {
         Err(format!(
             "the response, with status {status}, is not this swarm's answer"

@@ -26,6 +26,13 @@ struct Entry {
     proxied: bool,
 }
 
+impl Entry {
+    /// Compares a record's content, with or without the quotes of a TXT record.
+    fn has_content(&self, content: &str) -> bool {
+        self.content.trim_matches('"') == content.trim_matches('"')
+    }
+}
+
 pub(super) async fn apply(api: &HttpApi, name: &str, change: Change<'_>) -> Outcome<()> {
     let client = ApiClient::new(api).await?;
     let kind = change.record_type();
@@ -36,21 +43,21 @@ pub(super) async fn apply(api: &HttpApi, name: &str, change: Change<'_>) -> Outc
         Change::RemoveText(_) => Vec::new(),
         Change::SetAddresses(addresses) => addresses.iter().map(IpAddr::to_string).collect(),
     };
-    let has = |record: &Entry, content: &str| record.content.trim_matches('"') == content.trim_matches('"');
+
     // A record without this flag would reveal the address of a site that the user has hidden.
     let proxied = existing.iter().any(|record| record.proxied);
     let ttl = if proxied { AUTOMATIC_TTL } else { DNS_RECORD_TTL };
-    for content in wanted
-        .iter()
-        .filter(|content| !existing.iter().any(|record| has(record, content)))
-    {
+    for content in &wanted {
+        if existing.iter().any(|record| record.has_content(content)) {
+            continue;
+        }
         let record = json!({"type": kind, "name": name, "content": content, "ttl": ttl, "proxied": proxied});
         call(&client, Method::POST, &path, Some(record)).await?;
     }
     for record in &existing {
         let is_obsolete = match change {
             Change::AddText(_) => false,
-            Change::RemoveText(value) => has(record, value),
+            Change::RemoveText(value) => record.has_content(value),
             Change::SetAddresses(_) => !wanted.contains(&record.content),
         };
         if is_obsolete {
@@ -60,6 +67,7 @@ pub(super) async fn apply(api: &HttpApi, name: &str, change: Change<'_>) -> Outc
     Ok(())
 }
 
+/// Returns the ID of the closest zone that contains `name`.
 async fn zone_id(client: &ApiClient<'_>, name: &str) -> Outcome<String> {
     let mut candidate = name;
     while let Some((label, parent)) = candidate.split_once('.') {
@@ -81,6 +89,7 @@ async fn list(client: &ApiClient<'_>, target: &str, name: &str) -> Outcome<Vec<E
     Ok(entries)
 }
 
+/// Sends a request, and returns the `result` of the response. An error never contains the API token.
 async fn call(client: &ApiClient<'_>, method: Method, target: &str, body: Option<Value>) -> Outcome<Value> {
     let (status, body) = client.send(method, target, body).await?;
     let response: Value = serde_json::from_slice(&body).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The user's own endpoint. For challenges, it gets the requests of lego's `httpreq` provider.
+//! Changes records by posting them to the user's own HTTP endpoint. For challenges, the requests are those of lego's
+//! `httpreq` provider.
 
 use hyper::Method;
 use serde_json::json;
@@ -13,9 +14,9 @@ pub(super) async fn apply(api: &HttpApi, name: &str, change: Change<'_>) -> Outc
     let (path, body) = match change {
         Change::AddText(value) => ("/present", json!({"fqdn": fqdn, "value": value})),
         Change::RemoveText(value) => ("/cleanup", json!({"fqdn": fqdn, "value": value})),
-        Change::SetAddresses(all) => (
+        Change::SetAddresses(addresses) => (
             "/addresses",
-            json!({"fqdn": fqdn, "type": change.record_type(), "values": all}),
+            json!({"fqdn": fqdn, "type": change.record_type(), "values": addresses}),
         ),
     };
     let (status, _) = ApiClient::new(api).await?.send(Method::POST, path, Some(body)).await?;

@@ -37,13 +37,9 @@ impl<'a> ApiClient<'a> {
             request = request.header(AUTHORIZATION, &authorization.0);
         }
         let body = body.map(|json| json.to_string()).unwrap_or_default();
-        let (parts, body) = self.client.request(request.body(Full::from(body))?).await?.into_parts();
-        Ok((
-            parts.status,
-            Limited::new(body, DNS_API_RESPONSE_BYTES_MAX)
-                .collect()
-                .await?
-                .to_bytes(),
-        ))
+        let response = self.client.request(request.body(Full::from(body))?).await?;
+        let (parts, body) = response.into_parts();
+        let body = Limited::new(body, DNS_API_RESPONSE_BYTES_MAX).collect().await?;
+        Ok((parts.status, body.to_bytes()))
     }
 }

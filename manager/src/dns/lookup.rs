@@ -43,20 +43,14 @@ pub(crate) async fn check_text(provider: &Provider, name: &str, value: &str) -> 
         let RData::NS(host) = host else { continue };
         let mut addresses = resolvers.ask(&host.0, RecordType::A).await?;
         addresses.extend(resolvers.ask(&host.0, RecordType::AAAA).await?);
-        let server = Servers(
-            addresses
-                .iter()
-                .filter_map(|data| Some((data.ip_addr()?, PORT).into()))
-                .collect(),
-        );
+        let ips = addresses.iter().filter_map(RData::ip_addr);
+        let server = Servers(ips.map(|ip| SocketAddr::new(ip, PORT)).collect());
         let texts = server
             .ask(&name, RecordType::TXT)
             .await
             .map_err(|error| format!("name server {host}: {error}"))?;
-        if !texts
-            .iter()
-            .any(|data| matches!(data, RData::TXT(text) if text.txt_data.concat() == value.as_bytes()))
-        {
+        let is_wanted = |data: &RData| matches!(data, RData::TXT(text) if text.txt_data.concat() == value.as_bytes());
+        if !texts.iter().any(is_wanted) {
             return Err(format!("name server {host} does not have it").into());
         }
     }
@@ -68,6 +62,7 @@ pub(super) fn absolute(name: &str) -> Outcome<Name> {
 }
 
 impl Servers {
+    /// Returns the provider's resolver, or else those of this host.
     async fn resolvers(provider: &Provider) -> Outcome<Self> {
         if let Some(resolver) = provider.resolver {
             return Ok(Self(vec![resolver]));
@@ -126,6 +121,7 @@ impl Servers {
     }
 }
 
+/// Asks over UDP, and again over TCP if the response is truncated or invalid.
 async fn query(server: SocketAddr, request: &Message) -> Outcome<Message> {
     let bytes = request.to_vec()?;
     let any: IpAddr = if server.is_ipv4() {
@@ -151,9 +147,9 @@ async fn query(server: SocketAddr, request: &Message) -> Outcome<Message> {
 
 pub(super) async fn exchange_over_tcp(servers: &[SocketAddr], request: &[u8]) -> Outcome<Vec<u8>> {
     let mut stream = TcpStream::connect(servers).await?;
-    stream
-        .write_all(&[&u16::try_from(request.len())?.to_be_bytes(), request].concat())
-        .await?;
+    // Over TCP, each message follows its length.
+    let length = u16::try_from(request.len())?.to_be_bytes();
+    stream.write_all(&[&length, request].concat()).await?;
     let mut response = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut response).await?;
     Ok(response)

@@ -15,11 +15,13 @@ use crate::limits::{DNS_RECORD_TTL, TSIG_CLOCK_SKEW};
 pub(super) async fn apply(server: &UpdateServer, name: &str, change: Change<'_>) -> Outcome<()> {
     let servers = Servers(lookup_host(&server.address).await?.collect());
     let name = absolute(name)?;
-    let mut request = update(servers.zone(&name).await?, &name, change)?;
+    let zone = servers.zone(&name).await?;
+    let mut request = update(zone, &name, change)?;
     let algorithm = TsigAlgorithm::from_name(Name::from_ascii(&server.algorithm)?);
     let key_name = Name::from_ascii(&server.key_name)?;
     let signer = TSigner::new(server.key.reveal().to_vec(), algorithm, key_name, TSIG_CLOCK_SKEW)?;
-    let verifier = request.finalize(&signer, OffsetDateTime::now_utc().unix_timestamp().try_into()?)?;
+    let unix_time = OffsetDateTime::now_utc().unix_timestamp().try_into()?;
+    let verifier = request.finalize(&signer, unix_time)?;
     let response = exchange_over_tcp(&servers.0, &request.to_vec()?).await?;
     match Message::from_vec(&response)?.response_code {
         ResponseCode::NoError => verifier.ok_or("the update was not signed")?.verify(&response)?,
@@ -32,7 +34,7 @@ pub(super) async fn apply(server: &UpdateServer, name: &str, change: Change<'_>)
     Ok(())
 }
 
-/// The class of each record says what to do with it (RFC 2136, 2.4 and 2.5).
+/// Builds the unsigned update. The class of each record says what to do with it (RFC 2136, 2.4 and 2.5).
 fn update(zone: Name, name: &Name, change: Change<'_>) -> Outcome<Message> {
     let record = |ttl, data| Record::from_rdata(name.clone(), ttl, data);
     let with_class = |class, data| {

@@ -113,7 +113,8 @@ mod tests {
 
     #[test]
     fn a_batch_is_timed_until_its_last_entry_is_applied() {
-        let (mut timer, start) = (CommitTimer::default(), Instant::now());
+        let mut timer = CommitTimer::default();
+        let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         timer.writing(&batch(&[]), start);
         timer.writing(&batch(&[1, 2]), start);
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn entries_written_before_losing_leadership_are_not_timed() {
-        let (mut timer, now) = (CommitTimer::default(), Instant::now());
+        let mut timer = CommitTimer::default();
+        let now = Instant::now();
         timer.writing(&batch(&[1]), now);
         timer.applied(0, false, now);
         timer.applied(1, true, now);

@@ -44,7 +44,9 @@ mod tests {
 
     #[tokio::test]
     async fn pauses_between_writes() {
-        let (throttle, start, length) = (WriteThrottle::new(), Instant::now(), Duration::from_millis(10));
+        let throttle = WriteThrottle::new();
+        let start = Instant::now();
+        let length = Duration::from_millis(10);
         let write = async || {
             let entered = start.elapsed();
             sleep_until(Instant::now() + length).await;

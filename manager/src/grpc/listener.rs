@@ -74,7 +74,8 @@ impl Listener {
     pub(crate) fn new(
         listener: TcpListener,
         config: &ManagerConfig,
-        (rejections, peers): (Arc<RejectionLog>, Handle),
+        rejections: Arc<RejectionLog>,
+        peers: Handle,
         stop: CancellationToken,
     ) -> (Self, Connections) {
         let mut tls = ServerConfig::clone(&config.tls.server);
@@ -87,27 +88,21 @@ impl Listener {
         tls.send_tls13_tickets = 0;
         let (managers, manager_queue) = mpsc::channel(ACCEPT_QUEUE);
         let (others, other_queue) = mpsc::channel(ACCEPT_QUEUE);
-        let (accepted, connections) = (
-            Queues { managers, others },
-            Connections {
-                managers: manager_queue,
-                others: other_queue,
-            },
-        );
-        let (tls, clock) = (Arc::new(tls), config.tls.clock.clone());
-        (
-            Self {
-                listener,
-                tls,
-                other_protocol,
-                clock,
-                rejections,
-                peers,
-                accepted,
-                stop,
-            },
-            connections,
-        )
+        let listener = Self {
+            listener,
+            tls: Arc::new(tls),
+            other_protocol,
+            clock: config.tls.clock.clone(),
+            rejections,
+            peers,
+            accepted: Queues { managers, others },
+            stop,
+        };
+        let connections = Connections {
+            managers: manager_queue,
+            others: other_queue,
+        };
+        (listener, connections)
     }
 
     pub(crate) async fn run(self) {
@@ -169,21 +164,22 @@ struct Handshake {
 impl Handshake {
     async fn run(self, stream: TcpStream) {
         let ip = self.remote.ip();
-        match timeout(HANDSHAKE_TIMEOUT, self.accept_tls(stream)).await {
-            Ok(Ok(None)) => {}
-            Ok(Ok(Some(connection))) => {
-                let Queues { managers, others } = &self.accepted;
-                let queue = if connection.caller.is_manager() {
-                    managers
-                } else {
-                    others
-                };
-                // Fails only if the server has stopped, and then the connection is not needed.
-                let _ = queue.send(Ok(connection)).await;
-            }
-            Ok(Err(error)) => self.reject(ip, &error.to_string()),
-            Err(_) => self.reject(ip, "the TLS handshake timed out"),
-        }
+        let Ok(accepted) = timeout(HANDSHAKE_TIMEOUT, self.accept_tls(stream)).await else {
+            return self.reject(ip, "the TLS handshake timed out");
+        };
+        let connection = match accepted {
+            Ok(Some(connection)) => connection,
+            Ok(None) => return,
+            Err(error) => return self.reject(ip, &error.to_string()),
+        };
+        let Queues { managers, others } = &self.accepted;
+        let queue = if connection.caller.is_manager() {
+            managers
+        } else {
+            others
+        };
+        // Fails only if the server has stopped, and then the connection is not needed.
+        let _ = queue.send(Ok(connection)).await;
     }
 
     /// Returns `None` if the connection was passed to the other protocol, or was only a probe of the port.
@@ -200,13 +196,14 @@ impl Handshake {
             accepting.as_mut().poll(context)
         });
         let stream = stream.await?;
+        let (_, session) = stream.get_ref();
         if let Some(other) = &self.other_protocol
-            && stream.get_ref().1.alpn_protocol() == Some(other.alpn)
+            && session.alpn_protocol() == Some(other.alpn)
         {
             (other.accept)(stream);
             return Ok(None);
         }
-        let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let certificates = session.peer_certificates().unwrap_or_default();
         let caller = Caller::new(self.remote, certificates.first().map(AsRef::as_ref), self.clock.now());
         let mut connection = Connection { stream, caller };
         if caller.is_manager() {

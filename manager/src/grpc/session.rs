@@ -138,7 +138,8 @@ impl Session {
                         if let WorkerKind::Heartbeat(beat) = &kind
                             && let Some(ahead_ms) = skew.observe(beat, wall_clock())
                         {
-                            let (node, session) = (self.node, self.id);
+                            let node = self.node;
+                            let session = self.id;
                             self.send_to_driver(Message::Inputs(vec![Input::Clock { node, session, ahead_ms }])).await?;
                         }
                         self.handle_frame(kind, heartbeat).await?;
@@ -195,7 +196,8 @@ impl Session {
     }
 
     async fn handle_frame(&self, kind: WorkerKind, heartbeat: Duration) -> Result<(), SessionEnd> {
-        let (node, session) = (self.node, self.id);
+        let node = self.node;
+        let session = self.id;
         let announced = if let WorkerKind::Heartbeat(beat) = &kind {
             beat.departure()
         } else {

@@ -56,7 +56,8 @@ struct PluginPortConfig<'a> {
 
 impl<'a> SecretRequest<'a> {
     pub(super) fn new(request: &'a DriverRequest) -> Self {
-        let (secret, task) = (&request.secret.spec, &*request.task);
+        let secret = &request.secret.spec;
+        let task = &*request.task;
         let container = &task.spec.container;
         Self {
             secret_name: &secret.name,

@@ -44,7 +44,8 @@ fn driver_request(driver: &str) -> DriverRequest {
         name: "key".to_owned(),
         ..SecretOrConfigSpec::default()
     };
-    let (id, kind) = (SecretOrConfigId::from_random(1), SecretOrConfigKind::Secret);
+    let id = SecretOrConfigId::from_random(1);
+    let kind = SecretOrConfigKind::Secret;
     let secret = Arc::new(SecretOrConfig {
         id,
         meta: Meta::default(),
@@ -66,7 +67,8 @@ fn serve(path: &Path, implements: &'static str, reply: (u16, String)) -> mpsc::R
     let (received, requests) = mpsc::channel(8);
     let listener = UnixListener::bind(path).unwrap();
     let plugin = service_fn(move |request: Request<Incoming>| {
-        let (received, reply) = (received.clone(), reply.clone());
+        let received = received.clone();
+        let reply = reply.clone();
         async move {
             let (status, text) = match request.uri().path() {
                 "/Plugin.Activate" => (200, json!({ "Implements": [implements] }).to_string()),
@@ -197,7 +199,8 @@ async fn errors_name_the_fix_and_never_contain_the_secret() {
 #[tokio::test]
 async fn hanging_plugin_times_out() {
     let root = tempfile::tempdir().unwrap();
-    let (registry, socket) = (directories(root.path()), root.path().join("silent"));
+    let registry = directories(root.path());
+    let socket = root.path().join("silent");
     let _silent = UnixListener::bind(&socket).unwrap();
     // A managed plugin needs no activation, which has a time limit of its own.
     registry.register(shoal_plugin::Registration {

@@ -29,20 +29,7 @@ pub enum TokenError {
 /// Returns the token's subject. `keys` are JSON Web Keys, and `now` is in seconds since 1970.
 pub(super) fn verify(token: &str, keys: &[Value], trust: &OidcTrust, now: f64) -> Result<String, TokenError> {
     let claims = signed_claims(token, keys).ok_or(TokenError::Signature)?;
-    let has_begun = |name: &str| {
-        claims[name]
-            .as_f64()
-            .is_some_and(|start| start - OIDC_CLOCK_SKEW <= now)
-    };
-    if claims["iat"].is_null() {
-        return Err(TokenError::Missing("iat"));
-    }
-    if claims["exp"].as_f64().is_none_or(|end| end + OIDC_CLOCK_SKEW <= now)
-        || !has_begun("iat")
-        || !(claims["nbf"].is_null() || has_begun("nbf"))
-    {
-        return Err(TokenError::Time);
-    }
+    check_lifetime(&claims, now)?;
     let subject = claims["sub"]
         .as_str()
         .filter(|subject| !subject.is_empty())
@@ -61,10 +48,8 @@ pub(super) fn verify(token: &str, keys: &[Value], trust: &OidcTrust, now: f64) -
         .map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
     let is_own = |audience: &Value| *audience == trust.audience;
     let is_named = |audience: &Value| trust.claims.get("aud").is_some_and(|named| audience == named);
-    require(
-        "aud",
-        audiences.iter().any(is_own) && audiences.iter().all(|it| is_own(it) || is_named(it)),
-    )?;
+    let are_all_trusted = audiences.iter().all(|audience| is_own(audience) || is_named(audience));
+    require("aud", audiences.iter().any(is_own) && are_all_trusted)?;
     // The party that requested the token. A service account requests its own.
     let party = &claims["azp"];
     require(
@@ -77,6 +62,26 @@ pub(super) fn verify(token: &str, keys: &[Value], trust: &OidcTrust, now: f64) -
     Ok(subject.to_owned())
 }
 
+/// Checks the times of issue (`iat`), of the start (`nbf`, which is optional) and of expiry (`exp`).
+fn check_lifetime(claims: &Value, now: f64) -> Result<(), TokenError> {
+    if claims["iat"].is_null() {
+        return Err(TokenError::Missing("iat"));
+    }
+    let has_passed = |name: &str| {
+        claims[name]
+            .as_f64()
+            .is_some_and(|start| start - OIDC_CLOCK_SKEW <= now)
+    };
+    let is_issued = has_passed("iat");
+    let has_started = claims["nbf"].is_null() || has_passed("nbf");
+    let has_expired = claims["exp"].as_f64().is_none_or(|end| end + OIDC_CLOCK_SKEW <= now);
+    if !is_issued || !has_started || has_expired {
+        return Err(TokenError::Time);
+    }
+    Ok(())
+}
+
+/// Returns whether a claim is the wanted value, or is a list that contains it.
 fn has(claim: &Value, wanted: &str) -> bool {
     match claim {
         Value::String(text) => text == wanted,
@@ -86,35 +91,57 @@ fn has(claim: &Value, wanted: &str) -> bool {
     }
 }
 
+/// Returns the token's claims if one of `keys` has signed it.
 fn signed_claims(token: &str, keys: &[Value]) -> Option<Value> {
-    let decode = |text: &str| BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok();
     let (message, signature) = token.rsplit_once('.')?;
     let (header, claims) = message.split_once('.')?;
-    let header: Value = serde_json::from_slice(&decode(header)?)
-        .ok()
-        .filter(|header: &Value| header["crit"].is_null())?;
+    let header: Value = serde_json::from_slice(&decode(header)?).ok()?;
+    // `crit` lists extensions that the recipient must understand, and Shoal implements none.
+    if !header["crit"].is_null() {
+        return None;
+    }
     let signature = decode(signature)?;
-    keys.iter()
+    let algorithm = &header["alg"];
+    let is_signed = keys
+        .iter()
         .filter(|key| header["kid"].is_null() || key["kid"] == header["kid"])
-        .filter(|key| may_verify(key, &header["alg"]))
-        .find_map(|key| {
-            let part = |name: &str| decode(key[name].as_str()?);
-            match (header["alg"].as_str()?, key["kty"].as_str()?) {
-                ("RS256", "RSA") => RsaPublicKeyComponents {
-                    n: part("n")?,
-                    e: part("e")?,
-                }
-                .verify(&RSA_PKCS1_2048_8192_SHA256, message.as_bytes(), &signature)
-                .ok(),
-                ("ES256", "EC") if key["crv"] == "P-256" => {
-                    UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, [vec![4], part("x")?, part("y")?].concat())
-                        .verify(message.as_bytes(), &signature)
-                        .ok()
-                }
-                _ => None,
-            }
-        })?;
+        .filter(|key| may_verify(key, algorithm))
+        .any(|key| has_signed(key, algorithm, message.as_bytes(), &signature));
+    if !is_signed {
+        return None;
+    }
     serde_json::from_slice(&decode(claims)?).ok()
+}
+
+/// Returns whether `signature` is this key's signature of `message`. A malformed key has signed nothing.
+fn has_signed(key: &Value, algorithm: &Value, message: &[u8], signature: &[u8]) -> bool {
+    /// The first byte of an uncompressed elliptic curve point (SEC 1).
+    const UNCOMPRESSED: u8 = 4;
+    let part = |name: &str| decode(key[name].as_str()?);
+    match (algorithm.as_str(), key["kty"].as_str()) {
+        (Some("RS256"), Some("RSA")) => {
+            let (Some(n), Some(e)) = (part("n"), part("e")) else {
+                return false;
+            };
+            let public_key = RsaPublicKeyComponents { n, e };
+            public_key
+                .verify(&RSA_PKCS1_2048_8192_SHA256, message, signature)
+                .is_ok()
+        }
+        (Some("ES256"), Some("EC")) if key["crv"] == "P-256" => {
+            let (Some(x), Some(y)) = (part("x"), part("y")) else {
+                return false;
+            };
+            let point = [vec![UNCOMPRESSED], x, y].concat();
+            let public_key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point);
+            public_key.verify(message, signature).is_ok()
+        }
+        _ => false,
+    }
+}
+
+fn decode(text: &str) -> Option<Vec<u8>> {
+    BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
 }
 
 /// Returns whether the issuer has published the key for signatures with this algorithm (RFC 7517, section 4).
