@@ -7,12 +7,9 @@ use super::call::Call;
 use super::response::{self, HandlerResult};
 
 pub(super) async fn problems(app: &App, call: &Call) -> HandlerResult {
-    response::json(
-        &app.backend
-            .alerts
-            .problems(call.params.time("since")?, call.params.flag("summary"))
-            .await?,
-    )
+    let since = call.params.time("since")?;
+    let with_summary = call.params.flag("summary");
+    response::json(&app.backend.alerts.problems(since, with_summary).await?)
 }
 
 pub(super) async fn channels(app: &App, _: &Call) -> HandlerResult {

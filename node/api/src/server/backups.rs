@@ -42,14 +42,8 @@ pub(super) async fn restore(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn failover(app: &App, call: &Call) -> HandlerResult {
-    act(
-        app,
-        call,
-        BackupAction::Failover {
-            is_forced: call.params.flag("force"),
-        },
-    )
-    .await
+    let is_forced = call.params.flag("force");
+    act(app, call, BackupAction::Failover { is_forced }).await
 }
 
 pub(super) async fn back_up(app: &App, call: &Call) -> HandlerResult {

@@ -31,7 +31,12 @@ pub(super) async fn stream(app: &App, call: &Call) -> HandlerResult {
             "`since` time ({since}) cannot be after `until` time ({until})"
         )));
     }
-    let since = since.or(until.map(|_| Timestamp::ZERO));
+    // With only `until`, the range starts at the oldest event. With neither, no past events are sent.
+    let since = if until.is_some() {
+        since.or(Some(Timestamp::ZERO))
+    } else {
+        since
+    };
     let feed = app.backend.system.events(since).await?;
 
     let past: Vec<_> = feed
@@ -55,20 +60,16 @@ pub(super) async fn stream(app: &App, call: &Call) -> HandlerResult {
         None => futures_util::stream::empty().boxed(),
     };
     let origin = app.origin;
+    let select = move |event| {
+        let event = visible::event(&caller, event)?;
+        // Another node gets only the swarm's events from here.
+        let is_in_scope = origin == Origin::Client || event.scope == "swarm";
+        (is_in_scope && matches(&filters, &event)).then_some(event)
+    };
     let lines = futures_util::stream::iter(past.into_iter().map(Ok))
         .chain(live)
-        .filter_map(move |event| {
-            let line = match event.map(|event| visible::event(&caller, event)) {
-                Ok(Some(event))
-                    if matches(&filters, &event) && (origin == Origin::Client || event.scope == "swarm") =>
-                {
-                    Some(response::json_line(&with_legacy_fields(event)))
-                }
-                Ok(_) => None,
-                Err(error) => Some(Err(error)),
-            };
-            std::future::ready(line)
-        });
+        .try_filter_map(move |event| std::future::ready(Ok(select(event))))
+        .map(|event| response::json_line(&with_legacy_fields(event?)));
     Ok(response::streaming(
         "application/json",
         futures_util::stream::select(lines, of_manager),
@@ -76,6 +77,7 @@ pub(super) async fn stream(app: &App, call: &Call) -> HandlerResult {
     ))
 }
 
+/// Returns whether the filters let any of the swarm's events pass.
 fn wants_swarm(filters: &Filters) -> bool {
     filters.matches_exact("scope", "swarm")
         && ["service", "task", "node", "network"]
@@ -165,9 +167,9 @@ fn matches(filters: &Filters, event: &EventMessage) -> bool {
 
 /// Actions with a suffix (`exec_start: sh`, `health_status: healthy`) also match the part before the colon.
 fn matches_action(pattern: &str, action: &str) -> bool {
-    pattern == action
-        || ["health_status", "exec_create", "exec_start"].contains(&pattern)
-            && action.strip_prefix(pattern).is_some_and(|tail| tail.starts_with(':'))
+    let can_have_suffix = ["health_status", "exec_create", "exec_start"].contains(&pattern);
+    let matches_before_colon = action.strip_prefix(pattern).is_some_and(|tail| tail.starts_with(':'));
+    pattern == action || (can_have_suffix && matches_before_colon)
 }
 
 /// Matches by ID, ID prefix or name. Task events, and those of volume records, also match by their service or
@@ -194,14 +196,13 @@ fn matches_image(pattern: &str, event: &EventMessage) -> bool {
         "container" => event.actor.attributes.get("image"),
         _ => return false,
     };
-    let without_digest = name.map(|name| name.split_once('@').map_or(name.as_str(), |(name, _)| name));
-    let without_tag = |name: &str| {
-        name.rsplit_once(':')
-            .is_some_and(|(repository, _)| repository == pattern)
-    };
-    event.kind == "image" && event.actor.id == pattern
-        || name.is_some_and(|name| name == pattern)
-        || without_digest.is_some_and(|name| name == pattern || without_tag(name))
+    if event.kind == "image" && event.actor.id == pattern {
+        return true;
+    }
+    let Some(name) = name else { return false };
+    let without_digest = name.split_once('@').map_or(name.as_str(), |(name, _)| name);
+    let without_tag = without_digest.rsplit_once(':').map(|(repository, _)| repository);
+    name == pattern || without_digest == pattern || without_tag == Some(pattern)
 }
 
 /// The filter keys that select an object of the type with that name.

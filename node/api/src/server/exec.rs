@@ -41,7 +41,7 @@ pub(super) async fn start(app: &App, call: &Call) -> HandlerResult {
     let request: ExecStartRequest = call.json()?;
     let id = call.object();
     let hijack = Hijack::of(&call.request);
-    let (detach, tty) = (request.detach, request.tty);
+    let ExecStartRequest { detach, tty, .. } = request;
     let mut detach_keys = None;
     if !detach {
         let exec = app.backend.containers.inspect_exec(id).await?;
@@ -56,20 +56,18 @@ pub(super) async fn start(app: &App, call: &Call) -> HandlerResult {
         ExecStarted::Attached(streams) => streams,
         ExecStarted::Detached => return response::empty(StatusCode::OK),
     };
-    let detach_keys = detach_keys.filter(|_| matches!(streams.output, ExecOutput::Terminal(_)));
-    let target = Some(AttachTarget::Exec(id.to_owned()));
-    let history = stream::empty().boxed();
-    Ok(hijack.respond(
-        app,
-        Session {
-            target,
-            streams,
-            history,
-            framed: !tty,
-            detach_keys,
-            delivery: None,
-        },
-    ))
+    if !matches!(streams.output, ExecOutput::Terminal(_)) {
+        detach_keys = None;
+    }
+    let session = Session {
+        target: Some(AttachTarget::Exec(id.to_owned())),
+        streams,
+        history: stream::empty().boxed(),
+        framed: !tty,
+        detach_keys,
+        delivery: None,
+    };
+    Ok(hijack.respond(app, session))
 }
 
 fn failure_output(reason: &str) -> ExecStreams {
@@ -94,7 +92,9 @@ pub(super) async fn resize(app: &App, call: &Call) -> HandlerResult {
 pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
     let mut exec = app.backend.containers.inspect_exec(call.object()).await?;
     // Docker reports the keys as bytes, which Go encodes in base64.
-    if let Some(keys) = DetachKeys::parse(&exec.detach_keys).filter(|_| !exec.detach_keys.is_empty()) {
+    if !exec.detach_keys.is_empty()
+        && let Some(keys) = DetachKeys::parse(&exec.detach_keys)
+    {
         exec.detach_keys = BASE64_STANDARD.encode(keys.sequence());
     }
     response::json(&exec)

@@ -88,7 +88,8 @@ pub(super) struct Admission {
 impl Admission {
     /// Returns when the connection should be closed to make room.
     pub(super) async fn evicted(&self) -> Activity {
-        let (mut activity, mut limit_reached) = (self.activity.0.subscribe(), self.limit_reached.clone());
+        let mut activity = self.activity.0.subscribe();
+        let mut limit_reached = self.limit_reached.clone();
         loop {
             let current = *activity.borrow_and_update();
             let room_needed = async {

@@ -112,10 +112,8 @@ pub(super) async fn import(app: &App, params: &Params, body: BoxStream<'static, 
 
 pub(super) async fn search(app: &App, params: &Params, auth: AuthConfig) -> HandlerResult {
     let filters = params.filters(&["is-automated", "is-official", "stars"])?;
-    let (is_automated, is_official) = (
-        flag_filter(&filters, "is-automated")?,
-        flag_filter(&filters, "is-official")?,
-    );
+    let is_automated = flag_filter(&filters, "is-automated")?;
+    let is_official = flag_filter(&filters, "is-official")?;
     let mut stars = 0_i64;
     for value in filters.values("stars") {
         let invalid =

@@ -98,16 +98,20 @@ impl ListenAddress {
     pub fn of_socket(socket: &OwnedFd) -> Result<Self, ListenError> {
         let listens = getsockopt(socket, sockopt::AcceptConn) == Ok(true)
             && getsockopt(socket, sockopt::SockType) == Ok(SockType::Stream);
-        let address = || {
-            if let Ok(address) = std::os::unix::net::UnixListener::from(socket.try_clone().ok()?).local_addr() {
-                return address.as_pathname().map(|path| Self::Unix(path.to_owned()));
-            }
-            std::net::TcpListener::from(socket.try_clone().ok()?)
-                .local_addr()
-                .ok()
-                .map(Self::Tcp)
-        };
-        address().filter(|_| listens).ok_or(ListenError::UnusableSocket)
+        if !listens {
+            return Err(ListenError::UnusableSocket);
+        }
+        Self::bound_to(socket).ok_or(ListenError::UnusableSocket)
+    }
+
+    /// Returns the path or the TCP address to which `socket` is bound.
+    fn bound_to(socket: &OwnedFd) -> Option<Self> {
+        let as_unix = std::os::unix::net::UnixListener::from(socket.try_clone().ok()?);
+        if let Ok(address) = as_unix.local_addr() {
+            return address.as_pathname().map(|path| Self::Unix(path.to_owned()));
+        }
+        let as_tcp = std::net::TcpListener::from(socket.try_clone().ok()?);
+        as_tcp.local_addr().ok().map(Self::Tcp)
     }
 
     /// Takes over a socket that already listens on this address. Call it in the context of a Tokio runtime.
@@ -147,7 +151,7 @@ impl ListenAddress {
     pub fn is_same(&self, other: &Self) -> bool {
         let canonical = |address: &Self| match address {
             Self::Unix(path) => Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?)),
-            _ => None,
+            Self::Tcp(_) | Self::Activated(_) => None,
         };
         self == other || canonical(self).is_some_and(|path| canonical(other) == Some(path))
     }
@@ -207,7 +211,10 @@ impl FromStr for ListenAddress {
             };
         }
         if let Some(name) = text.strip_prefix("fd://") {
-            return Ok(Self::Activated((!matches!(name, "" | "*")).then(|| name.to_owned())));
+            return Ok(match name {
+                "" | "*" => Self::Activated(None),
+                name => Self::Activated(Some(name.to_owned())),
+            });
         }
         let host = text.strip_prefix("tcp://").unwrap_or(text);
         if host.contains("://") {
@@ -219,15 +226,13 @@ impl FromStr for ListenAddress {
         } else {
             host.clone()
         };
-        with_port
-            .parse()
-            .or_else(|_| {
-                host.trim_matches(['[', ']'])
-                    .parse()
-                    .map(|ip| SocketAddr::new(ip, DEFAULT_TCP_PORT))
-            })
-            .map(Self::Tcp)
-            .map_err(|_| invalid("not an IP address with a port"))
+        if let Ok(address) = with_port.parse() {
+            return Ok(Self::Tcp(address));
+        }
+        match host.trim_matches(['[', ']']).parse() {
+            Ok(ip) => Ok(Self::Tcp(SocketAddr::new(ip, DEFAULT_TCP_PORT))),
+            Err(_) => Err(invalid("not an IP address with a port")),
+        }
     }
 }
 

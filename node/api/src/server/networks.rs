@@ -51,21 +51,14 @@ pub(super) async fn verify(app: &App, _: &Call) -> HandlerResult {
 }
 
 pub(super) async fn prune(app: &App, call: &Call) -> HandlerResult {
-    response::json(
-        &app.backend
-            .networks
-            .prune_networks(call.params.prune_query(&["label", "label!", "until"])?)
-            .await?,
-    )
+    let query = call.params.prune_query(&["label", "label!", "until"])?;
+    response::json(&app.backend.networks.prune_networks(query).await?)
 }
 
 pub(super) async fn list_volumes(app: &App, call: &Call) -> HandlerResult {
-    response::json(&visible::volumes(
-        app.backend
-            .volumes
-            .list_volumes(call.params.filters(&["dangling", "driver", "label", "name"])?)
-            .await?,
-    ))
+    let filters = call.params.filters(&["dangling", "driver", "label", "name"])?;
+    let volumes = app.backend.volumes.list_volumes(filters).await?;
+    response::json(&visible::volumes(volumes))
 }
 
 pub(super) async fn create_volume(app: &App, call: &Call) -> HandlerResult {
@@ -96,23 +89,37 @@ pub(super) async fn remove_volume(app: &App, call: &Call) -> HandlerResult {
 
 pub(super) async fn inspect_volume(app: &App, call: &Call) -> HandlerResult {
     let name = call.object();
-    let is_match = |it: &&Volume| it.name == name || it.cluster_volume.as_ref().is_some_and(|it| it.id == name);
+    let mut messages = vec![format!("get {name}: no such volume")];
     // Try local volumes first, because listing them does not need a leader.
     let mut local = Filters::default();
     local.insert("driver", "local");
-    let mut messages = vec![format!("get {name}: no such volume")];
-    for (filters, asks_plugins) in [(local, false), (Filters::default(), true)] {
-        if asks_plugins
-            && Caller::current().is_admin()
-            && let Some(volume) = app.backend.volumes.inspect_plugin_volume(name).await?
-        {
-            return response::json(&volume);
-        }
-        let listed = visible::volumes(app.backend.volumes.list_volumes(filters).await?);
-        if let Some(volume) = listed.volumes.iter().find(is_match) {
-            return response::json(volume);
-        }
-        messages.extend(listed.warnings.unwrap_or_default());
+    if let Some(volume) = find_volume(app, name, local, &mut messages).await? {
+        return response::json(&volume);
     }
-    Err(ApiError::not_found(messages.join("; ")))
+    if Caller::current().is_admin()
+        && let Some(volume) = app.backend.volumes.inspect_plugin_volume(name).await?
+    {
+        return response::json(&volume);
+    }
+    match find_volume(app, name, Filters::default(), &mut messages).await? {
+        Some(volume) => response::json(&volume),
+        None => Err(ApiError::not_found(messages.join("; "))),
+    }
+}
+
+/// Looks for a visible volume with this name or cluster volume ID among those that pass `filters`. Adds the warnings of
+/// the listing to `warnings`.
+async fn find_volume(
+    app: &App,
+    name: &str,
+    filters: Filters,
+    warnings: &mut Vec<String>,
+) -> Result<Option<Volume>, ApiError> {
+    let listed = visible::volumes(app.backend.volumes.list_volumes(filters).await?);
+    warnings.extend(listed.warnings.unwrap_or_default());
+    let has_id = |volume: &Volume| volume.cluster_volume.as_ref().is_some_and(|cluster| cluster.id == name);
+    Ok(listed
+        .volumes
+        .into_iter()
+        .find(|volume| volume.name == name || has_id(volume)))
 }

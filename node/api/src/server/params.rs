@@ -139,11 +139,11 @@ pub(super) fn parse_time(text: &str, now: Timestamp) -> Option<Timestamp> {
     if let Ok(time) = OffsetDateTime::parse(text, &Rfc3339) {
         return Some(Timestamp(time));
     }
-    unix_time(text).or_else(|| {
-        Some(Timestamp(
-            now.0.checked_sub(duration::parse(text).ok()?.try_into().ok()?)?,
-        ))
-    })
+    if let Some(time) = unix_time(text) {
+        return Some(time);
+    }
+    let age: time::Duration = duration::parse(text).ok()?.try_into().ok()?;
+    now.0.checked_sub(age).map(Timestamp)
 }
 
 /// Parses `SECONDS[.FRACTION]`. The fraction has at most nine digits and is padded on the right.

@@ -113,10 +113,8 @@ impl Relay {
         if self.action == Exchange::Upload {
             return self.exchange(app, request).await;
         }
-        let (node, name) = (
-            Arc::clone(&self.node),
-            self.named_task.as_ref().map(|(name, _)| name.clone()),
-        );
+        let node = Arc::clone(&self.node);
+        let name = self.named_task.as_ref().map(|(name, _)| name.clone());
         let result = timeout(FORWARDED_RESPONSE_TIMEOUT, self.exchange(app, request))
             .await
             .unwrap_or_else(|_| {
@@ -136,7 +134,8 @@ impl Relay {
     async fn exchange(self, app: &App, request: Request<Body>) -> HandlerResult {
         let (request, hijack) = self.rewrite(app, request)?;
         let response = node_client::send(&*self.node, request).await?;
-        let (status, action) = (response.status(), self.action);
+        let status = response.status();
+        let action = self.action;
         let mut headers = HeaderMap::new();
         copy_headers(
             response.headers(),

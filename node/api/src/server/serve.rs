@@ -89,7 +89,8 @@ impl Acceptor {
             };
             match self.listener.accept().await {
                 Ok((accepted, header_wait)) => {
-                    let (dispatcher, shutdown) = (self.dispatcher.clone(), self.app.shutdown.clone());
+                    let dispatcher = self.dispatcher.clone();
+                    let shutdown = self.app.shutdown.clone();
                     let idle_timeout = self.idle_timeout;
                     let backend = Arc::clone(&self.app.backend);
                     let of_address = match (&self.listener, &accepted) {
@@ -140,10 +141,12 @@ struct Connection {
 
 impl Connection {
     async fn run(self, admission: &Admission) {
-        let (dispatcher, activity) = (self.dispatcher, admission.activity.clone());
+        let dispatcher = self.dispatcher;
+        let activity = admission.activity.clone();
         let service = service_fn(move |mut request: hyper::Request<_>| {
             request.extensions_mut().insert(self.header_wait);
-            let (dispatcher, guard) = (dispatcher.clone(), activity.start_request());
+            let dispatcher = dispatcher.clone();
+            let guard = activity.start_request();
             let caller = Arc::clone(&self.caller);
             async move {
                 // The body owns the guard, because a request is in progress until its response has ended.

@@ -128,7 +128,8 @@ impl Session {
 
 /// Sends EOF to the client, then drains its input. Closing a socket with unread bytes would lose the end of the output.
 async fn hang_up(mut input: Input, mut output: Output) {
-    (input.stdin, output.stderr) = (None, None);
+    input.stdin = None;
+    output.stderr = None;
     if let Err(error) = output.to_client.shutdown().await {
         return tracing::debug!(%error, "the client disconnected before the end of the output");
     }

@@ -23,24 +23,20 @@ pub(super) async fn stat(app: &App, call: &Call) -> HandlerResult {
     if let Some(node) = other_node(app, call).await? {
         return relay(app, call, node, Exchange::Plain, call.take_body()).await;
     }
-    response::json(
-        &app.backend
-            .stack_files
-            .stat_files(call.object(), call.second_object(), call.json()?)
-            .await?,
-    )
+    let stack = call.object();
+    let volume = call.second_object();
+    response::json(&app.backend.stack_files.stat_files(stack, volume, call.json()?).await?)
 }
 
 pub(super) async fn archive(app: &App, call: &Call) -> HandlerResult {
     if let Some(node) = other_node(app, call).await? {
         return relay(app, call, node, Exchange::Plain, Body::empty()).await;
     }
+    let stack = call.object();
+    let volume = call.second_object();
     let path = call.params.text("path");
-    Ok(tar(app
-        .backend
-        .stack_files
-        .archive_files(call.object(), call.second_object(), path)
-        .await?))
+    let archive = app.backend.stack_files.archive_files(stack, volume, path).await?;
+    Ok(tar(archive))
 }
 
 pub(super) async fn edit(app: &App, call: &Call) -> HandlerResult {
@@ -55,7 +51,7 @@ pub(super) async fn edit(app: &App, call: &Call) -> HandlerResult {
             response::empty(StatusCode::NO_CONTENT)?
         }
     };
-    // The node cannot tell that a failover has taken its last snapshot during the upload.
+    // Check again: a failover may have taken its last snapshot during the upload, and the volume's node cannot tell.
     if response.status().is_success() {
         let may_be_lost = |error: ApiError| ApiError::new(error.kind, format!("the edits may be lost: {error}"));
         check_editable(app, call).await.map_err(may_be_lost)?;
@@ -75,7 +71,8 @@ async fn other_node(app: &App, call: &Call) -> Result<Option<Arc<dyn RemoteNode>
         .await
 }
 
-/// Only the manager that the client has asked can check this.
+/// Fails if a move, a restore or a failover would lose the edit. Only the manager that the client has asked can check
+/// this, so a relayed request passes.
 async fn check_editable(app: &App, call: &Call) -> Result<(), ApiError> {
     if app.origin != Origin::Client {
         return Ok(());
@@ -132,7 +129,8 @@ fn host_paths(call: &Call) -> Result<Vec<String>, ApiError> {
     }
 }
 
-/// As for a mount, only the exact path counts, because a task can put symlinks below it.
+/// Fails unless the stack may mount all `paths`. As for a mount, only the exact path counts, because a task can put
+/// symlinks below it.
 async fn check_allowed(app: &App, caller: &Caller, stack: &str, paths: &[String]) -> Result<(), ApiError> {
     let allowances = app.backend.users.allowances(stack).await?;
     let is_allowed = |path: &str| {

@@ -37,7 +37,8 @@ async fn managers_header(app: &App) -> Option<String> {
 
 pub(super) async fn version(app: &App, _: &Call) -> HandlerResult {
     let mut found = app.backend.system.version().await?;
-    let (max, min) = (version::MAX.to_string(), version::MIN.to_string());
+    let max = version::MAX.to_string();
+    let min = version::MIN.to_string();
     for engine in found
         .components
         .iter_mut()

@@ -5,6 +5,7 @@ use shoal_syntax::access::{HIDDEN, Right, hide_values};
 use crate::types::{ContainerInspect, EventMessage, HostConfig, NetworkResource, VolumeListResponse};
 use crate::{Caller, CallerKind};
 
+/// Returns the event as the caller may see it, or `None` if the caller may not see it at all.
 pub(super) fn event(caller: &Caller, mut event: EventMessage) -> Option<EventMessage> {
     if caller.is_admin() {
         return Some(event);
@@ -18,9 +19,10 @@ pub(super) fn event(caller: &Caller, mut event: EventMessage) -> Option<EventMes
         _ => false,
     };
     if event.action.starts_with("exec_") {
-        event
-            .action
-            .truncate(event.action.find(':').unwrap_or(event.action.len()));
+        // The command follows the colon.
+        if let Some(colon) = event.action.find(':') {
+            event.action.truncate(colon);
+        }
         event.actor.attributes.remove("execID");
     }
     is_visible.then_some(event)
@@ -36,7 +38,9 @@ pub(super) fn container(container: &mut ContainerInspect) {
         return;
     }
     hide_values(&mut container.config.env);
-    container.state.health.iter_mut().for_each(|health| health.log.clear());
+    if let Some(health) = &mut container.state.health {
+        health.log.clear();
+    }
     // The options of log and volume drivers hold tokens and passwords.
     let HostConfig {
         network_mode,
@@ -52,7 +56,7 @@ pub(super) fn container(container: &mut ContainerInspect) {
     };
 }
 
-/// Returns whether the network is visible at all.
+/// Hides the network's containers unless the caller may see all. Returns whether the network is visible at all.
 pub(super) fn network(caller: &Caller, network: &mut NetworkResource) -> bool {
     if !caller.rights.has(Right::View, None) {
         network.containers.clear();
@@ -68,11 +72,11 @@ pub(super) fn volumes(mut list: VolumeListResponse) -> VolumeListResponse {
         list.warnings = None;
         list.volumes
             .retain(|volume| volume.cluster_volume.is_some() || caller.has(Right::View, &volume.labels));
-        list.volumes
-            .iter_mut()
-            .flat_map(|volume| &mut volume.options)
-            .flatten()
-            .for_each(|(_, value)| HIDDEN.clone_into(value));
+        for options in list.volumes.iter_mut().filter_map(|volume| volume.options.as_mut()) {
+            for value in options.values_mut() {
+                HIDDEN.clone_into(value);
+            }
+        }
     }
     list
 }

@@ -40,7 +40,8 @@ impl WebSocket {
 
     /// Returns the response headers, and runs `session` once they are sent.
     pub(super) fn respond(self, app: &App, session: Session) -> Response {
-        let (upgrade, shared) = (self.upgrade, app.clone());
+        let upgrade = self.upgrade;
+        let shared = app.clone();
         app.spawn(async move {
             let upgraded = match upgrade.await {
                 Ok(upgraded) => upgraded,

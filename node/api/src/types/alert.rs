@@ -58,13 +58,14 @@ pub struct Silence {
     pub service: String,
     pub node: String,
     pub comment: String,
-    /// Only in a request.
+    /// How long the silence lasts, in nanoseconds. Only in a request.
     #[serde(skip_serializing_if = "unset")]
     pub duration: u64,
     pub until: Timestamp,
     pub author: String,
 }
 
+// The `Debug` output of both types leaves out their secrets.
 impl std::fmt::Debug for ChannelRequest {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.write_str("ChannelRequest")

@@ -1,4 +1,7 @@
 //! The response to `GET /shoal/swarm/addresses`.
+//!
+//! A floating address is held by one node at a time, and moves to another when that node fails. The swarm can also run a
+//! command, or update DNS records, whenever the holders or the serving nodes change.
 
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +41,7 @@ pub struct FloatingNode {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct FloatingCommand {
-    /// It has succeeded with the current holders and serving nodes.
+    /// Whether the last run succeeded with the current holders and serving nodes.
     pub current: bool,
     /// How the last run ended, if it failed.
     pub error: String,

@@ -27,7 +27,7 @@ pub struct UsagePoint {
     /// The mean number of busy cores.
     #[serde(rename = "CPU")]
     pub cpu: f64,
-    /// The mean.
+    /// The mean memory in use, in bytes.
     pub memory: u64,
     /// The most that the node, or any one task, used.
     pub memory_peak: u64,

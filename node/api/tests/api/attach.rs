@@ -60,7 +60,8 @@ async fn detach_keys_end_the_session() {
     let server = TestServer::start().await;
     for (query, keys) in [("", &b"\x10\x11"[..]), ("&detachKeys=ctrl-x,q", b"\x18q")] {
         let mut stream = attach(&server, "echo", &format!("stream=1&stdin=1&stdout=1{query}")).await;
-        let (typed, mut echoed) = ([keys[0], b'a'], [0; 2]);
+        let typed = [keys[0], b'a'];
+        let mut echoed = [0; 2];
         stream.write_all(&typed).await.unwrap();
         stream.read_exact(&mut echoed).await.unwrap();
         assert_eq!(echoed, typed);

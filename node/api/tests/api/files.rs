@@ -51,7 +51,8 @@ async fn a_failed_archive_lacks_the_final_chunk() {
 #[tokio::test]
 async fn an_upload_is_streamed_and_drained_if_it_is_refused() {
     let server = TestServer::start().await;
-    let (archive, keep_alive) = (vec![7; 40 << 20], ["Connection: keep-alive"]);
+    let archive = vec![7; 40 << 20];
+    let keep_alive = ["Connection: keep-alive"];
     let line = "PUT /containers/web/archive?path=/tmp&noOverwriteDirNonDir=true&copyUIDGID=1";
     let mut stream = UnixStream::connect(&server.socket).await.unwrap();
     stream
@@ -77,10 +78,8 @@ async fn an_upload_is_streamed_and_drained_if_it_is_refused() {
 async fn changes_export_and_commit_reach_the_backend() {
     let server = TestServer::start().await;
     let commit = "POST /commit?container=web&repo=app&tag=1&author=me&comment=why&pause=0&changes=A&changes=B";
-    let (default_commit, id) = (
-        "commit_container(web, :, , , pause: true, user: , [])",
-        r#"{"Id":"sha256:abc"}"#,
-    );
+    let default_commit = "commit_container(web, :, , , pause: true, user: , [])";
+    let id = r#"{"Id":"sha256:abc"}"#;
     for (line, body, call, answer) in [
         (
             "GET /containers/web/changes",

@@ -18,7 +18,8 @@ const JSON: &str = "Content-Type: application/json";
 
 /// Returns the manager and the other node's backend.
 async fn start() -> (TestServer, Arc<Fake>) {
-    let (manager, other) = (TestServer::start().await, Fake::new());
+    let manager = TestServer::start().await;
+    let other = Fake::new();
     manager.fake.set_other_node(Arc::clone(&other).into_node());
     (manager, other)
 }
@@ -154,7 +155,8 @@ async fn a_node_serves_only_listed_routes_and_the_containers_of_tasks() {
             .err()
             .map(|error| error.to_string())
     };
-    let (container, exec) = (format!("/containers/{CONTAINER_ID}/json"), format!("/exec/{exec}/json"));
+    let container = format!("/containers/{CONTAINER_ID}/json");
+    let exec = format!("/exec/{exec}/json");
     assert_eq!([refusal(&container).await, refusal(&exec).await], [None, None]);
     for path in [
         "/secrets",
@@ -251,10 +253,8 @@ async fn a_tunnel_to_a_silent_program_closes_when_its_client_has_gone() {
         head.push(client.read_u8().await.unwrap());
     }
     drop(client);
-    let (mut program, mut poll) = (
-        other.take_silent_connection(),
-        tokio::time::interval(Duration::from_millis(50)),
-    );
+    let mut program = other.take_silent_connection();
+    let mut poll = tokio::time::interval(Duration::from_millis(50));
     let closed = async {
         while program.write(&[]).await.is_ok() {
             poll.tick().await;
@@ -299,10 +299,8 @@ async fn a_node_cannot_direct_a_client_to_another_object() {
         manager.fake.set_other_node(Arc::new(FixedNode(Some((status, body)))));
         wire::send(&manager.socket, line, &[], b"").await
     };
-    let (create, expected) = (
-        "POST /containers/remote/exec",
-        format!("{{\"Id\":\"{CONTAINER_ID}\"}}\n"),
-    );
+    let create = "POST /containers/remote/exec";
+    let expected = format!("{{\"Id\":\"{CONTAINER_ID}\"}}\n");
     for status in [200, 201, 300] {
         let path = format!(r#"{{"Id":"{:x<64}"}}"#, "../containers/db/stop?");
         assert!(

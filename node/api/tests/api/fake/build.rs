@@ -32,7 +32,8 @@ impl BuildBackend for Fake {
             .iter()
             .map(|(registry, auth)| format!("{}@{registry}", auth.username))
             .collect();
-        let (memory, ulimits) = (host_config.memory, host_config.ulimits.unwrap_or_default());
+        let memory = host_config.memory;
+        let ulimits = host_config.ulimits.unwrap_or_default();
         let ulimits: Vec<_> = ulimits
             .iter()
             .map(|limit| format!("{}={}", limit.name, limit.soft))

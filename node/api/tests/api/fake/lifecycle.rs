@@ -29,7 +29,8 @@ impl LifecycleBackend for Fake {
                     .map(move |one| format!("{}:{}:{port}", one.host_ip, one.host_port))
             })
             .collect();
-        let (name, mode) = (query.name, &request.host_config.network_mode);
+        let name = query.name;
+        let mode = &request.host_config.network_mode;
         self.record(format!(
             "create_container({name}, {}, {mode}, {})",
             request.config.image,
@@ -107,7 +108,8 @@ impl LifecycleBackend for Fake {
     /// output.
     async fn attach_container(&self, id: &str, query: AttachQuery) -> Result<AttachedContainer, ApiError> {
         self.record(format!("attach_container({id}, {query:?})"));
-        let (tty, finished) = (id == "echo", std::future::ready(Ok(())).boxed());
+        let tty = id == "echo";
+        let finished = std::future::ready(Ok(())).boxed();
         let streams = if !query.stream {
             ExecStreams {
                 stdin: None,
@@ -126,7 +128,8 @@ impl LifecycleBackend for Fake {
                 finished: std::future::pending().boxed(),
             }
         } else {
-            let (stdout, stderr) = (Box::pin(&b"said\n"[..]), Box::pin(&b"complained\n"[..]));
+            let stdout = Box::pin(&b"said\n"[..]);
+            let stderr = Box::pin(&b"complained\n"[..]);
             ExecStreams {
                 stdin: None,
                 output: ExecOutput::Pipes {

@@ -84,7 +84,9 @@ impl SystemBackend for Fake {
 
     async fn doctor(&self) -> Result<DoctorReport, ApiError> {
         self.record("doctor()".into());
-        let (name, message, fix) = ("clock".into(), "not synchronized".into(), "enable NTP".into());
+        let name = "clock".into();
+        let message = "not synchronized".into();
+        let fix = "enable NTP".into();
         Ok(DoctorReport {
             checks: vec![DoctorCheck {
                 name,
