@@ -51,26 +51,24 @@ fn admit(swarm: &mut TrialSwarm, kind: &str, request: &[u8]) -> Result<String, B
         },
         "secret" => with_data(SecretOrConfigKind::Secret, convert::secret_spec(decode(request)?)?),
         "config" => with_data(SecretOrConfigKind::Config, convert::config_spec(decode(request)?)?),
-        "service" => {
-            let (mut spec, invalid) = convert::service_spec_lenient(decode(request)?);
-            // Simulating its tasks would only cost time.
-            spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
-            let refused = swarm
-                .request(&ControlRequest::CreateService { spec: Box::new(spec) })
-                .err();
-            let problems: Vec<String> = invalid.iter().map(ToString::to_string).chain(refused).collect();
-            return if problems.is_empty() {
-                Ok(String::new())
-            } else {
-                Err(problems.join("; ").into())
-            };
-        }
+        "service" => return check_service(swarm, request).map(|()| String::new()),
         other => return Err(format!("unknown kind of object {other:?}").into()),
     };
     let ControlReply::SecretOrConfigCreated { id } = swarm.request(&request)? else {
         return Ok(String::new());
     };
     Ok(id.to_string())
+}
+
+fn check_service(swarm: &mut TrialSwarm, document: &[u8]) -> Result<(), Box<dyn Error>> {
+    let (mut spec, invalid) = convert::service_spec_lenient(decode(document)?);
+    // Simulating its tasks would only cost time.
+    spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
+    let mut problems: Vec<String> = invalid.iter().map(ToString::to_string).collect();
+    if let Err(refusal) = swarm.request(&ControlRequest::CreateService { spec: Box::new(spec) }) {
+        problems.push(refusal);
+    }
+    fail_if_any(&problems)
 }
 
 fn check_container(document: &[u8]) -> Result<(), Box<dyn Error>> {
@@ -84,14 +82,19 @@ fn check_container(document: &[u8]) -> Result<(), Box<dyn Error>> {
     };
     let normalized = convert::normalize_networking(&mut request);
     match normalized.and_then(|()| convert::standalone_spec(String::new(), request, context)) {
-        Ok((spec, _)) => problems.extend(
-            spec.log_driver
-                .iter()
-                .filter_map(|it| LogConfig::parse(it).err())
-                .flatten(),
-        ),
+        Ok((spec, _)) => {
+            if let Some(driver) = &spec.log_driver
+                && let Err(errors) = LogConfig::parse(driver)
+            {
+                problems.extend(errors);
+            }
+        }
         Err(error) => problems.push(error.to_string()),
     }
+    fail_if_any(&problems)
+}
+
+fn fail_if_any(problems: &[String]) -> Result<(), Box<dyn Error>> {
     if problems.is_empty() {
         Ok(())
     } else {

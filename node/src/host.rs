@@ -32,7 +32,8 @@ impl HostFacts {
     /// Gathers the facts. Any that the kernel does not provide stay empty or zero.
     #[must_use]
     pub fn gather() -> Self {
-        let (names, release) = (uname().ok(), os_release());
+        let names = uname().ok();
+        let release = os_release();
         let text =
             |field: Option<&std::ffi::OsStr>| field.map(|f| f.to_string_lossy().into_owned()).unwrap_or_default();
         Self {

@@ -46,7 +46,8 @@ pub(crate) fn service_warnings(spec: &ServiceSpec) -> Vec<String> {
         ));
     }
     if !spec.labels.contains_key(ROUTE) {
-        // The rows have neither selectors nor the names of headers.
+        // The loop above finds only the exact keys of the label table. This finds a route option whose key also has a
+        // selector or a header's name.
         let is_other_form = |key: &&String| RouteOption::parse(key).is_some_and(|option| option.row.key != *key);
         let key = spec.labels.keys().find(is_other_form);
         found.extend(key.map(|key| format!("label {key:?} has no effect without the label {ROUTE}")));
@@ -66,7 +67,8 @@ pub(crate) fn service_warnings(spec: &ServiceSpec) -> Vec<String> {
 
 /// Returns a warning for each default of routes that an earlier release stored, and that is therefore not in effect.
 pub(crate) fn ignored_route_defaults(cluster: &Cluster) -> impl Iterator<Item = String> {
-    let is_default = |key: &str| RouteOption::parse(key).is_some_and(|it| it.row.objects.contains(&Object::Swarm));
+    let is_default =
+        |key: &str| RouteOption::parse(key).is_some_and(|option| option.row.objects.contains(&Object::Swarm));
     let ignored = cluster
         .spec
         .labels
@@ -93,22 +95,25 @@ fn warning(key: &str, target: Object) -> Option<String> {
     let noun = noun(target);
     let known = label::find(key);
     let Some(row) = known.or_else(|| nearest(key)) else {
-        return key
-            .starts_with(PREFIX)
-            .then(|| format!("unknown label {key:?} has no effect on {noun}: the prefix {PREFIX:?} is reserved"));
+        if !key.starts_with(PREFIX) {
+            return None;
+        }
+        return Some(format!(
+            "unknown label {key:?} has no effect on {noun}: the prefix {PREFIX:?} is reserved"
+        ));
     };
     let name = row.key;
     let advice = advice(row)?;
-    match (known.is_some(), row.objects.contains(&target)) {
-        (true, true) => None,
-        (true, false) => Some(format!("label {name} has no effect on {noun}: {advice}")),
-        (false, true) => Some(format!(
-            "unknown label {key:?} has no effect on {noun}: did you mean {name}?"
-        )),
-        (false, false) => Some(format!(
-            "unknown label {key:?} has no effect on {noun}: did you mean {name}? If so, {advice}"
-        )),
+    let is_misplaced = !row.objects.contains(&target);
+    if known.is_some() {
+        return is_misplaced.then(|| format!("label {name} has no effect on {noun}: {advice}"));
     }
+    let guess = format!("unknown label {key:?} has no effect on {noun}: did you mean {name}?");
+    Some(if is_misplaced {
+        format!("{guess} If so, {advice}")
+    } else {
+        guess
+    })
 }
 
 /// Returns the label that `key` most likely stands for, by edit distance and ignoring case. Half of what

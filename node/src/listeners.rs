@@ -184,10 +184,8 @@ mod tests {
         let path = directory.path().join("api.sock");
         std::os::unix::fs::symlink(".", directory.path().join("link")).unwrap();
         let remote = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (unix, tcp) = (
-            format!("unix://{}", path.display()),
-            format!("tcp://{}", remote.local_addr().unwrap()),
-        );
+        let unix = format!("unix://{}", path.display());
+        let tcp = format!("tcp://{}", remote.local_addr().unwrap());
         let sockets = vec![
             activated("local", UnixListener::bind(&path).unwrap()),
             activated("remote", remote),

@@ -66,7 +66,8 @@ impl Roots {
     /// # Errors
     /// Fails if using the roots would break one of the module's invariants.
     pub fn lock(data_root: &Path, exec_root: &Path) -> Result<Self, RootError> {
-        let (data_root, exec_root) = (create(data_root)?, create(exec_root)?);
+        let data_root = create(data_root)?;
+        let exec_root = create(exec_root)?;
         let mut locks = vec![lock("data-root", &data_root)?];
         if exec_root != data_root {
             locks.push(lock("exec-root", &exec_root)?);
@@ -212,7 +213,8 @@ mod tests {
     #[test]
     fn newer_or_damaged_roots_are_refused_and_kept() {
         let directory = tempfile::tempdir().unwrap();
-        let (data, exec) = (directory.path().join("data"), directory.path().join("exec"));
+        let data = directory.path().join("data");
+        let exec = directory.path().join("exec");
         Roots::lock(&data, &exec).unwrap().claim().unwrap();
         for (path, content) in [
             (data.join(VERSION_FILE), "99\n"),

@@ -11,7 +11,7 @@ use std::time::UNIX_EPOCH;
 
 use shoal_worker::{LocalCopy, Pass};
 
-/// It has room for the paths of every volume that a node can report.
+/// The longest line of stdin. It has room for the paths of every volume that a node can report.
 const REQUEST_BYTES_MAX: u64 = 32 << 20;
 
 /// Serves requests until stdin ends or a pass fails.
@@ -21,25 +21,23 @@ pub fn run() -> io::Result<()> {
     let mut copies = BTreeMap::new();
     for line in requests {
         let (is_final, trees): (bool, Vec<(PathBuf, PathBuf)>) = serde_json::from_str(&line)?;
+        let pass = if is_final { Pass::Final } else { Pass::Live };
         for (from, to) in trees {
             let failed = |error| io::Error::other(format!("{}: {}", from.display(), shoal_fs::chain(&error)));
-            let mut copy = copies
-                .remove(&to)
-                .map_or_else(|| LocalCopy::open(&from, &to), Ok)
-                .map_err(failed)?;
-            copy.pass(if is_final { Pass::Final } else { Pass::Live })
-                .map_err(failed)?;
+            let mut copy = match copies.remove(&to) {
+                Some(earlier) => earlier,
+                None => LocalCopy::open(&from, &to).map_err(failed)?,
+            };
+            copy.pass(pass).map_err(failed)?;
             copies.insert(to, copy);
         }
-        writeln!(
-            io::stdout(),
-            "{}",
-            UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64()
-        )?;
+        let unix_time = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
+        writeln!(io::stdout(), "{unix_time}")?;
     }
     Ok(())
 }
 
+/// Passes on the lines of stdin, and exits the process at its end, even during a pass.
 fn read_requests(requests: &SyncSender<String>) {
     loop {
         let mut line = String::new();

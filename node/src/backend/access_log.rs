@@ -45,11 +45,10 @@ impl<'a> Selector<'a> {
                 "write the beginning of a path without a query, such as /api",
             ));
         }
-        let subnet = client
-            .parse()
-            .map(|address: IpAddr| Cidr::host(address))
-            .or_else(|_| client.parse())
-            .ok();
+        let subnet = match client.parse::<IpAddr>() {
+            Ok(address) => Some(Cidr::host(address)),
+            Err(_) => client.parse().ok(),
+        };
         if subnet.is_none() && !client.is_empty() {
             return Err(invalid(
                 "client",
@@ -64,33 +63,46 @@ impl<'a> Selector<'a> {
         })
     }
 
+    /// Returns whether the request meets every condition of the selection.
     pub(super) fn matches(&self, entry: &AccessLogEntry) -> bool {
-        let AccessLogSelection {
-            since,
-            until,
-            status,
-            path,
-            services,
-            client: _,
-        } = self.selection;
         let address = entry.url.split_once("://").map_or("", |(_, address)| address);
-        let (host, requested) = address.split_at(address.find('/').unwrap_or(address.len()));
+        let (host, path) = address.split_at(address.find('/').unwrap_or(address.len()));
+        self.matches_time(entry)
+            && self.matches_status(entry)
+            && path.starts_with(&self.selection.path)
+            && self.matches_client(entry)
+            && self.matches_service(entry)
+            && self.matches_name(entry, host)
+    }
+
+    fn matches_time(&self, entry: &AccessLogEntry) -> bool {
+        let AccessLogSelection { since, until, .. } = self.selection;
+        since.is_none_or(|since| entry.time >= since) && until.is_none_or(|until| entry.time <= until)
+    }
+
+    fn matches_status(&self, entry: &AccessLogEntry) -> bool {
         let has_status = |text: &String| match text.strip_suffix("xx") {
             Some(class) => class.parse() == Ok(entry.status / 100),
             None => text.parse() == Ok(entry.status),
         };
-        since.is_none_or(|since| entry.time >= since)
-            && until.is_none_or(|until| entry.time <= until)
-            && (status.is_empty() || status.iter().any(has_status))
-            && requested.starts_with(path)
-            && self
-                .subnet
-                .is_none_or(|subnet| entry.client.parse().is_ok_and(|client| subnet.contains(client)))
-            && services
-                .as_ref()
-                .is_none_or(|services| services.contains(&entry.service))
-            && (["", &entry.service, host].contains(&self.name)
-                || Route::wildcard_of(host).is_some_and(|wildcard| wildcard == self.name))
+        self.selection.status.is_empty() || self.selection.status.iter().any(has_status)
+    }
+
+    fn matches_client(&self, entry: &AccessLogEntry) -> bool {
+        let Some(subnet) = self.subnet else { return true };
+        entry.client.parse().is_ok_and(|client| subnet.contains(client))
+    }
+
+    fn matches_service(&self, entry: &AccessLogEntry) -> bool {
+        let services = self.selection.services.as_ref();
+        services.is_none_or(|services| services.contains(&entry.service))
+    }
+
+    fn matches_name(&self, entry: &AccessLogEntry, host: &str) -> bool {
+        self.name.is_empty()
+            || self.name == entry.service
+            || self.name == host
+            || Route::wildcard_of(host).is_some_and(|wildcard| wildcard == self.name)
     }
 }
 
@@ -103,7 +115,9 @@ pub(super) async fn search(proxy: &ProxyHandle, request: NodeLogRequest) -> Resu
         selected: true,
         ..AccessLog::default()
     };
+    // The matches that are older than the requested tail. They are only counted.
     let mut surplus = 0;
+    // Returns whether to go on to older entries.
     let mut visit = |entry, lost| {
         let entry = convert::access_log_entry(entry);
         // The log is in the order of the responses.
@@ -130,7 +144,7 @@ pub(super) async fn search(proxy: &ProxyHandle, request: NodeLogRequest) -> Resu
     Ok(log)
 }
 
-/// The filter must need no escapes.
+/// Returns the path with which a manager asks a node. `request.filter` must need no percent-encoding.
 pub(super) fn node_path(request: &NodeLogRequest) -> String {
     let NodeLogRequest {
         filter,
@@ -145,27 +159,30 @@ pub(super) fn node_path(request: &NodeLogRequest) -> String {
 
 /// Limits the search to the caller's services. The number of matches would otherwise reveal the requests of others.
 pub(super) fn restrict(selection: &mut AccessLogSelection, tables: &Tables, caller: &Caller) {
-    if !caller.rights.has(Right::Logs, None) {
-        let specs = tables.routed_services().map(|(service, _)| &service.spec);
-        let names = specs
-            .filter(|spec| caller.rights.has(Right::Logs, spec.stack()))
-            .map(|spec| spec.name.clone());
-        let wanted = selection.services.take();
-        selection.services = Some(
-            names
-                .filter(|name| wanted.as_ref().is_none_or(|it| it.contains(name)))
-                .collect(),
-        );
+    if caller.rights.has(Right::Logs, None) {
+        return;
     }
+    let wanted = selection.services.take();
+    let names = tables
+        .routed_services()
+        .map(|(service, _)| &service.spec)
+        .filter(|spec| caller.rights.has(Right::Logs, spec.stack()))
+        .filter(|spec| wanted.as_ref().is_none_or(|wanted| wanted.contains(&spec.name)))
+        .map(|spec| spec.name.clone());
+    selection.services = Some(names.collect());
 }
 
-/// A request that is older than its service went to an earlier one of that name, which may have been another stack's.
+/// Returns whether the caller may read this entry.
 pub(super) fn may_see(entry: &AccessLogEntry, tables: &Tables, caller: &Caller) -> bool {
-    caller.rights.has(Right::Logs, None)
-        || tables.service_named(&entry.service).is_some_and(|service| {
-            caller.rights.has(Right::Logs, service.spec.stack())
-                && convert::timestamp(service.meta.created_at) <= entry.time
-        })
+    if caller.rights.has(Right::Logs, None) {
+        return true;
+    }
+    let Some(service) = tables.service_named(&entry.service) else {
+        return false;
+    };
+    // An older request went to an earlier service of that name, which may have been another stack's.
+    let went_to_this_service = convert::timestamp(service.meta.created_at) <= entry.time;
+    caller.rights.has(Right::Logs, service.spec.stack()) && went_to_this_service
 }
 
 #[cfg(test)]

@@ -21,7 +21,8 @@ pub(super) struct Alerts {
     pub(super) swarm: SwarmHandle,
 }
 
-/// Asks the leader. Returns `None` if there is none, and at once if that has lasted for longer than an election.
+/// Asks the leader for the problems. Returns `None` if there is no leader, and does not wait for one if the swarm has
+/// had none for longer than an election takes.
 async fn from_leader(control: &ControlClient, since: Option<Timestamp>) -> Result<Option<Vec<ProblemView>>, ApiError> {
     let manager = control.manager();
     if manager
@@ -49,6 +50,45 @@ async fn from_leader(control: &ControlClient, since: Option<Timestamp>) -> Resul
     }
 }
 
+/// Lists the problem that the swarm has no leader, and the problems in this manager's own copy of the state.
+async fn without_leader(
+    control: &ControlClient,
+    caller: &Caller,
+    since: Option<Timestamp>,
+) -> Result<ProblemList, ApiError> {
+    let tables = control.tables().await?;
+    let lost = control.manager().leaderless_since().unwrap_or_else(now);
+    let mut views = vec![ProblemView {
+        problem: problems::without_leader(&tables, control.manager().node(), lost),
+        state: Default::default(),
+        end: None,
+        affected: Vec::new(),
+        silenced_until: None,
+    }];
+    views.extend(problems::stored_views(&tables, Some(&caller.rights), since, now()));
+    Ok(ProblemList {
+        problems: views.into_iter().map(convert::problem).collect(),
+        summary: None,
+    })
+}
+
+/// Describes a new silence for the audit log, such as `for=3600s stack=shop`.
+fn audit_detail(scope: &SilenceScope, duration: Duration) -> String {
+    let terms = [
+        ("problem", &scope.problem),
+        ("stack", &scope.stack),
+        ("service", &scope.service),
+        ("node", &scope.node),
+    ];
+    let mut detail = format!("for={duration:?}");
+    for (key, value) in terms {
+        if !value.is_empty() {
+            detail.push_str(&format!(" {key}={value}"));
+        }
+    }
+    detail
+}
+
 fn change(request: AlertRequest) -> ControlRequest {
     ControlRequest::Alert {
         request: Box::new(request),
@@ -62,20 +102,7 @@ impl AlertBackend for Alerts {
         let caller = Caller::current();
         let since = since.map(|since| Timestamp(since.0.unix_timestamp().saturating_mul(1_000_000_000)));
         let Some(views) = from_leader(&control, since).await? else {
-            let tables = control.tables().await?;
-            let lost = control.manager().leaderless_since().unwrap_or_else(now);
-            let mut views = vec![ProblemView {
-                problem: problems::without_leader(&tables, control.manager().node(), lost),
-                state: Default::default(),
-                end: None,
-                affected: Vec::new(),
-                silenced_until: None,
-            }];
-            views.extend(problems::stored_views(&tables, Some(&caller.rights), since, now()));
-            return Ok(ProblemList {
-                problems: views.into_iter().map(convert::problem).collect(),
-                summary: None,
-            });
+            return without_leader(&control, &caller, since).await;
         };
         let mut list = ProblemList {
             problems: views.into_iter().map(convert::problem).collect(),
@@ -120,7 +147,7 @@ impl AlertBackend for Alerts {
         let added = channels
             .pop()
             .ok_or_else(|| ApiError::system("the leader returned no channel"))?;
-        // Not before the leader has checked the name, which could be a misplaced URL.
+        // The name enters the audit log only after the leader has checked it, because it could be a misplaced secret URL.
         Caller::note(|entry| entry.object.clone_from(&added.spec.name));
         Ok(Channel {
             signing_secret,
@@ -156,41 +183,21 @@ impl AlertBackend for Alerts {
     }
 
     async fn add_silence(&self, request: Silence) -> Result<Silence, ApiError> {
-        let Silence {
-            problem,
-            stack,
-            service,
-            node,
-            comment,
-            duration,
-            ..
-        } = request;
-        let given = [
-            ("problem", &problem),
-            ("stack", &stack),
-            ("service", &service),
-            ("node", &node),
-        ];
-        let terms = given
-            .iter()
-            .filter(|(_, value)| !value.is_empty())
-            .map(|(key, value)| format!(" {key}={value}"));
-        let duration = Duration::from_nanos(duration);
-        Caller::note(|entry| entry.detail = format!("for={duration:?}{}", terms.collect::<String>()));
-        let control = self.swarm.control()?;
         let scope = SilenceScope {
-            problem,
-            stack,
-            service,
-            node,
+            problem: request.problem,
+            stack: request.stack,
+            service: request.service,
+            node: request.node,
         };
-        let (_, mut silences) = control
-            .alerts(change(AlertRequest::AddSilence {
-                scope,
-                duration,
-                comment,
-            }))
-            .await?;
+        let duration = Duration::from_nanos(request.duration);
+        Caller::note(|entry| entry.detail = audit_detail(&scope, duration));
+        let control = self.swarm.control()?;
+        let add = AlertRequest::AddSilence {
+            scope,
+            duration,
+            comment: request.comment,
+        };
+        let (_, mut silences) = control.alerts(change(add)).await?;
         let added = silences
             .pop()
             .ok_or_else(|| ApiError::system("the leader returned no silence"))?;

@@ -20,10 +20,11 @@ const SERVICE: &str = "audit";
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Runs until it is dropped.
+/// Sends this manager's entries and stores those of the others, until cancelled.
 pub(super) async fn copy_audit_entries(audit: &Audit) {
     let peers = &audit.nodes.peers;
-    peers.serve(SERVICE, Arc::new(Receiver(Arc::clone(&audit.files))));
+    let files = Arc::clone(&audit.files);
+    peers.serve(SERVICE, Arc::new(Receiver { files }));
     let mut unsent = audit.unsent.subscribe();
     while unsent.wait_for(|unsent| !unsent.is_empty()).await.is_ok() {
         let batch = audit.unsent.send_replace(Vec::new());
@@ -53,24 +54,31 @@ async fn send(peers: &Peers, node: &Node, batch: &[EntryCopy]) {
             .ok_or("it does not listen for other nodes")?;
         let mut stream = peers.connect(node.id, address, SERVICE).await?;
         stream.send(batch).await?;
-        Ok::<(), Failure>(stream.receive::<Result<(), String>>().await??)
+        let stored: Result<(), String> = stream.receive().await?;
+        stored.map_err(Failure::from)
     };
-    if let Err(error) = timeout(AUDIT_COPY_TIMEOUT, exchange)
+    let result = timeout(AUDIT_COPY_TIMEOUT, exchange)
         .await
-        .unwrap_or_else(|late| Err(late.into()))
-    {
+        .unwrap_or_else(|late| Err(late.into()));
+    if let Err(error) = result {
         tracing::warn!(node = %node.id, %error, "failed to copy audit entries to another manager");
     }
 }
 
-struct Receiver(Arc<Mutex<AuditFiles>>);
+/// Stores the batches that other managers send.
+struct Receiver {
+    files: Arc<Mutex<AuditFiles>>,
+}
 
 impl Receiver {
     async fn store(&self, caller: &Caller, stream: &mut Stream) -> Result<(), Failure> {
         caller.require_manager().await?;
         let batch: Vec<EntryCopy> = timeout(AUDIT_COPY_TIMEOUT, stream.receive()).await??;
-        let mut files = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        Ok(batch.iter().try_for_each(|copy| files.append_copy(copy))?)
+        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        for copy in &batch {
+            files.append_copy(copy)?;
+        }
+        Ok(())
     }
 }
 

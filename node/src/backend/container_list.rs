@@ -27,16 +27,10 @@ impl Containers {
 
     pub(super) async fn container_details(&self, id: &str, size: bool) -> Result<ContainerInspect, ApiError> {
         let engine = self.worker.containers();
-        let linked = || {
-            let name = format!("/{}", id.trim_start_matches('/'));
-            let spec = engine.spec(&engine.inspect(name.rsplit_once('/')?.0).ok()?.record.id)?;
-            let (target, _) = bridge_links(&spec).find(|(_, link)| *link == name)?;
-            engine.inspect(target).ok()
+        let view = match engine.inspect(id) {
+            Ok(view) => view,
+            Err(error) => self.find_by_link_name(id).ok_or_else(|| container_error(error))?,
         };
-        let view = engine
-            .inspect(id)
-            .or_else(|error| linked().ok_or(error))
-            .map_err(container_error)?;
         let spec = engine.spec(&view.record.id);
         let mut inspect = self.with_facts(&view, spec.as_ref(), convert::container_inspect);
         inspect.exec_ids = Some(engine.execs().running_in(&inspect.id)).filter(|execs| !execs.is_empty());
@@ -60,14 +54,27 @@ impl Containers {
         }
         if size {
             let (written, all) = self.container_sizes(&inspect.id, &inspect.image).await;
-            (inspect.size_rw, inspect.size_root_fs) = (Some(written), Some(all));
+            inspect.size_rw = Some(written);
+            inspect.size_root_fs = Some(all);
         }
         Ok(inspect)
     }
 
+    /// Finds the target of a link by the name that the link gives it: `/CONTAINER/ALIAS`.
+    fn find_by_link_name(&self, name: &str) -> Option<ContainerView> {
+        let engine = self.worker.containers();
+        let name = format!("/{}", name.trim_start_matches('/'));
+        let (linking_name, _alias) = name.rsplit_once('/')?;
+        let linking = engine.inspect(linking_name).ok()?;
+        let spec = engine.spec(&linking.record.id)?;
+        let (target, _) = bridge_links(&spec).find(|(_, link)| *link == name)?;
+        engine.inspect(target).ok()
+    }
+
     /// Returns the containers that match the query, newest first.
     fn summaries(&self, query: &ContainerListQuery) -> Result<Vec<ContainerSummary>, ApiError> {
-        let (engine, now) = (self.worker.containers(), crate::swarm::now());
+        let engine = self.worker.containers();
+        let now = crate::swarm::now();
         let filter = self.list_filter(query)?;
         let mut views = engine.list();
         views.sort_by_key(|view| std::cmp::Reverse(view.record.created_at));
@@ -95,12 +102,11 @@ impl Containers {
                 summaries.push(summary);
             }
         }
-        summaries.truncate(
-            query
-                .limit
-                .and_then(|limit| usize::try_from(limit).ok())
-                .unwrap_or(usize::MAX),
-        );
+        if let Some(limit) = query.limit
+            && let Ok(limit) = usize::try_from(limit)
+        {
+            summaries.truncate(limit);
+        }
         for summary in &mut summaries {
             summary.names.extend(link_names.remove(&summary.id).unwrap_or_default());
         }
@@ -134,8 +140,16 @@ impl Containers {
         let parent = |id: &String| Some(self.worker.images().inspect(id).ok()?.parent?.to_string());
         let is_in_lineage = |wanted: String| {
             let mut seen = BTreeSet::new();
-            let lineage = successors(Some(record.image_id.clone()), parent);
-            lineage.take_while(|id| seen.insert(id.clone())).any(|id| id == wanted)
+            for id in successors(Some(record.image_id.clone()), parent) {
+                if id == wanted {
+                    return true;
+                }
+                let is_cycle = !seen.insert(id);
+                if is_cycle {
+                    break;
+                }
+            }
+            false
         };
         filters.matches("ancestor", |name| {
             name == record.image
@@ -156,21 +170,22 @@ impl Containers {
         let id = inspect.id.clone();
         let path = |root: &Path, name: &str| root.join("container").join(&id).join(name);
         // These files exist once the container has started.
-        [inspect.resolv_conf_path, inspect.hostname_path, inspect.hosts_path] = ["resolv.conf", "hostname", "hosts"]
-            .map(|name| path(&self.settings.exec_root, name))
-            .map(|file| {
-                if file.exists() {
-                    file.display().to_string()
-                } else {
-                    String::new()
-                }
-            });
-        let data = [("UpperDir", "upper"), ("WorkDir", "work")].map(|(key, name)| {
-            (
-                key.to_owned(),
-                path(&self.settings.data_root, name).display().to_string(),
-            )
-        });
+        let if_exists = |name: &str| {
+            let file = path(&self.settings.exec_root, name);
+            if file.exists() {
+                file.display().to_string()
+            } else {
+                String::new()
+            }
+        };
+        inspect.resolv_conf_path = if_exists("resolv.conf");
+        inspect.hostname_path = if_exists("hostname");
+        inspect.hosts_path = if_exists("hosts");
+        let layer = |name: &str| path(&self.settings.data_root, name).display().to_string();
+        let data = [
+            ("UpperDir".to_owned(), layer("upper")),
+            ("WorkDir".to_owned(), layer("work")),
+        ];
         inspect.graph_driver = GraphDriver {
             name: inspect.driver.clone(),
             data: data.into(),
@@ -179,15 +194,12 @@ impl Containers {
 
     fn list_filter<'a>(&self, query: &'a ContainerListQuery) -> Result<ListFilter<'a>, ApiError> {
         let filters = &query.filters;
-        let created_at = |key| {
-            let named = filters
-                .values(key)
-                .next()
-                .map(|name| self.worker.containers().inspect(name));
-            named
-                .transpose()
-                .map(|view| view.map(|view| view.record.created_at))
-                .map_err(container_error)
+        let created_at = |key| -> Result<Option<Timestamp>, ApiError> {
+            let Some(name) = filters.values(key).next() else {
+                return Ok(None);
+            };
+            let view = self.worker.containers().inspect(name).map_err(container_error)?;
+            Ok(Some(view.record.created_at))
         };
         let exit_code = |text: &str| text.parse().map_err(|_| invalid_filter("exited", text, "an exit code"));
         let implies_all = ["status", "exited", "before", "since"]
@@ -207,11 +219,10 @@ impl Containers {
 
 /// Returns the ID of each container that `spec` links to on the default bridge, and the name that the link gives it.
 fn bridge_links(spec: &ContainerSpec) -> impl Iterator<Item = (&str, String)> {
-    let links = spec
-        .links
-        .iter()
-        .filter(|_| matches!(spec.network_mode.as_str(), "default" | "bridge"));
+    let is_on_default_bridge = matches!(spec.network_mode.as_str(), "default" | "bridge");
+    let links: &[String] = if is_on_default_bridge { &spec.links } else { &[] };
     links
+        .iter()
         .filter_map(|link| link.split_once(':'))
         .map(|(id, alias)| (id, format!("/{}/{alias}", spec.name)))
 }
@@ -230,7 +241,8 @@ struct ListFilter<'a> {
 impl ListFilter<'_> {
     /// Applies the filters that are cheap enough for every container.
     fn matches_record(&self, view: &ContainerView) -> bool {
-        let (record, filters) = (&view.record, self.filters);
+        let record = &view.record;
+        let filters = self.filters;
         let status = convert::container_status(view);
         let has_exit_code = matches!(&view.state, RunState::Exited(exit) if self.exit_codes.contains(&exit.code));
         let has_volume = |value: &str| {
@@ -240,10 +252,12 @@ impl ListFilter<'_> {
                     || [mount.source.as_path(), Path::new(&mount.target)].contains(&Path::new(value))
             })
         };
-        (self.includes_stopped || view.is_active())
+        let matches_state = self.includes_stopped || view.is_active();
+        let matches_exit_code = self.exit_codes.is_empty() || (has_exit_code && status == "exited");
+        matches_state
             && self.before.is_none_or(|before| record.created_at < before)
             && self.since.is_none_or(|since| record.created_at > since)
-            && (self.exit_codes.is_empty() || (has_exit_code && status == "exited"))
+            && matches_exit_code
             && filters.matches_prefix("id", &record.id)
             && filters.matches_name("name", &record.name)
             && filters.matches_labels("label", &record.config.labels)
@@ -262,16 +276,19 @@ impl ListFilter<'_> {
             networks.contains_key(value) || ids.any(|id| id.starts_with(value) && !networks.contains_key(id))
         };
         let has_port = |port: &PortSummary| {
-            self.published
+            let is_published = self
+                .published
                 .iter()
-                .any(|filter| filter.matches(port.public_port, &port.kind))
-                || self
-                    .exposed
-                    .iter()
-                    .any(|filter| filter.matches(port.private_port, &port.kind))
+                .any(|filter| filter.matches(port.public_port, &port.kind));
+            let is_exposed = self
+                .exposed
+                .iter()
+                .any(|filter| filter.matches(port.private_port, &port.kind));
+            is_published || is_exposed
         };
-        self.filters.matches("network", has_network)
-            && ((self.published.is_empty() && self.exposed.is_empty()) || summary.ports.iter().any(has_port))
+        let has_port_filters = !self.published.is_empty() || !self.exposed.is_empty();
+        let matches_ports = !has_port_filters || summary.ports.iter().any(has_port);
+        self.filters.matches("network", has_network) && matches_ports
     }
 }
 
@@ -285,9 +302,10 @@ struct PortFilter<'a> {
 impl<'a> PortFilter<'a> {
     fn parse(filters: &'a Filters, key: &str, default_protocol: Option<&'a str>) -> Result<Vec<Self>, ApiError> {
         let parse = |text: &'a str| {
-            let (range, protocol) = text
-                .split_once('/')
-                .map_or((text, default_protocol), |(range, protocol)| (range, Some(protocol)));
+            let (range, protocol) = match text.split_once('/') {
+                Some((range, protocol)) => (range, Some(protocol)),
+                None => (text, default_protocol),
+            };
             let (first, last) = range.split_once('-').unwrap_or((range, range));
             match (first.parse(), last.parse()) {
                 (Ok(first), Ok(last)) => Ok(Self {

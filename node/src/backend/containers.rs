@@ -150,7 +150,8 @@ impl Containers {
 
     /// Returns the size of a container's writable layer in bytes, or zero if the container no longer exists.
     pub(super) async fn writable_layer_size(&self, container: &str) -> u64 {
-        let (images, container) = (self.worker.images().clone(), container.to_owned());
+        let images = self.worker.images().clone();
+        let container = container.to_owned();
         let written = spawn_blocking(move || images.writable_layer_size(&container)).await;
         written.ok().and_then(Result::ok).unwrap_or_default()
     }

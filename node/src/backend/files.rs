@@ -106,7 +106,8 @@ impl FilesBackend for Files {
     }
 
     async fn commit_container(&self, request: CommitRequest) -> Result<String, ApiError> {
-        let (engine, name) = (self.worker.containers(), new_name(&request.repository, &request.tag)?);
+        let engine = self.worker.containers();
+        let name = new_name(&request.repository, &request.tag)?;
         let record = engine.inspect(&request.container).map_err(container_error)?.record;
         let parent = self
             .worker
@@ -127,7 +128,8 @@ impl FilesBackend for Files {
         volumes.sort();
         volumes.dedup();
         shoal_build::apply_changes(&mut config, &request.changes).map_err(invalid)?;
-        (config.author, config.comment) = (request.author, request.comment);
+        config.author = request.author;
+        config.comment = request.comment;
         let options = CommitOptions {
             base,
             config,

@@ -25,7 +25,8 @@ pub(super) struct ImageTransfer {
 impl ImageTransferBackend for ImageTransfer {
     async fn push_image(&self, request: PushRequest) -> Result<Messages, ApiError> {
         let name = with_tag(&request.image, &request.tag);
-        let (reference, images) = (parse(&name)?, self.store.clone());
+        let reference = parse(&name)?;
+        let images = self.store.clone();
         let options = PushOptions {
             auth: registry_auth(request.auth),
             all_tags: Reference::is_repository(&name),
@@ -59,7 +60,8 @@ impl ImageTransferBackend for ImageTransfer {
         platform: &str,
         quiet: bool,
     ) -> Result<Messages, ApiError> {
-        let (platform, images) = (parse_platform(platform)?, self.store.clone());
+        let platform = parse_platform(platform)?;
+        let images = self.store.clone();
         Ok(with_progress(move |progress| async move {
             let loaded = images
                 .load_with(StreamReader::new(archive), platform, (!quiet).then_some(progress))
@@ -77,7 +79,8 @@ impl ImageTransferBackend for ImageTransfer {
         request: ImportRequest,
         body: BoxStream<'static, io::Result<Bytes>>,
     ) -> Result<Messages, ApiError> {
-        let (name, config) = (new_name(&request.repository, &request.tag)?, import_config(&request)?);
+        let name = new_name(&request.repository, &request.tag)?;
+        let config = import_config(&request)?;
         let (source, note) = match request.source.as_str() {
             "-" => (ImportSource::Stream(Box::pin(StreamReader::new(body))), None),
             url => {
@@ -148,7 +151,8 @@ fn import_config(request: &ImportRequest) -> Result<ImageConfig, ApiError> {
         "" => format!("Imported from {}", without_secrets(&request.source)),
         message => message.to_owned(),
     };
-    let (created, comment) = (config.created.clone(), config.comment.clone());
+    let created = config.created.clone();
+    let comment = config.comment.clone();
     config.history = vec![HistoryEntry {
         created,
         comment,
@@ -160,13 +164,11 @@ fn import_config(request: &ImportRequest) -> Result<ImageConfig, ApiError> {
 /// Strips the credentials and the query from a URL, which would otherwise be published with the image.
 fn without_secrets(url: &str) -> String {
     let url = url.split(['?', '#']).next().unwrap_or_default();
-    let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
-    let host = rest
-        .split('/')
-        .next()
-        .and_then(|authority| authority.rfind('@'))
-        .map_or(0, |at| at + 1);
-    format!("{scheme}{}", &rest[host..])
+    let host_start = url.find("://").map_or(0, |at| at + "://".len());
+    let (scheme, rest) = url.split_at(host_start);
+    let authority = rest.split('/').next().unwrap_or_default();
+    let credentials_length = authority.rfind('@').map_or(0, |at| at + 1);
+    format!("{scheme}{}", &rest[credentials_length..])
 }
 
 #[cfg(test)]

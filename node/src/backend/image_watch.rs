@@ -132,7 +132,8 @@ impl ImageWatch {
             return Ok(());
         }
         tracing::info!(service = spec.name, image, "rolling out a new image");
-        let (version, spec) = (service.meta.version, Box::new(spec));
+        let version = service.meta.version;
+        let spec = Box::new(spec);
         control
             .execute(ControlRequest::UpdateService {
                 service: service.id,

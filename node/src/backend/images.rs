@@ -40,7 +40,8 @@ pub(super) struct Images {
 impl ImageBackend for Images {
     async fn pull_image(&self, request: PullRequest) -> Result<Messages, ApiError> {
         let name = request.reference();
-        let (reference, images) = (parse(&name)?, self.worker.images().clone());
+        let reference = parse(&name)?;
+        let images = self.worker.images().clone();
         if reference.familiar_name() == "scratch" {
             return Err(ApiError::forbidden("'scratch' is a reserved name"));
         }
@@ -106,7 +107,8 @@ impl ImageBackend for Images {
     }
 
     async fn check_image_platform(&self, name: &str, platform: &str) -> Result<(), ApiError> {
-        let (images, platform) = (self.worker.images(), parse_platform(platform)?);
+        let images = self.worker.images();
+        let platform = parse_platform(platform)?;
         let checked = images
             .inspect(name)
             .and_then(|image| images.check_platform(name, &image.id, platform.as_ref()));
@@ -143,7 +145,8 @@ impl ImageBackend for Images {
         // Only a commit records a parent, and it adds one step to its parent's history.
         let parent = |child: &ImageRecord| self.worker.images().inspect(child.parent.as_ref()?.as_str()).ok();
         for (step, image) in steps.iter_mut().zip(std::iter::successors(Some(image), parent)) {
-            (step.id, step.tags) = (image.id.to_string(), image.repo_tags);
+            step.id = image.id.to_string();
+            step.tags = image.repo_tags;
         }
         Ok(steps)
     }

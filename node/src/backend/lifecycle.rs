@@ -162,7 +162,8 @@ impl LifecycleBackend for Lifecycle {
             .attach(id, query.stream, query.stdin)
             .await
             .map_err(container_error)?;
-        let (id, running) = (view.record.id.clone(), view.state.is_running());
+        let id = view.record.id.clone();
+        let running = view.state.is_running();
         Ok(AttachedContainer {
             id,
             tty,

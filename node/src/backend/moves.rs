@@ -118,9 +118,11 @@ struct Candidate {
 
 impl Moves {
     async fn locate_container(&self, control: &ControlClient, reference: &str) -> Result<MoveRequest, ApiError> {
-        let (nodes, moves) = (control.nodes().await?, control.moves(ControlRequest::ListMoves).await?);
+        let nodes = control.nodes().await?;
+        let moves = control.moves(ControlRequest::ListMoves).await?;
         let answers = join_all(nodes.iter().map(|view| self.ask_for_container(&view.node, reference))).await;
-        let (mut candidates, mut failures) = (Vec::new(), Vec::new());
+        let mut candidates = Vec::new();
+        let mut failures = Vec::new();
         for (view, answer) in nodes.into_iter().zip(answers) {
             let hostname = view.node.description.hostname;
             match answer {
@@ -154,21 +156,43 @@ impl Moves {
     }
 }
 
+/// Returns the node that owns the container, if a move of it is unfinished.
 fn home_during_move(moves: &[MoveView], container: &str) -> Option<NodeId> {
-    let mut unfinished = moves
-        .iter()
-        .map(|view| &view.object)
-        .filter(|object| !object.is_finished());
-    let found = unfinished.find(|it| matches!(&it.subject, MoveSubject::Container { id, .. } if id == container));
-    found.map(|object| object.home)
+    for MoveView { object, .. } in moves {
+        let is_of_container = matches!(&object.subject, MoveSubject::Container { id, .. } if id == container);
+        if is_of_container && !object.is_finished() {
+            return Some(object.home);
+        }
+    }
+    None
+}
+
+/// How a reference matches a container, from the weakest way to the strongest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Match {
+    IdPrefix,
+    Name,
+    FullId,
+    FullIdAndName,
+}
+
+impl Match {
+    fn of(reference: &str, container: &FoundContainer) -> Self {
+        match (container.id == reference, container.name == reference) {
+            (false, false) => Self::IdPrefix,
+            (false, true) => Self::Name,
+            (true, false) => Self::FullId,
+            (true, true) => Self::FullIdAndName,
+        }
+    }
 }
 
 /// Selects the container that `reference` means. As on one host, a full ID beats a name, which beats an ID prefix.
 /// `failures` describes the nodes that could not be searched.
 fn select(reference: &str, mut candidates: Vec<Candidate>, failures: &[String]) -> Result<MoveRequest, ApiError> {
-    let rank = |it: &Candidate| (it.container.id == reference, it.container.name == reference);
+    let rank = |candidate: &Candidate| Match::of(reference, &candidate.container);
     let best = candidates.iter().map(rank).max();
-    candidates.retain(|it| Some(rank(it)) == best);
+    candidates.retain(|candidate| Some(rank(candidate)) == best);
     let unsearched = if failures.is_empty() {
         String::new()
     } else {
@@ -180,11 +204,12 @@ fn select(reference: &str, mut candidates: Vec<Candidate>, failures: &[String]) 
         )));
     };
     let ambiguous = |detail: String| Err(ApiError::invalid_parameter(format!("container {reference} {detail}")));
-    let has_same_id = candidates.iter().all(|it| it.container.id == first.container.id);
-    if !has_same_id || candidates.iter().any(|it| it.node != first.node) {
+    let has_same_id = candidates.iter().all(|other| other.container.id == first.container.id);
+    let has_same_node = candidates.iter().all(|other| other.node == first.node);
+    if !has_same_id || !has_same_node {
         let list: Vec<_> = candidates
             .iter()
-            .map(|it| format!("{} on {}", it.container.id, it.hostname))
+            .map(|candidate| format!("{} on {}", candidate.container.id, candidate.hostname))
             .collect();
         let fix = if has_same_id {
             "remove the copy that you do not need"
@@ -193,7 +218,8 @@ fn select(reference: &str, mut candidates: Vec<Candidate>, failures: &[String]) 
         };
         return ambiguous(format!("is ambiguous ({}): {fix}", list.join(", ")));
     }
-    if best == Some((false, false)) && reference.len() < SHORT_ID_LENGTH && !failures.is_empty() {
+    let is_short_prefix = best == Some(Match::IdPrefix) && reference.len() < SHORT_ID_LENGTH;
+    if is_short_prefix && !failures.is_empty() {
         return ambiguous(format!("may be ambiguous: give its name or ID{unsearched}"));
     }
     Ok(MoveRequest::Container {

@@ -114,7 +114,8 @@ impl NetworkBackend for Networks {
         let network = control.network(id).await?;
         let mut resource = convert::network_resource(network.clone());
         if query.verbose {
-            let (services, nodes) = (control.services().await?, control.nodes().await?);
+            let services = control.services().await?;
+            let nodes = control.nodes().await?;
             let tasks = control.tasks(TaskFilter::default()).await?;
             resource.services = convert::network_services(&network, &services, &tasks, &nodes);
         }
@@ -130,7 +131,8 @@ impl NetworkBackend for Networks {
             return Err(ApiError::not_found(message));
         }
         self.settings.network_defaults.apply(&mut request);
-        if request.config_only || (is_local_driver && request.scope != "swarm") {
+        let has_local_scope = is_local_driver && request.scope != "swarm";
+        if request.config_only || has_local_scope {
             Caller::current().require(Right::Administer, "a network of one host")?;
             return self.create_local(request).await;
         }
@@ -238,22 +240,8 @@ impl Networks {
         let networks = self.worker.networks();
         resource.ipam.driver = "default".to_owned();
         if name != "bridge" {
-            let views = if with_containers {
-                self.worker.containers().list()
-            } else {
-                Vec::new()
-            };
-            for view in views
-                .iter()
-                .filter(|view| view.state.is_running() && view.record.network.mode == name)
-            {
-                let (id, name) = (view.record.id.clone(), view.record.name.clone());
-                let endpoint = EndpointResource {
-                    name,
-                    endpoint_id: id.clone(),
-                    ..EndpointResource::default()
-                };
-                resource.containers.insert(id, endpoint);
+            if with_containers {
+                self.add_containers_in_mode(name, &mut resource);
             }
             return resource;
         }
@@ -272,7 +260,8 @@ impl Networks {
         ];
         options.extend(settings.mtu.map(|mtu| ("driver.mtu", mtu.to_string())));
         if let Some((bridge, subnet, gateway)) = networks.bridge() {
-            let (subnet, gateway) = (subnet.to_string(), gateway.address.to_string());
+            let subnet = subnet.to_string();
+            let gateway = gateway.address.to_string();
             resource.ipam.config = vec![IpamConfig {
                 subnet,
                 gateway,
@@ -288,6 +277,21 @@ impl Networks {
             resource.containers = networks.bridge_members().into_iter().map(convert::member).collect();
         }
         resource
+    }
+
+    /// Adds the running containers whose network mode is `host` or `none`.
+    fn add_containers_in_mode(&self, mode: &str, resource: &mut NetworkResource) {
+        for view in self.worker.containers().list() {
+            let record = &view.record;
+            if view.state.is_running() && record.network.mode == mode {
+                let endpoint = EndpointResource {
+                    name: record.name.clone(),
+                    endpoint_id: record.id.clone(),
+                    ..EndpointResource::default()
+                };
+                resource.containers.insert(record.id.clone(), endpoint);
+            }
+        }
     }
 
     async fn create_local(&self, request: NetworkCreateRequest) -> Result<NetworkCreateResponse, ApiError> {
@@ -336,26 +340,27 @@ impl Networks {
             return Ok(());
         };
         let spec = &view.record.spec;
+        if !spec.config_only {
+            return Ok(());
+        }
         let assignments = self.worker.assignments();
-        let mut uses = assignments.tasks.values().filter(|_| spec.config_only);
-        let user = uses.find(|task| task.per_host.iter().any(|own| own.config.configuration == spec.name));
-        user.map_or(Ok(()), |user| {
-            let (name, service) = (&spec.name, &user.task.service_name);
-            let text =
-                format!("configuration network {name:?} is in use by service {service}: remove the service first");
-            Err(ApiError::forbidden(text))
-        })
+        let mut tasks = assignments.tasks.values();
+        let Some(user) = tasks.find(|task| task.per_host.iter().any(|own| own.config.configuration == spec.name))
+        else {
+            return Ok(());
+        };
+        Err(ApiError::forbidden(format!(
+            "configuration network {:?} is in use by service {}: remove the service first",
+            spec.name, user.task.service_name
+        )))
     }
 
     async fn prune_local(&self, query: &PruneQuery) -> Result<Vec<String>, ApiError> {
         let mut deleted = Vec::new();
-        let unused = self
-            .worker
-            .networks()
-            .list()
-            .into_iter()
-            .filter(|view| view.members.is_empty());
-        for view in unused.filter(|view| !view.record.spec.config_only) {
+        for view in self.worker.networks().list() {
+            if !view.members.is_empty() || view.record.spec.config_only {
+                continue;
+            }
             let resource = convert::local_network_resource(view, false);
             if !matches_prune_query(&resource, query) {
                 continue;
@@ -402,7 +407,8 @@ impl Networks {
 
     /// Returns the networks that are not in use, excluding the ingress network.
     async fn unused(&self, control: &ControlClient, networks: &[Network]) -> Result<Vec<NetworkId>, ApiError> {
-        let (services, nodes) = (control.services().await?, control.nodes().await?);
+        let services = control.services().await?;
+        let nodes = control.nodes().await?;
         let tasks = control.tasks(TaskFilter::default()).await?;
         let is_used = |network: &Network| convert::is_used(network, &services, &tasks, &nodes);
         let unused = networks
@@ -470,6 +476,7 @@ impl Networks {
     }
 }
 
+/// Returns the swarm's networks without the predefined ones.
 async fn overlays(control: &ControlClient) -> Result<Vec<Network>, ApiError> {
     let networks = control.networks().await?.into_values();
     Ok(networks

@@ -96,7 +96,8 @@ impl PluginBackend for Plugins {
     }
 
     async fn push_plugin(&self, name: &str, auth: AuthConfig) -> Result<Messages, ApiError> {
-        let (plugin, images) = (self.managed.find(name)?, self.worker.images().clone());
+        let plugin = self.managed.find(name)?;
+        let images = self.worker.images().clone();
         let reference = parse(plugin.name())?;
         Ok(with_progress(move |progress| async move {
             images
@@ -113,7 +114,8 @@ impl PluginBackend for Plugins {
     }
 
     async fn enable_plugin(&self, name: &str, timeout: Option<Duration>) -> Result<(), ApiError> {
-        let (name, timeout) = (name.to_owned(), timeout.unwrap_or(PLUGIN_START_TIMEOUT));
+        let name = name.to_owned();
+        let timeout = timeout.unwrap_or(PLUGIN_START_TIMEOUT);
         let enabled = self.change_plugins(move |plugins| plugins.enable(&name, timeout)).await;
         enabled.map(|plugin| self.publish_plugin_event("enable", plugin.id(), plugin.name()))
     }
@@ -190,7 +192,8 @@ impl Plugins {
             upgraded,
             config,
         } = pull;
-        let (reference, local_name) = (remote.to_string(), name.clone());
+        let reference = remote.to_string();
+        let local_name = name.clone();
         let dropped = self.change_plugins(move |plugins| match upgraded {
             Some(id) => plugins.upgrade(&id, &reference, config, content),
             None => plugins
@@ -215,11 +218,9 @@ impl Plugins {
     }
 
     fn publish_plugin_event(&self, action: &str, id: &str, name: &str) {
-        let (action, id, attributes) = (
-            action.to_owned(),
-            id.to_owned(),
-            [("name".to_owned(), name.to_owned())].into(),
-        );
+        let action = action.to_owned();
+        let id = id.to_owned();
+        let attributes = [("name".to_owned(), name.to_owned())].into();
         self.worker.publish_event(LocalEvent {
             time: now(),
             kind: LocalEventKind::Plugin,

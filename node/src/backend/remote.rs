@@ -324,7 +324,8 @@ mod tests {
     #[test]
     fn a_worker_cannot_claim_the_id_of_another_container() {
         let mut task = convert::testing::task(TaskState::Running);
-        let (own, other) = (container_id(task.id), container_id("other"));
+        let own = container_id(task.id);
+        let other = container_id("other");
         assert!(has_container_prefix(&task, &own[..12]));
         task.status.container_id = Some(other.clone());
         assert!(!has_container_prefix(&task, &other));

@@ -118,7 +118,8 @@ impl Secrets {
         (id, version): (&str, u64),
         spec: SecretOrConfigSpec,
     ) -> Result<(), ApiError> {
-        let (reference, version) = (id.to_owned(), Version(version));
+        let reference = id.to_owned();
+        let version = Version(version);
         self.swarm
             .control()?
             .execute(ControlRequest::UpdateSecretOrConfig {

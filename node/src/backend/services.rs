@@ -42,7 +42,8 @@ pub(super) struct Services {
 impl ServiceBackend for Services {
     async fn list_services(&self, query: ServiceListQuery) -> Result<Vec<Service>, ApiError> {
         let control = self.swarm.control()?;
-        let (services, networks) = (control.services().await?, control.networks().await?);
+        let services = control.services().await?;
+        let networks = control.networks().await?;
         let matching = services.into_iter().filter(|view| matches(view, &query.filters));
         Ok(matching
             .map(|view| self.api_service(view, query.status, Defaults::Omit, &networks))
@@ -114,10 +115,8 @@ impl ServiceBackend for Services {
             .as_deref()
             .map(labels::service_warnings)
             .unwrap_or_default();
-        let (image, force_update) = (
-            current.spec.task.container.image.clone(),
-            current.spec.task.force_update,
-        );
+        let image = current.spec.task.container.image.clone();
+        let force_update = current.spec.task.force_update;
         convert::keep_bindings(&mut spec, &current.spec.endpoint);
         // Convert a rollback's spec leniently, because an earlier release may have accepted values that this one
         // rejects.

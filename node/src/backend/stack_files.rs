@@ -35,6 +35,7 @@ use streams::{FromClient, send_to_client};
 pub(super) struct StackFiles {
     nodes: NodeQueries,
     worker: WorkerHandle,
+    /// Limits the blocking threads that requests occupy. Each request moves its permit into its thread.
     threads: Arc<Semaphore>,
 }
 
@@ -171,7 +172,7 @@ impl StackFiles {
         }
     }
 
-    /// Also returns the permit that the request must hold while it occupies a thread.
+    /// Opens a volume of the stack. Also returns the permit that the request must hold while it occupies a thread.
     async fn open(&self, stack: &str, volume: &str) -> Result<(VolumeFiles, OwnedSemaphorePermit), ApiError> {
         let thread = self.take_thread()?;
         let recorded = self
@@ -185,10 +186,8 @@ impl StackFiles {
         let stack = stack.to_owned();
         let volume = volume.to_owned();
         blocking(move || {
-            Ok((
-                volumes.open_files(&volume, &stack, recorded).map_err(files_error)?,
-                thread,
-            ))
+            let files = volumes.open_files(&volume, &stack, recorded).map_err(files_error)?;
+            Ok((files, thread))
         })
         .await
     }
@@ -210,7 +209,7 @@ async fn blocking<T: Send + 'static>(
         .map_err(|error| ApiError::from_source(&error))?
 }
 
-/// Reads the first line of the body.
+/// Reads the list of edits, which is the first line of the body.
 fn read_edits(body: &mut BufReader<FromClient>) -> Result<Vec<FileEdit>, ApiError> {
     let mut line = Vec::new();
     let read = body.take(FILE_EDITS_BYTES_MAX + 1).read_until(b'\n', &mut line);

@@ -105,10 +105,8 @@ impl SwarmUsageBackend for SwarmUsage {
         let running_tasks = engine.owned().iter().filter(|(_, _, state)| state.is_running()).count() as u64;
         let ((node_id, hostname), data_root) = (self.own_names(), self.settings.data_root.clone());
         let read_host = move || {
-            let (cpu, memory) = (
-                HostCpu::read().map_err(container_error)?,
-                HostMemory::read().map_err(container_error)?,
-            );
+            let cpu = HostCpu::read().map_err(container_error)?;
+            let memory = HostMemory::read().map_err(container_error)?;
             let read = convert::timestamp(now());
             let disk = statvfs(&data_root).map_err(|error| ApiError::from_source(&error))?;
             Ok(NodeStats {

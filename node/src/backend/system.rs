@@ -200,7 +200,8 @@ impl SystemBackend for System {
 impl System {
     /// Returns the part of `GET /info` that describes the drivers and what they can do on this host.
     fn capabilities(&self) -> SystemInfo {
-        let (support, settings) = (HostSupport::get(), &self.settings);
+        let support = HostSupport::get();
+        let settings = &self.settings;
         let names = |list: &[&str]| list.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let drivers = self.worker.plugins().drivers().borrow().clone();
         let with_plugins = |built_in: &[&str], wanted: Capability| {

@@ -99,7 +99,8 @@ impl UsageBackend for Usage {
     }
 
     async fn prune_containers(&self, query: PruneQuery) -> Result<ContainersPruneResponse, ApiError> {
-        let (mut deleted, mut space_reclaimed) = (Vec::new(), 0);
+        let mut deleted = Vec::new();
+        let mut space_reclaimed = 0;
         let views = self.worker.containers().list().into_iter();
         // Task containers are removed by their service's rules, not by prune.
         for view in views.filter(|view| view.record.owner != Owner::Client && !view.is_active()) {
@@ -138,7 +139,9 @@ impl UsageBackend for Usage {
         let pruned = self.worker.images().prune(move |image| {
             let built = Timestamp(image.created_seconds().saturating_mul(1_000_000_000));
             // Project files have no tag, and their release may be on its way. They expire on their own.
-            (!dangling_only || (image.repo_tags.is_empty() && image.project_stack().is_none()))
+            let is_dangling = image.repo_tags.is_empty() && image.project_stack().is_none();
+            let is_candidate = is_dangling || !dangling_only;
+            is_candidate
                 && !kept.contains(&image.id)
                 && matches_prune_query(built, image.config.labels.clone().into_iter().collect(), &query)
         });
@@ -158,27 +161,25 @@ impl UsageBackend for Usage {
         let mut used: BTreeSet<String> = self.volumes.used_volumes().map(|(name, _)| name).collect();
         // A service that sleeps or is scaled to zero has no container.
         let assignments = self.worker.assignments();
-        used.extend(
-            assignments
-                .local_volumes
-                .iter()
-                .filter(|(_, it)| it.is_in_use)
-                .map(|(name, _)| name.clone()),
-        );
-        let is_kept = |name: &String| used.contains(name) || is_kept_copy(name);
-        let unused = found
+        for (name, record) in &assignments.local_volumes {
+            if record.is_in_use {
+                used.insert(name.clone());
+            }
+        }
+        let selected: Vec<_> = found
             .into_iter()
-            .filter(|volume| (all || volume.anonymous) && !is_kept(&volume.name));
-        let selected = unused.filter(|volume| {
-            matches_prune_query(volume.created_at, volume.labels.clone().into_iter().collect(), &query)
-        });
-        let selected: Vec<_> = selected.collect();
+            .filter(|volume| all || volume.anonymous)
+            .filter(|volume| !used.contains(&volume.name) && !is_kept_copy(&volume.name))
+            .filter(|volume| {
+                matches_prune_query(volume.created_at, volume.labels.clone().into_iter().collect(), &query)
+            })
+            .collect();
         let remove = move || {
-            selected
-                .iter()
-                .try_for_each(|volume| volumes.check_no_mounts(&volume.name))
-                .map_err(volume_error)?;
-            let (mut deleted, mut space_reclaimed) = (Vec::new(), 0);
+            for volume in &selected {
+                volumes.check_no_mounts(&volume.name).map_err(volume_error)?;
+            }
+            let mut deleted = Vec::new();
+            let mut space_reclaimed = 0;
             for volume in selected {
                 let size = volumes.size(&volume);
                 match volumes.remove(&volume.name) {

@@ -1,4 +1,7 @@
 //! Collects the recorded usage of a node, a service or a route from the nodes, and adds it up.
+//!
+//! A series is the name under which each node records one subject's samples. A grid is the run of equal intervals into
+//! which the samples are summed.
 
 use futures_util::FutureExt as _;
 use shoal_api::types::{NodeHistory, UsageHistory, UsagePoint};
@@ -17,6 +20,7 @@ use super::remote::NodeQueries;
 use crate::convert;
 use crate::limits::{NODE_STATS_TIMEOUT, NODES_ASKED_AT_ONCE};
 
+/// Returns the history of the query's subject, summed over the nodes. `own` is this node's history.
 pub(super) async fn of_swarm(
     queries: &NodeQueries,
     own: &History,
@@ -38,23 +42,24 @@ pub(super) async fn of_swarm(
         }
         HistorySubject::Route(url) => find_route(&tables, url)?,
     };
-    let [created_at, now] = [created_at, now()].map(|time| time.since(Timestamp(0)).as_secs());
+    let since = query.since.max(unix_seconds(created_at));
     let grid = Grid::covering(
-        query.since.max(created_at),
+        since,
         query.until,
-        now,
+        unix_seconds(now()),
         query.points.unwrap_or(POINTS_MAX),
     );
     let (sums, warnings) = collect(queries, own, nodes, &series, grid).await;
     let mut points = Vec::new();
+    // A node's restarts and OOM kills include those of stacks that the caller may not see.
     let hides_tasks = series == NODE_SERIES && !Caller::current().rights.has(Right::View, None);
-    for (index, mut sample) in sums.into_iter().enumerate().filter(|(_, sample)| sample.seconds > 0) {
+    for (index, mut sample) in sums.into_iter().enumerate() {
+        if sample.seconds == 0 {
+            continue;
+        }
         if hides_tasks {
-            sample = Sample {
-                restarts: 0,
-                oom_kills: 0,
-                ..sample
-            };
+            sample.restarts = 0;
+            sample.oom_kills = 0;
         }
         points.push(point(grid.start_of(index), &sample));
     }
@@ -65,6 +70,11 @@ pub(super) async fn of_swarm(
     })
 }
 
+fn unix_seconds(time: Timestamp) -> u64 {
+    time.since(Timestamp(0)).as_secs()
+}
+
+/// Returns this node's samples of one series.
 pub(super) async fn of_node(own: &History, query: NodeHistoryQuery) -> Result<NodeHistory, ApiError> {
     let NodeHistoryQuery {
         series,
@@ -87,7 +97,8 @@ pub(super) async fn of_node(own: &History, query: NodeHistoryQuery) -> Result<No
 fn find_route(tables: &Tables, url: &str) -> Result<(String, Timestamp), ApiError> {
     let caller = Caller::current();
     for (service, spec) in tables.routed_services() {
-        if caller.rights.has(Right::View, service.spec.stack()) && spec.routes.iter().any(|it| it.to_string() == url) {
+        let is_visible = caller.rights.has(Right::View, service.spec.stack());
+        if is_visible && spec.routes.iter().any(|route| route.to_string() == url) {
             return Ok((route_series(service.id, url), service.meta.created_at));
         }
     }
@@ -107,16 +118,13 @@ async fn collect(
     let Grid { since, step, count } = grid;
     let path = |_| format!("/shoal/node/history?series={series}&since={since}&step={step}&count={count}");
     let local = |_| {
-        of_node(
-            own,
-            NodeHistoryQuery {
-                series: series.to_owned(),
-                since,
-                step,
-                count,
-            },
-        )
-        .boxed()
+        let query = NodeHistoryQuery {
+            series: series.to_owned(),
+            since,
+            step,
+            count,
+        };
+        of_node(own, query).boxed()
     };
     let mut sums = vec![Sample::default(); count];
     let mut warnings = Vec::new();
@@ -124,10 +132,11 @@ async fn collect(
         let batch = batch.iter().copied().cloned().collect();
         for (node, result) in queries.ask(batch, &path, &local, NODE_STATS_TIMEOUT).await {
             match result {
-                Ok(history) => sums
-                    .iter_mut()
-                    .zip(history.samples)
-                    .for_each(|(sum, text)| sum.add(Sample::decode(&text))),
+                Ok(history) => {
+                    for (sum, encoded) in sums.iter_mut().zip(history.samples) {
+                        sum.add(Sample::decode(&encoded));
+                    }
+                }
                 Err(_) if node.description.format_version < FormatVersion::V14 => {
                     warnings.push(format!(
                         "node {} is too old to keep a history: upgrade it",

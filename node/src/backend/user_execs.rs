@@ -5,7 +5,7 @@
 //! A process that has left both the session and its parent is indistinguishable from the container's own.
 
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
@@ -28,7 +28,7 @@ use crate::swarm::SwarmView;
 
 const SERVICE: &str = "users";
 
-/// What let a user start an exec.
+/// The user who started an exec, and the scope in which that user must keep the right to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Permit {
     user: UserKey,
@@ -37,23 +37,26 @@ struct Permit {
 }
 
 impl Permit {
+    /// Returns `None` unless the caller is a user.
     fn of(caller: &Caller) -> Option<Self> {
-        let ((id, serial), stack) = match &caller.kind {
-            CallerKind::User { id, serial } => ((*id, *serial), None),
-            CallerKind::Admitted {
-                stack,
-                user,
-                volumes: _,
-            } => ((*user)?, Some(stack.clone())),
-            CallerKind::Host | CallerKind::Task | CallerKind::Anonymous { .. } => return None,
+        let key = |id, serial| UserKey {
+            id: UserId::from_random(id),
+            serial,
         };
-        Some(Self {
-            user: UserKey {
-                id: UserId::from_random(id),
-                serial,
-            },
-            stack,
-        })
+        match &caller.kind {
+            CallerKind::User { id, serial } => Some(Self {
+                user: key(*id, *serial),
+                stack: None,
+            }),
+            CallerKind::Admitted { stack, user, .. } => {
+                let (id, serial) = (*user)?;
+                Some(Self {
+                    user: key(id, serial),
+                    stack: Some(stack.clone()),
+                })
+            }
+            CallerKind::Host | CallerKind::Task | CallerKind::Anonymous { .. } => None,
+        }
     }
 
     fn is_valid(&self, tables: &Tables) -> bool {
@@ -79,7 +82,7 @@ struct Session {
 impl Session {
     async fn has_ended(&self, engine: &Engine) -> bool {
         let leader = Pid::from_raw(self.leader);
-        // This saves listing all processes.
+        // While the leader runs, there is no need to list all processes.
         if getsid(Some(leader)) == Ok(leader) {
             return false;
         }
@@ -90,14 +93,10 @@ impl Session {
             .is_ok_and(|found| found.is_empty())
     }
 
-    /// The next check finds any process that is forked meanwhile.
+    /// Kills the session's processes. The next check finds any process that is forked meanwhile.
     async fn end(&self, engine: &Engine) {
-        for pid in engine
-            .execs()
-            .session_processes(&self.container, self.leader)
-            .await
-            .unwrap_or_default()
-        {
+        let processes = engine.execs().session_processes(&self.container, self.leader).await;
+        for pid in processes.unwrap_or_default() {
             tracing::info!(container = self.container, pid, "killing a process of a revoked user");
             let _already_gone = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL);
         }
@@ -113,11 +112,7 @@ pub(super) struct UserExecs {
 
 impl UserExecs {
     pub(super) fn open(path: PathBuf) -> Self {
-        let read = || match fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            bytes => io::Result::Ok(serde_json::from_slice(&bytes?)?),
-        };
-        let sessions = read().unwrap_or_else(|error| {
+        let sessions = read_sessions(&path).unwrap_or_else(|error| {
             tracing::warn!(path = %path.display(), %error, "failed to read which execs users have started");
             Vec::new()
         });
@@ -127,23 +122,22 @@ impl UserExecs {
         }
     }
 
-    /// Does nothing unless the current caller is a user.
+    /// Records a new exec. Does nothing unless the current caller is a user.
     pub(super) fn add(&self, container: String, leader: i32) {
         if let Some(permit) = Permit::of(&Caller::current()) {
-            self.change(|sessions| {
-                sessions.push(Session {
-                    permit,
-                    container,
-                    leader,
-                })
-            });
+            let session = Session {
+                permit,
+                container,
+                leader,
+            };
+            self.change(|sessions| sessions.push(session));
         }
     }
 
     fn change(&self, change: impl FnOnce(&mut Vec<Session>)) {
         self.sessions.send_modify(|sessions| {
             change(sessions);
-            // A power cut ends the processes too.
+            // The file needs no sync, because a power cut ends the processes too.
             let save = || state_file::replace(&self.path, &serde_json::to_vec(sessions)?, Durability::Unsynced);
             if let Err(error) = save() {
                 tracing::warn!(path = %self.path.display(), %error, "failed to save which execs users have started");
@@ -152,7 +146,15 @@ impl UserExecs {
     }
 }
 
-/// Runs until it is dropped.
+fn read_sessions(path: &Path) -> io::Result<Vec<Session>> {
+    match fs::read(path) {
+        Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Checks the running sessions at intervals and kills those of revoked users, until cancelled.
 pub(super) async fn end_revoked_execs(access: &Access) {
     let permits = Permits {
         view: access.nodes.swarm.watch(),
@@ -215,7 +217,7 @@ struct Permits {
 }
 
 impl Permits {
-    /// Returns `None` unless this is a manager that has a leader.
+    /// Returns those of `held` that are no longer valid, or `None` unless this is a manager that has a leader.
     async fn revoked(&self, held: &[Permit]) -> Option<Vec<Permit>> {
         let manager = self.view.borrow().manager.clone()?;
         if !*self.is_current.borrow() {
@@ -226,12 +228,8 @@ impl Permits {
             // This manager may have yet to apply a new user or role.
             tables = manager.snapshot(AUTHORIZATION_TIMEOUT).await.ok()?.into_tables();
         }
-        Some(
-            held.iter()
-                .filter(|permit| !permit.is_valid(&tables))
-                .cloned()
-                .collect(),
-        )
+        let revoked = held.iter().filter(|permit| !permit.is_valid(&tables));
+        Some(revoked.cloned().collect())
     }
 }
 

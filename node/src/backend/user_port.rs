@@ -19,7 +19,7 @@ use super::user_execs::end_revoked_execs;
 use super::users::{port_settings, user_ca};
 use crate::limits::{LEADERLESS_USERS_MAX, USER_PORT_RETRY};
 
-/// Also copies the audit log and ends revoked users' execs. Runs until the swarm actor stops.
+/// Serves users whenever this node is a manager. Also copies the audit log and ends revoked users' execs. Runs until the swarm actor stops.
 pub(crate) async fn serve_users(daemon: Arc<Daemon>) {
     let daemon = &daemon;
     let as_manager = daemon.nodes.swarm.with_each_manager(|manager| async move {
@@ -36,6 +36,7 @@ pub(crate) async fn serve_users(daemon: Arc<Daemon>) {
     }
 }
 
+/// Sets `is_current` to false when this node's manager exits.
 struct ResetOnDrop<'a>(&'a watch::Sender<bool>);
 
 impl Drop for ResetOnDrop<'_> {
@@ -44,8 +45,8 @@ impl Drop for ResetOnDrop<'_> {
     }
 }
 
+/// Keeps `is_current` true while this manager's store is recent enough to authorize users.
 async fn follow_leader(is_current: &watch::Sender<bool>, manager: &ManagerHandle) {
-    let has_leader = |leadership: &Leadership| !matches!(leadership, Leadership::Follower { leader: None });
     let mut leadership = manager.leadership();
     while leadership.wait_for(has_leader).await.is_ok() {
         // A manager that was away may have yet to apply a revocation.
@@ -54,25 +55,39 @@ async fn follow_leader(is_current: &watch::Sender<bool>, manager: &ManagerHandle
             continue;
         }
         is_current.send_replace(true);
-        while leadership.wait_for(|it| !has_leader(it)).await.is_ok()
-            && timeout(LEADERLESS_USERS_MAX, leadership.wait_for(has_leader))
-                .await
-                .is_ok_and(|it| it.is_ok())
-        {}
+        lasting_loss_of_leader(&mut leadership).await;
         is_current.send_replace(false);
     }
 }
 
+fn has_leader(leadership: &Leadership) -> bool {
+    !matches!(leadership, Leadership::Follower { leader: None })
+}
+
+/// Returns once there has been no leader for [`LEADERLESS_USERS_MAX`], or the manager has exited.
+async fn lasting_loss_of_leader(leadership: &mut watch::Receiver<Leadership>) {
+    while leadership.wait_for(|leadership| !has_leader(leadership)).await.is_ok() {
+        let election = timeout(LEADERLESS_USERS_MAX, leadership.wait_for(has_leader));
+        let has_new_leader = election.await.is_ok_and(|elected| elected.is_ok());
+        if !has_new_leader {
+            return;
+        }
+    }
+}
+
+/// Starts, restarts and stops the server as the swarm's settings change.
 async fn follow_store(daemon: &Daemon, manager: &ManagerHandle) {
     let mut changes = manager.subscribe_changes();
     let mut serving: Option<(UserPort, DropGuard)> = None;
     loop {
+        // This wakes the users' open connections, which then check their rights again.
         daemon.access.is_current.send_modify(|_| ());
         let wanted = manager.tables().await.and_then(|tables| port_settings(&tables));
-        if serving
-            .take_if(|(settings, _)| Some(&*settings) != wanted.as_ref())
-            .is_some()
-        {
+        let is_outdated = serving
+            .as_ref()
+            .is_some_and(|(settings, _)| Some(settings) != wanted.as_ref());
+        if is_outdated {
+            serving = None;
             // The server closes its socket meanwhile.
             tokio::time::sleep(USER_PORT_RETRY / 20).await;
         }
@@ -81,7 +96,8 @@ async fn follow_store(daemon: &Daemon, manager: &ManagerHandle) {
                 .await
                 .map_err(|error| error.to_string());
             let failure = started.as_ref().err().cloned();
-            if daemon.users.port_failure.send_replace(failure.clone()) != failure && failure.is_some() {
+            let previous_failure = daemon.users.port_failure.send_replace(failure.clone());
+            if failure.is_some() && failure != previous_failure {
                 tracing::error!(port = settings.port, error = failure, "failed to serve users");
             }
             let Ok(guard) = started else {
@@ -90,20 +106,19 @@ async fn follow_store(daemon: &Daemon, manager: &ManagerHandle) {
             };
             serving = Some((settings, guard));
         }
+        let affects_users = |change: &Change| matches!(change, Change::User(_) | Change::Cluster(_));
         loop {
             match changes.recv().await {
-                Ok(set)
-                    if !set
-                        .changes
-                        .iter()
-                        .any(|change| matches!(change, Change::User(_) | Change::Cluster(_))) => {}
-                Ok(_) | Err(RecvError::Lagged(_)) => break,
+                Ok(set) if set.changes.iter().any(affects_users) => break,
+                Ok(_) => {}
+                Err(RecvError::Lagged(_)) => break,
                 Err(RecvError::Closed) => return,
             }
         }
     }
 }
 
+/// Starts the server. Dropping the returned guard stops it.
 async fn start(
     daemon: &Daemon,
     manager: &ManagerHandle,

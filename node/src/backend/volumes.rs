@@ -58,13 +58,10 @@ impl VolumeBackend for Volumes {
             }
             (removed, _) => removed,
         };
-        removed.or_else(|error| {
-            if force && error.kind == ErrorKind::NotFound {
-                Ok(())
-            } else {
-                Err(error)
-            }
-        })
+        match removed {
+            Err(error) if force && error.kind == ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 
     async fn inspect_plugin_volume(&self, name: &str) -> Result<Option<Volume>, ApiError> {
@@ -95,12 +92,9 @@ impl VolumeBackend for Volumes {
             _ => Ok(Vec::new()),
         };
         warnings.extend(self.worker.volumes().unreadable());
-        warnings.extend(
-            cluster_volumes
-                .as_ref()
-                .err()
-                .map(|error| format!("cluster volumes are not listed: {error}")),
-        );
+        if let Err(error) = &cluster_volumes {
+            warnings.push(format!("cluster volumes are not listed: {error}"));
+        }
         let warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
         let cluster_volumes = cluster_volumes.unwrap_or_default();
         let taken = cluster_volumes
@@ -137,6 +131,7 @@ impl Volumes {
             let measured = |volume: volumes::Volume| {
                 let ref_count = used.iter().filter(|name| **name == volume.name).count();
                 let ref_count = i64::try_from(ref_count).unwrap_or(i64::MAX);
+                // As in Docker, -1 means that the size is unknown.
                 let size = volumes.size(&volume).map_or(-1, bytes);
                 Volume {
                     usage_data: Some(VolumeUsage { ref_count, size }),
@@ -157,11 +152,10 @@ impl Volumes {
 
     /// Creates a local volume or a plugin's. Without a driver, it returns a plugin's volume of that name if there is one.
     async fn create_node_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
-        let (volumes, name) = (self.worker.volumes(), &request.name);
-        let (labels, options) = (
-            request.labels.into_iter().collect(),
-            request.driver_opts.into_iter().collect(),
-        );
+        let volumes = self.worker.volumes();
+        let name = &request.name;
+        let labels = request.labels.into_iter().collect();
+        let options = request.driver_opts.into_iter().collect();
         let plugin = match request.driver.as_str() {
             "" => volumes.find_plugin(name).await.map_err(volume_error)?,
             "local" => None,
@@ -173,7 +167,7 @@ impl Volumes {
                 .await
                 .map(api_plugin_volume),
             None => DriverOptions::new(options)
-                .and_then(|it| volumes.create(name, &labels, it))
+                .and_then(|options| volumes.create(name, &labels, options))
                 .map(api_volume),
         };
         created.map_err(volume_error)
@@ -206,7 +200,8 @@ impl Volumes {
                     _ => ApiError::from_source(&error),
                 });
         }
-        let (volumes, name) = (self.worker.volumes().clone(), name.to_owned());
+        let volumes = self.worker.volumes().clone();
+        let name = name.to_owned();
         let removed = spawn_blocking(move || volumes.remove(&name)).await;
         removed
             .map_err(|error| ApiError::from_source(&error))?

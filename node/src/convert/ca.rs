@@ -73,36 +73,39 @@ fn tls_info(trusted: Option<&Root>, issuer: Option<&Root>) -> TlsInfo {
 /// # Errors
 /// Fails if a key is given without a certificate, or a certificate without a key or an external CA.
 pub fn rotation_target(config: &CaConfig, forced: u64) -> Result<Option<RotationTarget>, ValidationError> {
-    let (certificate, key) = (config.signing_ca_cert.trim(), config.signing_ca_key.trim());
-    match (certificate.is_empty(), key.is_empty()) {
-        (true, true) => Ok((config.force_rotate != forced).then_some(RotationTarget::New)),
-        (false, false) => Ok(Some(RotationTarget::Given {
-            certificate_pem: format!("{certificate}\n"),
-            key_pem: Sensitive(format!("{key}\n")),
-        })),
-        (true, false) => Err(ValidationError::new(
-            "Spec.CAConfig.SigningCACert",
-            "",
-            "if a signing CA key is provided, the signing CA cert must also be provided",
-        )),
-        (false, true)
-            if config
-                .external_cas
-                .iter()
-                .any(|external| external.ca_cert.trim() == certificate) =>
-        {
-            Ok(Some(RotationTarget::Given {
-                certificate_pem: format!("{certificate}\n"),
-                key_pem: Sensitive::default(),
-            }))
+    let certificate = config.signing_ca_cert.trim();
+    let key = config.signing_ca_key.trim();
+    if certificate.is_empty() {
+        if !key.is_empty() {
+            return Err(ValidationError::new(
+                "Spec.CAConfig.SigningCACert",
+                "",
+                "if a signing CA key is provided, the signing CA cert must also be provided",
+            ));
         }
-        (false, true) => Err(ValidationError::new(
+        let is_forced = config.force_rotate != forced;
+        return Ok(is_forced.then_some(RotationTarget::New));
+    }
+    let is_external = config
+        .external_cas
+        .iter()
+        .any(|external| external.ca_cert.trim() == certificate);
+    let key_pem = if !key.is_empty() {
+        Sensitive(format!("{key}\n"))
+    } else if is_external {
+        Sensitive::default()
+    } else {
+        return Err(ValidationError::new(
             "Spec.CAConfig.SigningCAKey",
             "",
             "provide the key of the CA certificate (--ca-key), or an external CA that signs with it \
              (--external-ca protocol=cfssl,url=URL)",
-        )),
-    }
+        ));
+    };
+    Ok(Some(RotationTarget::Given {
+        certificate_pem: format!("{certificate}\n"),
+        key_pem,
+    }))
 }
 
 /// Converts an external CA.
@@ -164,10 +167,8 @@ mod tests {
         let now = Timestamp(1_800_000_000_000_000_000);
         let mut authority = ca::RootSigner::generate(now).unwrap().to_stored();
         authority.next_root = rotate(&authority, RotationTarget::New, now).unwrap().to;
-        let (old, new) = (
-            fingerprint(&authority.certificate_pem).unwrap(),
-            authority.next_root.clone().unwrap().fingerprint,
-        );
+        let old = fingerprint(&authority.certificate_pem).unwrap();
+        let new = authority.next_root.clone().unwrap().fingerprint;
         let roots = RootCas::parse(&authority).unwrap();
         let node = |issuer: &str| NodeCertificate {
             issuer: issuer.to_owned(),

@@ -31,7 +31,7 @@ pub(super) fn container_spec(spec: types::ContainerSpec, errors: &mut ErrorColle
         mounts: errors.all(
             spec.mounts
                 .into_iter()
-                .map(|one| mount("TaskTemplate.ContainerSpec.Mounts", one)),
+                .map(|requested| mount("TaskTemplate.ContainerSpec.Mounts", requested)),
         ),
         stop_grace_period: errors.take(
             spec.stop_grace_period
@@ -67,9 +67,9 @@ pub(super) fn container_spec(spec: types::ContainerSpec, errors: &mut ErrorColle
         pull_credentials: None,
         secrets_and_configs: errors.take(references(spec.secrets, spec.configs)),
     };
-    process_problems(&converted)
-        .iter()
-        .for_each(|problem| errors.add(problem));
+    for problem in &process_problems(&converted) {
+        errors.add(problem);
+    }
     converted
 }
 
@@ -249,7 +249,9 @@ fn volume_options(options: types::VolumeOptions) -> VolumeOptions {
 }
 
 fn tmpfs_options(field: &str, options: types::TmpfsOptions) -> Result<TmpfsOptions, ValidationError> {
-    let (mut exec, mut uid, mut gid) = (false, None, None);
+    let mut exec = false;
+    let mut uid = None;
+    let mut gid = None;
     for option in options.options.iter().map(|option| option.join("=")) {
         let remedy = "expected exec, noexec, uid=NUMBER or gid=NUMBER";
         let invalid = || ValidationError::new(&format!("{field}.TmpfsOptions.Options"), &option, remedy);
@@ -354,10 +356,10 @@ fn api_privileges(privileges: Privileges) -> Option<types::Privileges> {
     if privileges == Privileges::default() {
         return None;
     }
-    let mode = match (privileges.seccomp_unconfined, privileges.seccomp_profile) {
-        (true, _) => Some(("unconfined", String::new())),
-        (false, Some(profile)) => Some(("custom", profile)),
-        (false, None) => None,
+    let mode = if privileges.seccomp_unconfined {
+        Some(("unconfined", String::new()))
+    } else {
+        privileges.seccomp_profile.map(|profile| ("custom", profile))
     };
     Some(types::Privileges {
         no_new_privileges: privileges.no_new_privileges,

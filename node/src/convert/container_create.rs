@@ -97,8 +97,8 @@ fn fill_defaults(host: &mut HostConfig, context: CreateContext<'_>) {
         host.ipc_mode = if is_shareable { "shareable" } else { "private" }.to_owned();
     }
     if host.cgroup_ns_mode.is_empty() {
-        let is_host = settings.host_cgroup_namespace
-            || (context.cgroup_version == 1 && (host.privileged || legacy.host_cgroupns_on_v1));
+        let is_host_on_v1 = host.privileged || legacy.host_cgroupns_on_v1;
+        let is_host = settings.host_cgroup_namespace || (context.cgroup_version == 1 && is_host_on_v1);
         host.cgroup_ns_mode = if is_host { "host" } else { "private" }.to_owned();
     }
 }
@@ -110,15 +110,20 @@ fn default_shm_size(settings: &ContainerSettings) -> i64 {
 /// Like dockerd, accepts these settings. For example, many Compose files list ports next to `network_mode: host`.
 fn warnings(spec: &ContainerSpec, host: &HostConfig, settings: &ContainerSettings) -> Vec<String> {
     let mode = spec.network_mode.as_str();
-    let ports = (!spec.ports.is_empty() && matches!(mode, "host" | "none"))
-        .then(|| format!("Published ports are discarded when using {mode} network mode"));
-    let shm_size = (spec.shm_size.is_none() && host.shm_size != default_shm_size(settings))
-        .then(|| "ShmSize has no effect, because in this IPC mode the container has no /dev/shm of its own".to_owned());
-    let cgroup = (!host.cgroup.is_empty()).then(|| "Cgroup has no effect; use CgroupParent".to_owned());
-    [ports, shm_size, cgroup, kernel_memory_warning(host)]
-        .into_iter()
-        .flatten()
-        .collect()
+    let mut warnings = Vec::new();
+    if !spec.ports.is_empty() && matches!(mode, "host" | "none") {
+        warnings.push(format!("Published ports are discarded when using {mode} network mode"));
+    }
+    if spec.shm_size.is_none() && host.shm_size != default_shm_size(settings) {
+        warnings.push(
+            "ShmSize has no effect, because in this IPC mode the container has no /dev/shm of its own".to_owned(),
+        );
+    }
+    if !host.cgroup.is_empty() {
+        warnings.push("Cgroup has no effect; use CgroupParent".to_owned());
+    }
+    warnings.extend(kernel_memory_warning(host));
+    warnings
 }
 
 /// Sets the fields that describe the process and its environment.
@@ -139,9 +144,12 @@ fn set_process(spec: &mut ContainerSpec, config: &ContainerConfig, host: &HostCo
     spec.user = non_empty(config.user.clone());
     spec.groups = host.group_add.clone().unwrap_or_default();
     spec.init = host.init;
-    (spec.tty, spec.open_stdin, spec.stdin_once) = (config.tty, config.open_stdin, config.stdin_once);
+    spec.tty = config.tty;
+    spec.open_stdin = config.open_stdin;
+    spec.stdin_once = config.stdin_once;
     let [rows, columns] = host.console_size.map(|cells| u16::try_from(cells).unwrap_or(u16::MAX));
-    spec.console_size = Some((rows, columns)).filter(|size| config.tty && *size != (0, 0));
+    let has_console_size = config.tty && (rows, columns) != (0, 0);
+    spec.console_size = has_console_size.then_some((rows, columns));
     spec.stop_signal = non_empty(config.stop_signal.clone());
     let timeout = |seconds| u64::try_from(seconds).map_or(STOP_TIMEOUT_UNLIMITED, Duration::from_secs);
     spec.stop_timeout = config
@@ -189,12 +197,10 @@ fn set_network(
         .flatten()
         .map(|entry| host_entry(entry))
         .collect::<Result<_, _>>()?;
-    let [nameservers, search, options] =
-        [&host.dns, &host.dns_search, &host.dns_options].map(|list| list.clone().unwrap_or_default());
     spec.dns = DnsConfig {
-        nameservers,
-        search,
-        options,
+        nameservers: host.dns.clone().unwrap_or_default(),
+        search: host.dns_search.clone().unwrap_or_default(),
+        options: host.dns_options.clone().unwrap_or_default(),
     };
     Ok(())
 }
@@ -222,10 +228,8 @@ pub fn host_entry(entry: &str) -> Result<String, ValidationError> {
 /// Converts `CONTAINER[:ALIAS]`, or `/CONTAINER:/NAME/ALIAS` from inspect, to `CONTAINER:ALIAS`.
 pub(super) fn link(text: &str) -> Result<String, ValidationError> {
     let (container, alias) = text.split_once(':').unwrap_or((text, text));
-    let (container, alias) = (
-        container.trim_start_matches('/'),
-        alias.rsplit('/').next().unwrap_or_default(),
-    );
+    let container = container.trim_start_matches('/');
+    let alias = alias.rsplit('/').next().unwrap_or_default();
     if container.is_empty() || alias.is_empty() || text.matches(':').count() > 1 || text.contains(' ') {
         return Err(ValidationError::text(format!(
             "bad format for links: {text}: expected CONTAINER[:ALIAS]"
@@ -256,10 +260,11 @@ pub fn normalize_networking(request: &mut ContainerCreateRequest) -> Result<(), 
         "none".clone_into(mode);
         endpoints.retain(|name, _| !matches!(name.as_str(), "default" | "bridge"));
     }
+    let lists_default_bridge = endpoints
+        .keys()
+        .any(|name| matches!(name.as_str(), "default" | "bridge"));
     if matches!(mode.as_str(), "" | "default")
-        && !endpoints
-            .keys()
-            .any(|name| matches!(name.as_str(), "default" | "bridge"))
+        && !lists_default_bridge
         && let Some(first) = endpoints.keys().find(|name| has_interfaces(name))
     {
         mode.clone_from(first);

@@ -43,7 +43,8 @@ impl fmt::Debug for ContainerFacts<'_> {
 /// Builds a container's entry for `docker ps`, with durations relative to `now`.
 #[must_use]
 pub fn container_summary(facts: &ContainerFacts<'_>, now: Timestamp) -> ContainerSummary {
-    let (view, record) = (facts.view, &facts.view.record);
+    let view = facts.view;
+    let record = &facts.view.record;
     let quoted = |(index, word): (usize, &String)| {
         if index > 0 && word.contains(' ') {
             format!("'{word}'")
@@ -53,12 +54,10 @@ pub fn container_summary(facts: &ContainerFacts<'_>, now: Timestamp) -> Containe
     };
     let mut networks = api_endpoints(view, facts.spec, facts.network_name);
     for endpoint in networks.values_mut() {
-        (
-            endpoint.links,
-            endpoint.aliases,
-            endpoint.driver_opts,
-            endpoint.dns_names,
-        ) = (None, None, None, None);
+        endpoint.links = None;
+        endpoint.aliases = None;
+        endpoint.driver_opts = None;
+        endpoint.dns_names = None;
     }
     ContainerSummary {
         id: record.id.clone(),
@@ -113,7 +112,8 @@ fn port_summaries(port: &str, bindings: Option<Vec<PortBinding>>) -> Vec<PortSum
 /// Builds a container's inspect response, except for its exec IDs, links and paths on the host.
 #[must_use]
 pub fn container_inspect(facts: ContainerFacts<'_>) -> ContainerInspect {
-    let (view, record) = (facts.view, &facts.view.record);
+    let view = facts.view;
+    let record = &facts.view.record;
     let mut command = record.command.iter().cloned();
     let mut inspect = ContainerInspect {
         id: record.id.clone(),

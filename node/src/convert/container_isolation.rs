@@ -99,7 +99,8 @@ fn set_security_option(spec: &mut ContainerSpec, option: &str) -> Result<(), Val
             spec.apparmor_profile = named(profile);
         }
         ("systempaths", Some("unconfined")) => {
-            (spec.masked_paths, spec.readonly_paths) = (Some(Vec::new()), Some(Vec::new()));
+            spec.masked_paths = Some(Vec::new());
+            spec.readonly_paths = Some(Vec::new());
         }
         ("label", Some("disable")) | ("disable", None) => {}
         ("label", Some(_)) => {

@@ -132,10 +132,8 @@ fn check(mount: &types::Mount) -> Result<(), ValidationError> {
         }
     }
     check_target(&mount.target).map_err(invalid)?;
-    let (source, propagation_name) = (
-        &mount.source,
-        mount.bind_options.as_ref().map_or("", |options| &options.propagation),
-    );
+    let source = &mount.source;
+    let propagation_name = mount.bind_options.as_ref().map_or("", |options| &options.propagation);
     let volume_subpath = mount.volume_options.as_ref().map_or("", |options| &options.subpath);
     let subpath = mount
         .image_options

@@ -21,11 +21,12 @@ pub(super) fn ports(
         let (target, protocol) = container_port(key)?;
         let default_binding = [PortBinding::default()];
         // A port without bindings is published on an automatically chosen host port.
-        for binding in if bindings.is_empty() {
+        let bindings = if bindings.is_empty() {
             &default_binding[..]
         } else {
             bindings
-        } {
+        };
+        for binding in bindings {
             let host_ip = non_empty(binding.host_ip.clone()).map(|text| text.parse::<IpAddr>());
             let host_ip = host_ip.transpose().map_err(|_| {
                 let remedy = "expected an IP address of this host";
@@ -64,9 +65,11 @@ pub(super) fn ports(
 
 /// Parses `8080` or `8000-8010`. An empty text means any port, which is zero.
 fn host_ports(text: &str) -> Result<(u16, u16), ValidationError> {
+    if text.is_empty() {
+        return Ok((0, 0));
+    }
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.parse(), last.parse()) {
-        _ if text.is_empty() => Ok((0, 0)),
         (Ok(first), Ok(last)) if first <= last => Ok((first, last)),
         _ => Err(invalid_port(
             text,
@@ -129,23 +132,25 @@ pub(super) fn requested_bindings(spec: &ContainerSpec) -> BTreeMap<String, Vec<P
 /// Returns the host ports that are forwarded to a container. A standalone container has them only while it is running.
 pub(super) fn active_bindings(view: &ContainerView) -> BTreeMap<String, Vec<PortBinding>> {
     let network = &view.record.network;
-    let of_task = network
-        .ports
-        .iter()
-        .map(|port| (None, port.published_port, port.target_port, port.protocol));
-    let standalone = network.bindings.iter().filter(|_| view.state.is_running());
-    let standalone = standalone.map(|port| (port.host_ip, port.published, port.target, port.protocol));
     let mut bindings: BTreeMap<String, Vec<PortBinding>> = BTreeMap::new();
-    for (address, published, target, protocol) in of_task.chain(standalone) {
-        let host_ip = address.map_or_else(|| "0.0.0.0".to_owned(), |address| address.to_string());
+    let mut add = |host_ip: Option<IpAddr>, published: u16, target: u16, protocol| {
         let binding = PortBinding {
-            host_ip,
+            host_ip: host_ip.map_or_else(|| "0.0.0.0".to_owned(), |address| address.to_string()),
             host_port: published.to_string(),
         };
         bindings
             .entry(format!("{target}/{}", protocol_name(protocol)))
             .or_default()
             .push(binding);
+    };
+    // A task has `ports`, and a standalone container has `bindings`.
+    for port in &network.ports {
+        add(None, port.published_port, port.target_port, port.protocol);
+    }
+    if view.state.is_running() {
+        for port in &network.bindings {
+            add(port.host_ip, port.published, port.target, port.protocol);
+        }
     }
     bindings
 }
@@ -153,13 +158,15 @@ pub(super) fn active_bindings(view: &ContainerView) -> BTreeMap<String, Vec<Port
 /// Returns `NetworkSettings.Ports`. A port that is exposed but not published has no bindings.
 pub(super) fn api_ports(view: &ContainerView) -> BTreeMap<String, Option<Vec<PortBinding>>> {
     let is_reachable = view.state.is_running() && !view.record.network.interfaces.is_empty();
-    let exposed = view.record.config.exposed_ports.iter().filter(|_| is_reachable);
-    let mut ports: BTreeMap<_, _> = exposed.map(|port| (with_protocol(port), None)).collect();
-    ports.extend(
-        active_bindings(view)
-            .into_iter()
-            .map(|(port, bindings)| (port, Some(bindings))),
-    );
+    let mut ports = BTreeMap::new();
+    if is_reachable {
+        for port in &view.record.config.exposed_ports {
+            ports.insert(with_protocol(port), None);
+        }
+    }
+    for (port, bindings) in active_bindings(view) {
+        ports.insert(port, Some(bindings));
+    }
     ports
 }
 

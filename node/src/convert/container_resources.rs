@@ -135,7 +135,8 @@ fn blkio_options(host: &HostConfig) -> BlkioOptions {
 
 pub(super) fn restart_policy(policy: &RestartPolicyConfig) -> Result<RestartPolicy, ValidationError> {
     let invalid = |problem: String| ValidationError::text(format!("invalid restart policy: {problem}"));
-    let (name, count) = (policy.name.as_str(), policy.maximum_retry_count);
+    let name = policy.name.as_str();
+    let count = policy.maximum_retry_count;
     match name {
         "on-failure" if count < 0 => Err(invalid(format!(
             "maximum retry count cannot be negative: it is {count}"

@@ -118,7 +118,8 @@ pub(super) fn status_text(view: &ContainerView, health: &Health, now: Timestamp)
 fn human_duration(now: Timestamp, then: Timestamp) -> String {
     let seconds = now.since(then).as_secs();
     // Only the hours are rounded.
-    let (minutes, hours) = (seconds / 60, (seconds + 1800) / 3600);
+    let minutes = seconds / 60;
+    let hours = (seconds + 1800) / 3600;
     let days = hours / 24;
     match seconds {
         0 => "Less than a second".to_owned(),

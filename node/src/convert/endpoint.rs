@@ -37,15 +37,7 @@ pub fn standalone_endpoint_spec(
         .or_else(|_| settings.global_ipv6_address.parse::<IpAddr>());
     let mac = mac.filter(|mac| old_address.map(MacAddress::from_ip) != Ok(*mac));
     let ipam = settings.ipam_config.clone().unwrap_or_default();
-    let link_local = ipam.link_local_ips.iter().map(|text| {
-        let is_link_local = |address: &IpAddr| match address {
-            IpAddr::V4(address) => address.is_link_local(),
-            IpAddr::V6(address) => address.is_unicast_link_local(),
-        };
-        let field = format!("{FIELD}.IPAMConfig.LinkLocalIPs");
-        let invalid = || ValidationError::new(&field, text, "expected an address in 169.254.0.0/16 or fe80::/10");
-        text.parse().ok().filter(is_link_local).ok_or_else(invalid)
-    });
+    let link_local = ipam.link_local_ips.iter().map(|text| link_local_address(text));
     Ok(EndpointConfig {
         network,
         aliases: settings.aliases.clone().unwrap_or_default(),
@@ -62,6 +54,18 @@ pub fn standalone_endpoint_spec(
             .collect::<Result<_, _>>()?,
         gateway_priority: settings.gw_priority,
     })
+}
+
+fn link_local_address(text: &str) -> Result<IpAddr, ValidationError> {
+    match text.parse() {
+        Ok(IpAddr::V4(address)) if address.is_link_local() => Ok(address.into()),
+        Ok(IpAddr::V6(address)) if address.is_unicast_link_local() => Ok(address.into()),
+        _ => Err(ValidationError::new(
+            "EndpointConfig.IPAMConfig.LinkLocalIPs",
+            text,
+            "expected an address in 169.254.0.0/16 or fe80::/10",
+        )),
+    }
 }
 
 /// Parses an endpoint settings field. Returns `None` if it is empty.
@@ -82,14 +86,11 @@ pub(super) fn api_endpoints(
     let record = &view.record;
     let mode = &record.network.mode;
     if matches!(mode.as_str(), "host" | "none") {
-        return [(
-            mode.clone(),
-            EndpointSettings {
-                network_id: mode.clone(),
-                ..EndpointSettings::default()
-            },
-        )]
-        .into();
+        let settings = EndpointSettings {
+            network_id: mode.clone(),
+            ..EndpointSettings::default()
+        };
+        return BTreeMap::from([(mode.clone(), settings)]);
     }
     let Some(spec) = spec else {
         return task_endpoints(record);
@@ -104,9 +105,9 @@ pub(super) fn api_endpoints(
             .find(|interface| interface.network == settings.network_id);
         let name = network_name(config.network).or_else(|| interface.map(|interface| interface.name.clone()));
         let name = name.unwrap_or_else(|| settings.network_id.clone());
-        match interface.filter(|_| view.state.is_running()) {
-            Some(interface) => (name, with_addresses(settings, interface, record)),
-            None => (name, settings),
+        match interface {
+            Some(interface) if view.state.is_running() => (name, with_addresses(settings, interface, record)),
+            Some(_) | None => (name, settings),
         }
     };
     spec.networks.iter().map(endpoint).collect()
@@ -155,7 +156,8 @@ fn with_addresses(
     interface: &ContainerInterface,
     record: &ContainerRecord,
 ) -> EndpointSettings {
-    let [ipv4, ipv6] = [true, false].map(|ipv4| interface.address_in(ipv4));
+    let ipv4 = interface.address_in(true);
+    let ipv6 = interface.address_in(false);
     EndpointSettings {
         endpoint_id: record.id.clone(),
         gateway: text(interface.gateway_in(true)),

@@ -159,7 +159,8 @@ fn event<T>(
     (info, add_context): (impl Fn(&T) -> ObjectInfo<'_>, impl Fn(&mut Attributes, &T)),
     change: impl Fn(&mut Attributes, &T, &T),
 ) -> EventMessage {
-    let (before, after) = (difference.before.as_deref(), difference.after.as_deref());
+    let before = difference.before.as_deref();
+    let after = difference.after.as_deref();
     let Some(object) = after.or(before) else {
         return EventMessage::default();
     };

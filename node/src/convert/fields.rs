@@ -416,7 +416,8 @@ fn defaults_come_from_the_api_version_and_the_daemon() {
             spec.shm_size,
         )
     };
-    let (plain, current) = (ContainerSettings::default(), LegacyDefaults::default());
+    let plain = ContainerSettings::default();
+    let current = LegacyDefaults::default();
     let custom = ContainerSettings {
         shareable_ipc: true,
         host_cgroup_namespace: true,

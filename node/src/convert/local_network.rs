@@ -98,7 +98,8 @@ pub fn local_network_resource(view: LocalNetworkView, with_containers: bool) -> 
         .chain(named.map(|part| ipam_entry(part.subnet, part.range, part.gateway)))
         .collect();
     let has = |ipv4: bool| record.spec.has_family(ipv4);
-    let (enable_ipv4, enable_ipv6) = (has(true), has(false));
+    let enable_ipv4 = has(true);
+    let enable_ipv6 = has(false);
     let members = if with_containers { members } else { Default::default() };
     types::NetworkResource {
         name: record.spec.name,

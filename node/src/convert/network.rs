@@ -135,7 +135,8 @@ pub fn network_resource(network: Network) -> types::NetworkResource {
     let has = |ipv4: bool| network.subnets().any(|subnet| subnet.address.is_ipv4() == ipv4);
     let is_swarm_scoped = network.is_user_defined() || network.spec.ingress;
     let driver = network.spec.driver_name().to_owned();
-    let (enable_ipv4, enable_ipv6) = (has(true) || network.subnet.is_none(), has(false));
+    let enable_ipv4 = has(true) || network.subnet.is_none();
+    let enable_ipv6 = has(false);
     let configuration = network
         .spec
         .per_host

@@ -240,7 +240,8 @@ mod tests {
             ..NetworkSpec::default()
         };
         let subnet = "10.0.1.0/24".parse().ok();
-        let (id, extra_subnets) = (NetworkId::from_random(9), Vec::new());
+        let id = NetworkId::from_random(9);
+        let extra_subnets = Vec::new();
         Network {
             id,
             meta: Meta::default(),
@@ -348,11 +349,9 @@ mod tests {
 
     #[test]
     fn peers_are_the_nodes_on_the_network() {
-        let (own, other, host) = (
-            NodeId::from_random(1),
-            NodeId::from_random(2),
-            "192.0.2.2".parse().unwrap(),
-        );
+        let own = NodeId::from_random(1);
+        let other = NodeId::from_random(2);
+        let host = "192.0.2.2".parse().unwrap();
         let mut assignments = AssignmentSet::default();
         let endpoints = PeerEndpoints {
             host,

@@ -55,7 +55,8 @@ fn columns(arguments: &str) -> Result<Vec<&'static Column>, ValidationError> {
             format!("expected -ef, aux, or -o with any of {}", known.join(", ")),
         )
     };
-    let (mut format, mut selected) = (FULL_FORMAT, Vec::new());
+    let mut format = FULL_FORMAT;
+    let mut selected = Vec::new();
     let mut words = arguments.split_whitespace();
     while let Some(word) = words.next() {
         if !selected.is_empty() && !word.starts_with('-') {
@@ -239,7 +240,9 @@ fn start_time(process: &Process, context: PsContext) -> String {
 /// Formats a duration as `[DAYS-]HH:MM:SS`.
 fn format_duration(span: Duration) -> String {
     let seconds = span.as_secs();
-    let (days, hours, minutes) = (seconds / 86400, seconds / 3600 % 24, seconds / 60 % 60);
+    let days = seconds / 86400;
+    let hours = seconds / 3600 % 24;
+    let minutes = seconds / 60 % 60;
     let mut text = if days > 0 { format!("{days}-") } else { String::new() };
     // Writing to a `String` cannot fail.
     let _written = write!(text, "{hours:02}:{minutes:02}:{:02}", seconds % 60);

@@ -251,7 +251,8 @@ mod tests {
             ..Default::default()
         })
         .unwrap();
-        let (id, kind) = (SecretOrConfigId::from_random(1), SecretOrConfigKind::Secret);
+        let id = SecretOrConfigId::from_random(1);
+        let kind = SecretOrConfigKind::Secret;
         assert_eq!(
             secret(SecretOrConfig {
                 id,

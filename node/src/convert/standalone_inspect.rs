@@ -47,7 +47,8 @@ impl StoredRequest {
 
 /// Overrides the values that `inspect` has from the container's record with the settings of `spec`.
 pub(super) fn add_standalone_spec(inspect: &mut ContainerInspect, spec: &ContainerSpec) {
-    let (config, host) = (&mut inspect.config, &mut inspect.host_config);
+    let config = &mut inspect.config;
+    let host = &mut inspect.host_config;
     config.domainname = spec.domainname.clone().unwrap_or_default();
     config.stdin_once = spec.stdin_once;
     config.network_disabled = spec.network_disabled;
@@ -67,8 +68,10 @@ pub(super) fn add_standalone_spec(inspect: &mut ContainerInspect, spec: &Contain
     }
     match StoredRequest::deserialize(&spec.inspect_only) {
         Ok(stored) => {
-            (config.attach_stdin, config.attach_stdout) = (stored.attach_stdin, stored.attach_stdout);
-            (config.attach_stderr, config.args_escaped) = (stored.attach_stderr, stored.args_escaped);
+            config.attach_stdin = stored.attach_stdin;
+            config.attach_stdout = stored.attach_stdout;
+            config.attach_stderr = stored.attach_stderr;
+            config.args_escaped = stored.args_escaped;
             *host = resolved(stored.host_config, std::mem::take(host), spec);
         }
         Err(_) => reconstruct(host, spec),
@@ -91,13 +94,12 @@ fn resolved(mut requested: HostConfig, recorded: HostConfig, spec: &ContainerSpe
     }
     // Docker adds this option to a container that could not use the host's resources under an SELinux label.
     let is_unlabelled = spec.privileged || spec.host_namespaces.pid || spec.host_namespaces.ipc;
-    if is_unlabelled
-        && !requested
-            .security_opt
-            .iter()
-            .flatten()
-            .any(|option| option.starts_with("label"))
-    {
+    let has_label_option = requested
+        .security_opt
+        .iter()
+        .flatten()
+        .any(|option| option.starts_with("label"));
+    if is_unlabelled && !has_label_option {
         requested
             .security_opt
             .get_or_insert_default()
@@ -151,9 +153,11 @@ fn explicit_mounts(spec: &ContainerSpec) -> Vec<types::Mount> {
         options: VolumeOptions::default(),
     };
     let is_implied = |mount: &Mount| {
-        spec.tmpfs.contains_key(&mount.target)
-            || (spec.volumes.contains(&mount.target) && *mount == Mount::new(anonymous.clone(), &mount.target))
+        let is_from_volumes =
+            spec.volumes.contains(&mount.target) && *mount == Mount::new(anonymous.clone(), &mount.target);
+        spec.tmpfs.contains_key(&mount.target) || is_from_volumes
     };
+    // The mounts for `Binds` come first.
     let mounts = spec.mounts.iter().skip(spec.binds.len());
     mounts
         .filter(|mount| !is_implied(mount))

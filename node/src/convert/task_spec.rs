@@ -110,7 +110,8 @@ pub(super) fn api_task_spec(spec: TaskSpec) -> types::TaskSpec {
 }
 
 fn api_resources(resources: &Resources) -> types::ResourceRequirements {
-    let (limits, reservations) = (resources.limits, resources.reservations);
+    let limits = resources.limits;
+    let reservations = resources.reservations;
     let limit = types::Limit {
         nano_cpus: limits.nano_cpus,
         memory_bytes: limits.memory_bytes,

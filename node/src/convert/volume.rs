@@ -1,5 +1,7 @@
 //! Converts cluster volumes.
 
+use std::collections::BTreeMap;
+
 use shoal_api::types;
 use shoal_proto::model::{
     CsiNode, MountKind, NodeId, Publication, PublicationState, Task, Topology, Volume, VolumeAccess, VolumeFileSystem,
@@ -23,7 +25,11 @@ pub fn volume_spec(request: types::VolumeCreateRequest) -> Result<VolumeSpec, Va
         driver: request.driver,
         options: request.driver_opts,
         access: access(spec.access_mode)?,
-        secrets: spec.secrets.into_iter().map(|it| (it.key, it.secret)).collect(),
+        secrets: spec
+            .secrets
+            .into_iter()
+            .map(|entry| (entry.key, entry.secret))
+            .collect(),
         requisite: topologies(spec.accessibility_requirements.requisite),
         preferred: topologies(spec.accessibility_requirements.preferred),
         required_bytes: spec.capacity_range.required_bytes,
@@ -47,14 +53,15 @@ fn access(mode: types::AccessMode) -> Result<VolumeAccess, ValidationError> {
         } else {
             VolumeScope::Single
         },
-        sharing: SHARING_MODES
-            .into_iter()
-            .find(|(api_sharing, _)| *api_sharing == mode.sharing)
-            .unwrap_or_default()
-            .1,
-        file_system: mode.mount_volume.map(|it| VolumeFileSystem {
-            kind: it.fs_type,
-            flags: it.mount_flags,
+        sharing: match mode.sharing {
+            types::VolumeSharing::None => VolumeSharing::None,
+            types::VolumeSharing::ReadOnly => VolumeSharing::ReadOnly,
+            types::VolumeSharing::OneWriter => VolumeSharing::OneWriter,
+            types::VolumeSharing::All => VolumeSharing::All,
+        },
+        file_system: mode.mount_volume.map(|mount| VolumeFileSystem {
+            kind: mount.fs_type,
+            flags: mount.mount_flags,
         }),
     })
 }
@@ -62,7 +69,8 @@ fn access(mode: types::AccessMode) -> Result<VolumeAccess, ValidationError> {
 /// Converts a cluster volume to its API form.
 #[must_use]
 pub fn cluster_volume(volume: Volume) -> types::Volume {
-    let (api_meta, spec) = (meta(volume.meta), volume.spec);
+    let api_meta = meta(volume.meta);
+    let spec = volume.spec;
     let cluster = types::ClusterVolume {
         id: volume.id.to_string(),
         version: api_meta.version,
@@ -94,6 +102,10 @@ pub fn cluster_volume(volume: Volume) -> types::Volume {
             accessible_topology: api_topologies(info.topologies),
         }),
     };
+    let mut status = BTreeMap::new();
+    if !volume.error.is_empty() {
+        status.insert("Error".to_owned(), volume.error.into());
+    }
     types::Volume {
         cluster_volume: Some(cluster),
         created_at: api_meta.created_at.to_string(),
@@ -102,10 +114,7 @@ pub fn cluster_volume(volume: Volume) -> types::Volume {
         name: spec.name,
         options: Some(spec.options),
         scope: "global".to_owned(),
-        status: (!volume.error.is_empty())
-            .then(|| ("Error".to_owned(), volume.error.into()))
-            .into_iter()
-            .collect(),
+        status,
         ..types::Volume::default()
     }
 }
@@ -118,9 +127,12 @@ pub fn task_volumes(task: &Task, volumes: &[Volume]) -> Vec<types::VolumeAttachm
         let MountKind::Cluster { source } = &mount.kind else {
             return None;
         };
-        let volume = volumes
-            .iter()
-            .find(|it| it.users.get(&task.id).is_some_and(|user| user.mounts.contains(&index)))?;
+        let volume = volumes.iter().find(|volume| {
+            volume
+                .users
+                .get(&task.id)
+                .is_some_and(|user| user.mounts.contains(&index))
+        })?;
         Some(types::VolumeAttachment {
             id: volume.id.to_string(),
             source: source.clone(),
@@ -149,15 +161,16 @@ fn api_access_mode(access: VolumeAccess) -> types::AccessMode {
         } else {
             types::VolumeScope::Single
         },
-        sharing: SHARING_MODES
-            .into_iter()
-            .find(|(_, sharing)| *sharing == access.sharing)
-            .unwrap_or_default()
-            .0,
+        sharing: match access.sharing {
+            VolumeSharing::None => types::VolumeSharing::None,
+            VolumeSharing::ReadOnly => types::VolumeSharing::ReadOnly,
+            VolumeSharing::OneWriter => types::VolumeSharing::OneWriter,
+            VolumeSharing::All => types::VolumeSharing::All,
+        },
         block_volume: access.file_system.is_none().then_some(types::Empty {}),
-        mount_volume: access.file_system.map(|it| types::MountVolume {
-            fs_type: it.kind,
-            mount_flags: it.flags,
+        mount_volume: access.file_system.map(|file_system| types::MountVolume {
+            fs_type: file_system.kind,
+            mount_flags: file_system.flags,
         }),
     }
 }
@@ -182,10 +195,3 @@ fn api_topologies(topologies: Vec<Topology>) -> Vec<types::Topology> {
         .map(|segments| types::Topology { segments })
         .collect()
 }
-
-const SHARING_MODES: [(types::VolumeSharing, VolumeSharing); 4] = [
-    (types::VolumeSharing::None, VolumeSharing::None),
-    (types::VolumeSharing::ReadOnly, VolumeSharing::ReadOnly),
-    (types::VolumeSharing::OneWriter, VolumeSharing::OneWriter),
-    (types::VolumeSharing::All, VolumeSharing::All),
-];

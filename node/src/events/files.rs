@@ -4,7 +4,8 @@
 //! instead, because a locked manager's disk must not reveal them. Objects, tasks, and the tasks of very busy services
 //! each have their own files, so that a crash loop displaces only the last kind. The files are never synced.
 //!
-//! Invariant: the files of a move's source are removed last and at once. As long as they exist, they are the history.
+//! Invariant: when the history moves between the two roots, the old files are removed last, and all at once. As long as
+//! they exist, they are the history.
 
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
@@ -19,10 +20,28 @@ use crate::archive::{Archive, History};
 use crate::convert::TASK_EVENT;
 use crate::limits::{EVENT_FILE_BYTES, EVENT_FILE_BYTES_VOLATILE, TASK_EVENTS_PER_DAY};
 
-const NAMES: [&str; 3] = ["objects", "tasks", "excess"];
-const OBJECTS: usize = 0;
-const TASKS: usize = 1;
-const EXCESS: usize = 2;
+const SECONDS_PER_DAY: i64 = 86_400;
+
+/// The kinds of files. Every array of three in this module is in this order.
+#[derive(Debug, Clone, Copy)]
+enum FileKind {
+    Objects,
+    Tasks,
+    /// The task events beyond a service's daily share.
+    Excess,
+}
+
+impl FileKind {
+    const ALL: [Self; 3] = [Self::Objects, Self::Tasks, Self::Excess];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Objects => "objects",
+            Self::Tasks => "tasks",
+            Self::Excess => "excess",
+        }
+    }
+}
 
 /// An event and the index of the Raft log entry that caused it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -42,7 +61,7 @@ pub(super) struct Roots {
 pub(super) struct EventFiles {
     directory: PathBuf,
     file_bytes: [u64; 3],
-    /// A file is opened at its first write, and again after a failure, which ends a partial line.
+    /// A file is opened at its first write. It is opened again after a failed write, because opening ends a partial line.
     open: [Option<Archive>; 3],
     /// Days since the Unix epoch, and each service's task events on that day.
     day: i64,
@@ -52,21 +71,22 @@ pub(super) struct EventFiles {
 impl EventFiles {
     /// Opens a member's history, and moves it to the place that `has_autolock` calls for.
     pub(super) fn open(roots: &Roots, member: u64, has_autolock: bool) -> Self {
-        let durable = Self::new(&roots.durable, member, EVENT_FILE_BYTES);
-        let volatile = Self::new(&roots.volatile, member, EVENT_FILE_BYTES_VOLATILE);
+        let mut durable = Self::new(&roots.durable, member, EVENT_FILE_BYTES);
+        let mut volatile = Self::new(&roots.volatile, member, EVENT_FILE_BYTES_VOLATILE);
         if has_autolock {
-            let mut files = volatile;
-            files.replace_with(&durable);
-            remove(&roots.durable);
-            return files;
-        }
-        let mut files = durable;
-        if !files.replace_with(&volatile) {
+            // The durable files must go even if they could not be copied.
+            volatile.replace_with(&durable);
             remove(&roots.durable);
             return volatile;
         }
-        remove(&roots.volatile);
-        files
+        let is_moved = durable.replace_with(&volatile);
+        if is_moved {
+            remove(&roots.volatile);
+            durable
+        } else {
+            remove(&roots.durable);
+            volatile
+        }
     }
 
     /// Deletes the history of any earlier membership, which belongs to another swarm or has other log indexes.
@@ -84,28 +104,32 @@ impl EventFiles {
         }
     }
 
-    /// Copies the other history, if it exists. Returns false if that fails.
-    fn replace_with(&mut self, other: &Self) -> bool {
-        let mut copy = || {
-            shoal_fs::remove_tree(&self.directory)?;
-            for (kind, history) in other.histories()?.into_iter().enumerate() {
-                history.records().try_for_each(|record| self.write(kind, &[record]))?;
-            }
-            io::Result::Ok(())
-        };
-        if other.directory.exists()
-            && let Err(error) = copy()
+    /// Replaces this history with a copy of `source`, if that exists. Returns false if the copy fails.
+    fn replace_with(&mut self, source: &Self) -> bool {
+        if source.directory.exists()
+            && let Err(error) = self.copy_from(source)
         {
-            tracing::warn!(from = %other.directory.display(), %error, "failed to move the history of swarm events");
+            tracing::warn!(from = %source.directory.display(), %error, "failed to move the history of swarm events");
             return false;
         }
         true
     }
 
+    fn copy_from(&mut self, source: &Self) -> io::Result<()> {
+        shoal_fs::remove_tree(&self.directory)?;
+        for (kind, history) in FileKind::ALL.into_iter().zip(source.histories()?) {
+            for record in history.records() {
+                self.write(kind, &[record])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens the files of each kind for reading.
     pub(super) fn histories(&self) -> io::Result<Vec<History>> {
-        NAMES
+        FileKind::ALL
             .iter()
-            .map(|name| History::of(&self.directory.join(name)))
+            .map(|kind| History::of(&self.directory.join(kind.name())))
             .collect()
     }
 
@@ -117,23 +141,26 @@ impl EventFiles {
     pub(super) fn append(&mut self, index: u64, events: &[EventMessage]) -> io::Result<()> {
         let mut batches: [Vec<Record>; 3] = Default::default();
         for event in events {
-            batches[self.count(event)].push(Record {
+            let kind = self.count(event);
+            batches[kind as usize].push(Record {
                 index,
                 event: event.clone(),
             });
         }
-        for (kind, records) in batches.iter().enumerate().filter(|(_, records)| !records.is_empty()) {
-            self.write(kind, records)?;
+        for (kind, records) in FileKind::ALL.into_iter().zip(&batches) {
+            if !records.is_empty() {
+                self.write(kind, records)?;
+            }
         }
         Ok(())
     }
 
     /// Counts an event against its service's share, and returns the file that it belongs in.
-    fn count(&mut self, event: &EventMessage) -> usize {
+    fn count(&mut self, event: &EventMessage) -> FileKind {
         if event.kind != TASK_EVENT {
-            return OBJECTS;
+            return FileKind::Objects;
         }
-        let day = event.time / 86_400;
+        let day = event.time / SECONDS_PER_DAY;
         if day != self.day {
             self.day = day;
             self.task_events.clear();
@@ -141,19 +168,23 @@ impl EventFiles {
         let service = event.actor.attributes.get("service.id").cloned().unwrap_or_default();
         let count = self.task_events.entry(service).or_default();
         *count = count.saturating_add(1);
-        if *count > TASK_EVENTS_PER_DAY { EXCESS } else { TASKS }
+        if *count > TASK_EVENTS_PER_DAY {
+            FileKind::Excess
+        } else {
+            FileKind::Tasks
+        }
     }
 
-    fn write(&mut self, kind: usize, records: &[Record]) -> io::Result<()> {
-        let mut archive = match self.open[kind].take() {
+    fn write(&mut self, kind: FileKind, records: &[Record]) -> io::Result<()> {
+        let mut archive = match self.open[kind as usize].take() {
             Some(archive) => archive,
             None => {
                 DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
-                Archive::open(&self.directory.join(NAMES[kind]), self.file_bytes[kind])?
+                Archive::open(&self.directory.join(kind.name()), self.file_bytes[kind as usize])?
             }
         };
         archive.append(records)?;
-        self.open[kind] = Some(archive);
+        self.open[kind as usize] = Some(archive);
         Ok(())
     }
 }
@@ -168,7 +199,7 @@ pub(super) fn records_since(histories: Vec<History>, is_wanted: impl Fn(&Record)
     Ok(records)
 }
 
-/// Deletes one of the [`Roots`]. A full disk may have no room for the atomic way.
+/// Deletes one of the [`Roots`]. If the atomic removal fails, as it can on a full disk, the files are deleted one by one.
 pub(super) fn remove(root: &Path) {
     if let Err(error) = shoal_fs::remove_directory(root).or_else(|_| shoal_fs::remove_tree(root)) {
         tracing::error!(path = %root.display(), %error, "failed to delete a history of swarm events");

@@ -98,7 +98,8 @@ impl CertificateFiles {
             return Ok(None);
         }
         let [certificate_path, key_path, root_path] = [CERTIFICATE, KEY, ROOT].map(|name| self.directory.join(name));
-        let (key, root) = (read(&key_path)?, read(&root_path)?);
+        let key = read(&key_path)?;
+        let root = read(&root_path)?;
         let key = match keys {
             _ if !is_encrypted_pem(&key) => Sensitive(key),
             Some(keys) => keys.decrypt_pem(&key).map_err(invalid(&key_path))?,
@@ -144,7 +145,8 @@ impl CertificateFiles {
     /// Recovers from a crash between the two renames in `store`, which leaves `.old` but no live directory. Prefers
     /// `.new` if it is complete.
     fn finish_swap(&self) -> Result<(), FilesError> {
-        let (fresh, old) = (self.sibling("new"), self.sibling("old"));
+        let fresh = self.sibling("new");
+        let old = self.sibling("old");
         if !self.directory.exists() && old.exists() {
             let from = if fresh.join(CERTIFICATE).exists() { &fresh } else { &old };
             fs::rename(from, &self.directory).map_err(|source| failed("rename", from, source))?;

@@ -168,7 +168,8 @@ mod tests {
     fn enrolled(role: Role, unlock_key: Option<UnlockKey>) -> Enrolled {
         let root = RootSigner::generate(NOW).unwrap();
         let key_and_csr = KeyAndRequest::generate().unwrap();
-        let (node, cluster) = (NodeId::from_random(1), ClusterId::from_random(2));
+        let node = NodeId::from_random(1);
+        let cluster = ClusterId::from_random(2);
         let issuance = IssueParams {
             node,
             role,
@@ -237,7 +238,8 @@ mod tests {
     /// Every intermediate disk state during an unlock key change can be opened with the old or the new key.
     #[test]
     fn unlock_key_change_survives_a_crash_at_any_point() {
-        let (old, new) = (UnlockKey::generate(), UnlockKey::generate());
+        let old = UnlockKey::generate();
+        let new = UnlockKey::generate();
         for (before, after) in [(None, Some(&new)), (Some(&old), Some(&new)), (Some(&old), None)] {
             let directory = tempfile::tempdir().unwrap();
             let manager = enrolled(Role::Manager, before.cloned());

@@ -85,7 +85,8 @@ pub(super) fn unix_seconds(time: Timestamp) -> i64 {
 /// Returns a collector's series in the default format.
 #[cfg(test)]
 pub(super) fn text(collector: impl prometheus_client::collector::Collector) -> String {
-    let (mut registry, mut text) = (prometheus_client::registry::Registry::default(), String::new());
+    let mut registry = prometheus_client::registry::Registry::default();
+    let mut text = String::new();
     registry.register_collector(Box::new(collector));
     super::format::Format::Text.encode(&registry, &mut text).unwrap();
     text

@@ -69,7 +69,8 @@ impl History {
     }
 
     async fn follow_manager(&self, manager: &ManagerHandle) {
-        let (mut changes, since) = (manager.subscribe_changes(), now());
+        let mut changes = manager.subscribe_changes();
+        let since = now();
         loop {
             match changes.recv().await {
                 Ok(set) => self.apply(&set, manager.local_status().is_leader.then_some(since)),
@@ -219,7 +220,8 @@ mod tests {
 
     #[test]
     fn replayed_restarts_and_those_under_another_leader_are_not_counted() {
-        let (history, written) = (History::default(), task(TaskState::Failed).meta.updated_at);
+        let history = History::default();
+        let written = task(TaskState::Failed).meta.updated_at;
         history.apply(&failure(), Some(Timestamp(written.0 + 1)));
         history.apply(&failure(), None);
         assert_eq!(history.of(service().id).restarts, 0);

@@ -73,7 +73,8 @@ pub(super) struct RaftSample {
 
 impl RaftSample {
     pub(super) fn read(manager: &ManagerHandle) -> Self {
-        let (status, latency) = (manager.local_status(), manager.commit_latency());
+        let status = manager.local_status();
+        let latency = manager.commit_latency();
         Self {
             is_leader: status.is_leader,
             has_leader: status.is_leader || status.members.iter().any(|member| member.is_leader),
@@ -163,7 +164,8 @@ mod tests {
     #[test]
     fn a_manager_has_raft_certificate_disk_and_port_series() {
         let commits = Some((9.5, vec![(0.5, 2), (f64::INFINITY, 1)]));
-        let (service, protocol) = ("web".to_owned(), PortProtocol::Tcp);
+        let service = "web".to_owned();
+        let protocol = PortProtocol::Tcp;
         let lines = samples(LocalNodeSeries {
             expiry: Some([Timestamp(5_000_000_000), Timestamp(7_000_000_000)]),
             disks: vec![Disk {

@@ -27,21 +27,21 @@ pub(super) struct NodeLoss {
 impl NodeLoss {
     fn new(survival: &Survival, services: impl Iterator<Item = ServiceId>) -> Self {
         let mut result = Self::default();
-        if survival
+        let covers_all_services = survival
             .domains
             .iter()
-            .all(|domain| domain.is_complete && domain.omitted == 0)
-        {
+            .all(|domain| domain.is_complete && domain.omitted == 0);
+        if covers_all_services {
             result.services.extend(services.map(|service| (service, true)));
         }
         for domain in &survival.domains {
-            result
-                .services
-                .extend(domain.losses.iter().map(|loss| (loss.service, false)));
+            for loss in &domain.losses {
+                result.services.insert(loss.service, false);
+            }
             if domain.is_complete || domain.loses_quorum {
-                result
-                    .nodes
-                    .extend(domain.hosts.iter().map(|host| (host.node, domain.survives())));
+                for host in &domain.hosts {
+                    result.nodes.insert(host.node, domain.survives());
+                }
             }
         }
         result
@@ -51,9 +51,16 @@ impl NodeLoss {
 #[derive(Debug)]
 struct Analysis {
     result: Arc<NodeLoss>,
-    /// The log index and the voter counts that it is based on.
-    input: (u64, (usize, usize)),
+    input: AnalysisInput,
     stale_at: Instant,
+}
+
+/// What an analysis is based on. While this stays the same, so does the result.
+#[derive(Debug, PartialEq, Eq)]
+struct AnalysisInput {
+    log_index: u64,
+    /// See [`LeaderSnapshot::voters`].
+    voters: (usize, usize),
 }
 
 /// The last analysis and the one in progress.
@@ -75,10 +82,10 @@ impl NodeLossCache {
             // Not the runtime's blocking pool, which the daemon waits for when it stops. With this name, a panic ends
             // only the thread.
             let thread = std::thread::Builder::new().name(REQUEST_THREAD_NAME.to_owned());
-            let started = thread.spawn(move || analyze(&snapshot));
-            self.running = started
-                .inspect_err(|error| tracing::warn!(%error, "failed to start a thread"))
-                .ok();
+            match thread.spawn(move || analyze(&snapshot)) {
+                Ok(running) => self.running = Some(running),
+                Err(error) => tracing::warn!(%error, "failed to start a thread"),
+            }
         }
         self.last
             .as_ref()
@@ -89,12 +96,17 @@ impl NodeLossCache {
     /// Drops the result when this node is not the leader, so that it is not served after a later election.
     pub(super) fn clear(&mut self) {
         self.last = None;
-        drop(self.running.take_if(|thread| thread.is_finished()));
+        if self.running.as_ref().is_some_and(JoinHandle::is_finished) {
+            self.running = None;
+        }
     }
 }
 
-fn input(snapshot: &LeaderSnapshot) -> (u64, (usize, usize)) {
-    (snapshot.index(), snapshot.voters())
+fn input(snapshot: &LeaderSnapshot) -> AnalysisInput {
+    AnalysisInput {
+        log_index: snapshot.index(),
+        voters: snapshot.voters(),
+    }
 }
 
 fn analyze(snapshot: &LeaderSnapshot) -> Analysis {

@@ -31,7 +31,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_snapshot_is_reused_until_it_expires_and_a_failure_is_not() {
-        let (recent, start) = (Recent::new(), Instant::now());
+        let recent = Recent::new();
+        let start = Instant::now();
         for (halves, taken, expected) in [
             (0, Some(1), Some(1)),
             (1, Some(2), Some(1)),

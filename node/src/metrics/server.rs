@@ -221,7 +221,8 @@ mod tests {
 
     /// Returns everything that the server sends until it closes the connection.
     async fn request(address: SocketAddr, line: &str, accept: &str) -> String {
-        let (mut stream, mut response) = (TcpStream::connect(address).await.unwrap(), String::new());
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let mut response = String::new();
         stream
             .write_all(format!("{line} HTTP/1.1\r\nHost: a\r\nAccept: {accept}\r\n\r\n").as_bytes())
             .await

@@ -74,29 +74,10 @@ impl ServiceSeries {
         node_loss: &NodeLoss,
         image_checks: &ImageChecks,
     ) -> Self {
-        let sample = |ServiceView { service, status, .. }: &ServiceView| {
-            let (mut history, is_scheduled) = (history.of(service.id), service.cron_state.is_some());
-            history.add_runs(service);
-            let has_failed = history.last_run.is_some_and(|end| end.outcome != RunOutcome::Complete);
-            let sample = Sample {
-                name: service.spec.name.clone(),
-                stack: service.spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
-                mode: service.spec.mode.clone(),
-                status: *status,
-                pending: BTreeMap::new(),
-                update: service.update_status.as_ref().map(|update| update.state),
-                restarts: history.restarts,
-                survives: node_loss.services.get(&service.id).copied(),
-                last_success: history.last_success.filter(|_| is_scheduled).map(unix_seconds),
-                last_run_failed: is_scheduled.then_some(has_failed),
-                watch_failed: watch_interval(&service.spec)
-                    .ok()
-                    .flatten()
-                    .map(|_| image_checks.failure(service.id).is_some()),
-            };
-            (service.id, sample)
-        };
-        let mut samples: BTreeMap<ServiceId, Sample> = services.iter().map(sample).collect();
+        let mut samples: BTreeMap<ServiceId, Sample> = services
+            .iter()
+            .map(|view| (view.service.id, Sample::new(view, history, node_loss, image_checks)))
+            .collect();
         for task in pending_tasks {
             if let (Some(sample), Some(reason)) = (samples.get_mut(&task.service), pending::reason(task)) {
                 *sample.pending.entry(reason).or_default() += 1;
@@ -107,39 +88,87 @@ impl ServiceSeries {
 }
 
 impl Sample {
+    fn new(view: &ServiceView, history: &History, node_loss: &NodeLoss, image_checks: &ImageChecks) -> Self {
+        let service = &view.service;
+        let mut history = history.of(service.id);
+        history.add_runs(service);
+        let mut sample = Self {
+            name: service.spec.name.clone(),
+            stack: service.spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+            mode: service.spec.mode.clone(),
+            status: view.status,
+            pending: BTreeMap::new(),
+            update: service.update_status.as_ref().map(|update| update.state),
+            restarts: history.restarts,
+            survives: node_loss.services.get(&service.id).copied(),
+            last_success: None,
+            last_run_failed: None,
+            watch_failed: None,
+        };
+        let is_scheduled_job = service.cron_state.is_some();
+        if is_scheduled_job {
+            sample.last_success = history.last_success.map(unix_seconds);
+            sample.last_run_failed = Some(history.last_run.is_some_and(|end| end.outcome != RunOutcome::Complete));
+        }
+        let watches_image = matches!(watch_interval(&service.spec), Ok(Some(_)));
+        if watches_image {
+            sample.watch_failed = Some(image_checks.failure(service.id).is_some());
+        }
+        sample
+    }
+
     fn labels(&self) -> [(&str, &str); 2] {
         [("service", &self.name), ("stack", &self.stack)]
     }
 }
 
+impl ServiceSeries {
+    /// Returns the labels and the value of each service for which `value` returns one.
+    fn values<T>(&self, value: fn(&Sample) -> Option<T>) -> impl Iterator<Item = ([(&str, &str); 2], T)> {
+        self.0
+            .values()
+            .filter_map(move |sample| Some((sample.labels(), value(sample)?)))
+    }
+}
+
 impl Collector for ServiceSeries {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (out, all) = (&mut encoder, || self.0.values());
-        INFO.gauge(out, all().map(|it| ((it.labels(), [("mode", mode_name(&it.mode))]), 1)))?;
+        let out = &mut encoder;
+        let modes = self
+            .0
+            .values()
+            .map(|sample| (sample.labels(), [("mode", mode_name(&sample.mode))]));
+        INFO.gauge(out, modes.map(|labels| (labels, 1)))?;
+
         // A job has no tasks between its runs, which would look like missing replicas.
-        let replicated = || all().filter(|it| !it.mode.is_job());
-        DESIRED.gauge(out, replicated().map(|it| (it.labels(), it.status.desired)))?;
-        RUNNING.gauge(out, replicated().map(|it| (it.labels(), it.status.running)))?;
-        let pending = all().flat_map(|it| it.pending.iter().map(move |(reason, count)| (it, *reason, *count)));
-        PENDING.gauge(
+        let without_jobs = || self.0.values().filter(|sample| !sample.mode.is_job());
+        DESIRED.gauge(
             out,
-            pending.map(|(it, reason, count)| ((it.labels(), [("reason", reason)]), count)),
+            without_jobs().map(|sample| (sample.labels(), sample.status.desired)),
         )?;
-        UPDATE.gauge(
+        RUNNING.gauge(
             out,
-            all().filter_map(|it| Some(((it.labels(), [("state", update_state_name(it.update?))]), 1))),
+            without_jobs().map(|sample| (sample.labels(), sample.status.running)),
         )?;
-        RESTARTS.counter(out, all().map(|it| (it.labels(), it.restarts)))?;
-        SURVIVES.gauge(out, all().filter_map(|it| Some((it.labels(), u64::from(it.survives?)))))?;
-        WATCH_FAILED.gauge(
-            out,
-            all().filter_map(|it| Some((it.labels(), u64::from(it.watch_failed?)))),
-        )?;
-        LAST_SUCCESS.gauge(out, all().filter_map(|it| Some((it.labels(), it.last_success?))))?;
-        LAST_FAILED.gauge(
-            out,
-            all().filter_map(|it| Some((it.labels(), u64::from(it.last_run_failed?)))),
-        )
+
+        let mut pending = Vec::new();
+        for sample in self.0.values() {
+            for (reason, count) in &sample.pending {
+                let labels = (sample.labels(), [("reason", *reason)]);
+                pending.push((labels, *count));
+            }
+        }
+        PENDING.gauge(out, pending)?;
+
+        let updates = self.values(|sample| sample.update);
+        let updates = updates.map(|(labels, state)| (labels, [("state", update_state_name(state))]));
+        UPDATE.gauge(out, updates.map(|labels| (labels, 1)))?;
+
+        RESTARTS.counter(out, self.values(|sample| Some(sample.restarts)))?;
+        SURVIVES.gauge(out, self.values(|sample| sample.survives.map(u64::from)))?;
+        WATCH_FAILED.gauge(out, self.values(|sample| sample.watch_failed.map(u64::from)))?;
+        LAST_SUCCESS.gauge(out, self.values(|sample| sample.last_success))?;
+        LAST_FAILED.gauge(out, self.values(|sample| sample.last_run_failed.map(u64::from)))
     }
 }
 

@@ -143,7 +143,8 @@ mod tests {
     #[test]
     fn a_node_has_a_series_for_every_state() {
         let mut node = node();
-        (node.status.state, node.spec.availability) = (NodeState::Down, Availability::Drain);
+        node.status.state = NodeState::Down;
+        node.spec.availability = Availability::Drain;
         node.status.pressure.memory = true;
         node.description.engine_version = "1.2.3".to_owned();
         let labels = format!(r#"node="host1",node_id="{}""#, node.id);

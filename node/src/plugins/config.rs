@@ -27,26 +27,27 @@ pub(crate) fn parse(document: &[u8]) -> Result<PluginConfig, Error> {
             "plugins run as root, also in Docker: remove the field",
         ));
     }
-    let optional = [
-        ("propagatedMount", &config.propagated_mount),
-        ("workdir", &config.work_dir),
-    ];
-    let destinations = config
-        .mounts
-        .iter()
-        .map(|mount| ("mounts.destination", &mount.destination));
-    for (field, path) in optional
-        .into_iter()
-        .filter(|(_, path)| !path.is_empty())
-        .chain(destinations)
-    {
-        if !path.starts_with('/') {
-            return Err(Error::config(field, path, "use an absolute path"));
-        }
+    if !config.propagated_mount.is_empty() {
+        check_absolute("propagatedMount", &config.propagated_mount)?;
     }
-    config.mounts.iter().try_for_each(|mount| mount_kind(mount).map(drop))?;
+    if !config.work_dir.is_empty() {
+        check_absolute("workdir", &config.work_dir)?;
+    }
+    for mount in &config.mounts {
+        check_absolute("mounts.destination", &mount.destination)?;
+    }
+    for mount in &config.mounts {
+        mount_kind(mount)?;
+    }
     linux_capabilities(&config)?;
     Ok(config)
+}
+
+fn check_absolute(field: &'static str, path: &str) -> Result<(), Error> {
+    if !path.starts_with('/') {
+        return Err(Error::config(field, path, "use an absolute path"));
+    }
+    Ok(())
 }
 
 fn check_interface(config: &PluginConfig) -> Result<(), Error> {
@@ -69,7 +70,7 @@ fn check_interface(config: &PluginConfig) -> Result<(), Error> {
     }
     let is_csi = capabilities
         .iter()
-        .all(|it| matches!(it, Capability::CsiNode | Capability::CsiController));
+        .all(|capability| matches!(capability, Capability::CsiNode | Capability::CsiController));
     if !is_csi && !["", "moby.plugins.http/v1"].contains(&interface.protocol_scheme.as_str()) {
         return Err(Error::config(
             "interface.protocolScheme",
@@ -134,11 +135,12 @@ pub(crate) fn privileges(config: &PluginConfig) -> Vec<PluginPrivilege> {
 /// changed since the user saw its privileges.
 pub(crate) fn check_granted(config: &PluginConfig, granted: &[PluginPrivilege]) -> Result<(), Error> {
     let normalize = |privileges: &[PluginPrivilege]| {
-        let mut pairs: Vec<_> = privileges
-            .iter()
-            .map(|it| (it.name.clone(), it.value.clone()))
-            .collect();
-        pairs.iter_mut().for_each(|(_, values)| values.sort());
+        let mut pairs = Vec::new();
+        for privilege in privileges {
+            let mut values = privilege.value.clone();
+            values.sort();
+            pairs.push((privilege.name.clone(), values));
+        }
         pairs.sort();
         pairs
     };
@@ -191,7 +193,9 @@ pub(super) mod tests {
         granted[0].value.reverse();
         check_granted(&config, &granted).unwrap();
         for at in 0..granted.len() {
-            let (mut fewer, mut more, mut other) = (granted.clone(), granted.clone(), granted.clone());
+            let mut fewer = granted.clone();
+            let mut more = granted.clone();
+            let mut other = granted.clone();
             more.push(fewer.remove(at));
             other[at].value[0].push('x');
             for wrong in [fewer, more, other] {

@@ -44,7 +44,8 @@ pub(super) fn start(keeper: &Keeper, plugin: &Installed) -> Result<(), Error> {
 
 /// Waits until a started plugin accepts connections. Fails if it exits first.
 pub(super) fn await_socket(keeper: &Keeper, plugin: &Installed, timeout: Duration) -> Result<(), Error> {
-    let (socket, started) = (plugin.socket(), Instant::now());
+    let socket = plugin.socket();
+    let started = Instant::now();
     let reason = loop {
         let is_socket = fs::symlink_metadata(&socket).is_ok_and(|file| file.file_type().is_socket());
         if is_socket && UnixStream::connect(&socket).is_ok() {

@@ -19,6 +19,28 @@ enum Setting {
     Args,
 }
 
+impl Setting {
+    /// Returns the one field of this kind of setting that `plugin set` can change.
+    fn field(self) -> &'static str {
+        match self {
+            Self::Env(_) | Self::Args => "value",
+            Self::Mount(_) => "source",
+            Self::Device(_) => "path",
+        }
+    }
+
+    /// Returns whether the configuration lets the user change that field.
+    fn is_settable(self, config: &PluginConfig) -> bool {
+        let settable = match self {
+            Self::Env(at) => &config.env[at].settable,
+            Self::Mount(at) => &config.mounts[at].settable,
+            Self::Device(at) => &config.linux.devices[at].settable,
+            Self::Args => &config.args.settable,
+        };
+        settable.iter().any(|field| field == self.field())
+    }
+}
+
 /// Parses `NAME[.FIELD]=VALUE` and returns the name and the value. Fails unless the configuration allows it.
 pub(super) fn parse_assignment(config: &PluginConfig, text: &str) -> Result<(String, String), Error> {
     let (key, value) = text.split_once('=').unwrap_or((text, ""));
@@ -31,32 +53,35 @@ pub(super) fn parse_assignment(config: &PluginConfig, text: &str) -> Result<(Str
         Some((name, field)) if find(config, key).is_none() => (name, Some(field)),
         _ => (key, None),
     };
-    match find(config, name) {
-        None => Err(Error::Setting(format!(
+    let Some(setting) = find(config, name) else {
+        return Err(Error::Setting(format!(
             "setting {name:?} not found in the plugin configuration: 'plugin inspect' lists the settings"
-        ))),
-        Some((_, Some(settable))) if field.is_none_or(|field| field == settable) => Ok((name.into(), value.into())),
-        Some(_) => Err(Error::Setting(format!("{key:?} is not settable"))),
+        )));
+    };
+    let names_other_field = field.is_some_and(|field| field != setting.field());
+    if !setting.is_settable(config) || names_other_field {
+        return Err(Error::Setting(format!("{key:?} is not settable")));
     }
+    Ok((name.into(), value.into()))
 }
 
 /// Returns whether the user's value for a setting applies after an upgrade. It must be of the same kind: a variable that
 /// became a mount's source would grant a host path that no prompt has shown.
 pub(super) fn survives_upgrade(old: &PluginConfig, new: &PluginConfig, name: &str) -> bool {
-    let kind = |config| find(config, name).and_then(|(setting, field)| field.map(|_| discriminant(&setting)));
-    kind(new).is_some() && kind(new) == kind(old)
+    match (find_settable(old, name), find_settable(new, name)) {
+        (Some(old), Some(new)) => discriminant(&old) == discriminant(&new),
+        _ => false,
+    }
 }
 
 /// Returns the configuration's values, with the user's in place of the defaults.
 pub(super) fn resolve(config: &PluginConfig, overrides: &Overrides) -> PluginSettings {
     let mut env = config.env.clone();
-    let (mut args, mut mounts, mut devices) = (
-        config.args.value.clone(),
-        config.mounts.clone(),
-        config.linux.devices.clone(),
-    );
+    let mut args = config.args.value.clone();
+    let mut mounts = config.mounts.clone();
+    let mut devices = config.linux.devices.clone();
     for (name, value) in overrides {
-        match find(config, name).and_then(|(setting, field)| field.map(|_| setting)) {
+        match find_settable(config, name) {
             Some(Setting::Env(at)) => env[at].value = Some(value.clone()),
             Some(Setting::Mount(at)) => mounts[at].source = Some(value.clone()),
             Some(Setting::Device(at)) => devices[at].path = Some(value.clone()),
@@ -82,23 +107,22 @@ pub(super) fn resolve(config: &PluginConfig, overrides: &Overrides) -> PluginSet
     }
 }
 
-/// Returns the first setting of this name, and the name of its field if that is settable.
-fn find(config: &PluginConfig, name: &str) -> Option<(Setting, Option<&'static str>)> {
-    let env = config
-        .env
-        .iter()
-        .enumerate()
-        .map(|(at, it)| (&it.name, &it.settable, Setting::Env(at), "value"));
-    let mounts = config
-        .mounts
-        .iter()
-        .enumerate()
-        .map(|(at, it)| (&it.name, &it.settable, Setting::Mount(at), "source"));
-    let devices = config.linux.devices.iter().enumerate();
-    let devices = devices.map(|(at, it)| (&it.name, &it.settable, Setting::Device(at), "path"));
-    let args = (&config.args.name, &config.args.settable, Setting::Args, "value");
-    let (_, settable, setting, field) = env.chain(mounts).chain(devices).chain([args]).find(|it| it.0 == name)?;
-    Some((setting, settable.iter().any(|it| it == field).then_some(field)))
+/// Returns the first setting of this name.
+fn find(config: &PluginConfig, name: &str) -> Option<Setting> {
+    if let Some(at) = config.env.iter().position(|variable| variable.name == name) {
+        return Some(Setting::Env(at));
+    }
+    if let Some(at) = config.mounts.iter().position(|mount| mount.name == name) {
+        return Some(Setting::Mount(at));
+    }
+    if let Some(at) = config.linux.devices.iter().position(|device| device.name == name) {
+        return Some(Setting::Device(at));
+    }
+    (config.args.name == name).then_some(Setting::Args)
+}
+
+fn find_settable(config: &PluginConfig, name: &str) -> Option<Setting> {
+    find(config, name).filter(|setting| setting.is_settable(config))
 }
 
 #[cfg(test)]
@@ -146,7 +170,8 @@ mod tests {
             "env": [{"name": "a.b", "settable": ["value"]}],
             "mounts": [{"name": "DEBUG", "settable": ["source"], "destination": "/b", "type": "bind"}]
         }));
-        let (old, new) = (config(), new.unwrap());
+        let old = config();
+        let new = new.unwrap();
         assert_eq!(
             ["a.b", "DEBUG", "disk"].map(|name| survives_upgrade(&old, &new, name)),
             [true, false, false]

@@ -20,7 +20,8 @@ use super::store::Installed;
 use crate::limits::PLUGIN_LOG_BYTES;
 
 pub(super) fn container_spec(plugin: &Installed) -> Result<ContainerSpec, Error> {
-    let (config, settings) = (&plugin.config, plugin.settings());
+    let config = &plugin.config;
+    let settings = plugin.settings();
     let mut process = ProcessSpec::new([config.entrypoint.clone(), settings.args].concat());
     process.env = settings.env;
     if !process.env.iter().any(|variable| variable.starts_with("PATH=")) {
@@ -41,7 +42,8 @@ pub(super) fn container_spec(plugin: &Installed) -> Result<ContainerSpec, Error>
     } else {
         NetworkNamespace::New
     };
-    (spec.seccomp, spec.apparmor) = (SeccompProfile::Unconfined, AppArmorProfile::Unconfined);
+    spec.seccomp = SeccompProfile::Unconfined;
+    spec.apparmor = AppArmorProfile::Unconfined;
     spec.mounts = mounts(plugin, &settings.mounts)?;
     for device in &settings.devices {
         let Some(path) = device.path.as_deref().filter(|path| !path.is_empty()) else {
@@ -52,15 +54,14 @@ pub(super) fn container_spec(plugin: &Installed) -> Result<ContainerSpec, Error>
             .extend(nodes.map_err(|error| missing(path, &error, &device.name, &device.settable))?);
     }
     spec.resources.device_rules = spec.devices.iter().map(|node| node.rule(DeviceAccess::ALL)).collect();
-    spec.resources
-        .device_rules
-        .extend(config.linux.allow_all_devices.then_some(DeviceRule::ALL));
-    let (path, attributes) = (plugin.log(), BTreeMap::new());
+    if config.linux.allow_all_devices {
+        spec.resources.device_rules.push(DeviceRule::ALL);
+    }
     spec.log = Some(LogSpec {
-        path,
+        path: plugin.log(),
         max_size: Some(PLUGIN_LOG_BYTES),
         max_files: 2,
-        attributes,
+        attributes: BTreeMap::new(),
     });
     Ok(spec)
 }
@@ -74,10 +75,12 @@ pub(super) fn linux_capabilities(config: &PluginConfig) -> Result<Capabilities, 
 fn mounts(plugin: &Installed, declared: &[PluginMount]) -> Result<Vec<Mount>, Error> {
     let mut all = BTreeMap::<PathBuf, MountKind>::new();
     if !plugin.config.network.kind.is_empty() {
-        let files = ["/etc/hosts", "/etc/resolv.conf"]
-            .into_iter()
-            .filter(|file| Path::new(file).exists());
-        all.extend(files.map(|file| (file.into(), MountKind::Bind(BindMount::new(file, true)))));
+        for file in ["/etc/hosts", "/etc/resolv.conf"] {
+            if Path::new(file).exists() {
+                let read_only = true;
+                all.insert(file.into(), MountKind::Bind(BindMount::new(file, read_only)));
+            }
+        }
     }
     if let Some((target, source)) = plugin.propagated_mount() {
         all.insert(
@@ -89,7 +92,8 @@ fn mounts(plugin: &Installed, declared: &[PluginMount]) -> Result<Vec<Mount>, Er
         );
     }
     for mount in declared {
-        let (kind, source) = (mount_kind(mount)?, mount.source.as_deref().unwrap_or_default());
+        let kind = mount_kind(mount)?;
+        let source = mount.source.as_deref().unwrap_or_default();
         if matches!(kind, MountKind::Bind(_)) {
             // Plugins declare an optional mount with an empty source.
             if source.is_empty() {
@@ -118,7 +122,8 @@ pub(super) fn mount_kind(mount: &PluginMount) -> Result<MountKind, Error> {
         return Err(Error::config("mounts.type", &mount.kind, "use bind or tmpfs"));
     }
     let mut bind = BindMount::new(mount.source.clone().unwrap_or_default(), false);
-    (bind.recursive, bind.propagation) = (false, Propagation::Rslave);
+    bind.recursive = false;
+    bind.propagation = Propagation::Rslave;
     for option in &mount.options {
         match option.as_str() {
             "bind" | "defaults" => {}
@@ -142,6 +147,7 @@ pub(super) fn mount_kind(mount: &PluginMount) -> Result<MountKind, Error> {
     Ok(MountKind::Bind(bind))
 }
 
+/// Returns the error for a device or a bind source that the host lacks. `name` and `settable` are those of its setting.
 fn missing(path: &str, error: &std::io::Error, name: &str, settable: &[String]) -> Error {
     let alternative = if settable.is_empty() {
         String::new()

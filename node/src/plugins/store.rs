@@ -70,7 +70,8 @@ pub(super) struct Store {
 impl Record {
     pub(super) fn new(name: &str, reference: &str) -> Self {
         let id = hex::encode(rand::random::<[u8; 32]>());
-        let (name, reference) = (name.to_owned(), reference.to_owned());
+        let name = name.to_owned();
+        let reference = reference.to_owned();
         Self {
             id,
             name,

@@ -46,7 +46,8 @@ fn parse_host_ip(text: &str) -> Result<IpAddr, SettingsError> {
 
 fn parse_bridge_address(text: &str) -> Result<Cidr, SettingsError> {
     let is_host_address = |cidr: &Cidr| {
-        let ((network, broadcast), (address, _)) = (cidr.bounds(), Cidr::host(cidr.address).bounds());
+        let (network, broadcast) = cidr.bounds();
+        let (address, _) = Cidr::host(cidr.address).bounds();
         cidr.address.is_ipv4() && network < address && address < broadcast
     };
     let remedy = "expected the bridge's own IPv4 address and prefix length, such as 172.26.0.1/16";
@@ -59,7 +60,8 @@ fn parse_bridge_address(text: &str) -> Result<Cidr, SettingsError> {
 fn parse_pool(text: &str) -> Result<AddressPool, SettingsError> {
     let remedy = "expected base=ADDRESS/PREFIX,size=PREFIX, such as base=172.30.0.0/16,size=24";
     let invalid = || SettingsError::invalid("default-address-pool", text, remedy);
-    let (mut base, mut size) = (None, None);
+    let mut base = None;
+    let mut size = None;
     for part in text.to_ascii_lowercase().split(',') {
         match part.trim().split_once('=') {
             Some(("base", value)) => base = value.parse::<Cidr>().ok(),
@@ -69,7 +71,8 @@ fn parse_pool(text: &str) -> Result<AddressPool, SettingsError> {
     }
     let (base, size) = base.zip(size).ok_or_else(invalid)?;
     // dockerd accepts IPv6 pools of any size.
-    let longest = Cidr::host(base.address).prefix - if base.address.is_ipv4() { HOST_BITS_MIN } else { 0 };
+    let host_bits = if base.address.is_ipv4() { HOST_BITS_MIN } else { 0 };
+    let longest = Cidr::host(base.address).prefix - host_bits;
     if (base.prefix..=longest).contains(&size) {
         Ok(AddressPool { base, size })
     } else {

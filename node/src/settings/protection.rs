@@ -85,11 +85,20 @@ impl ContainerProtection {
             SeccompProfile::Unconfined => "unconfined",
             SeccompProfile::Custom(_) => "custom",
         };
-        let mut options = Vec::from_iter(has_apparmor.then(|| "name=apparmor".to_owned()));
+        let mut options = Vec::new();
+        if has_apparmor {
+            options.push("name=apparmor".to_owned());
+        }
         options.push(format!("name=seccomp,profile={profile}"));
-        options.extend(has_userns.then(|| "name=userns".to_owned()));
-        options.extend(has_private_cgroupns.then(|| "name=cgroupns".to_owned()));
-        options.extend(self.no_new_privileges.then(|| "name=no-new-privileges".to_owned()));
+        if has_userns {
+            options.push("name=userns".to_owned());
+        }
+        if has_private_cgroupns {
+            options.push("name=cgroupns".to_owned());
+        }
+        if self.no_new_privileges {
+            options.push("name=no-new-privileges".to_owned());
+        }
         options
     }
 }
@@ -100,7 +109,8 @@ fn reject_unsupported(values: &Values) -> Result<(), SettingsError> {
             continue;
         };
         let given = match flag.kind {
-            Kind::Switch => Vec::from_iter(values.flag(flag.long)?.then(|| "true".to_owned())),
+            Kind::Switch if values.flag(flag.long)? => vec!["true".to_owned()],
+            Kind::Switch => Vec::new(),
             Kind::One => Vec::from_iter(values.last(flag.long).map(str::to_owned)),
             Kind::Many => values.all(flag.long),
         };
@@ -147,7 +157,10 @@ fn parse_ulimit(text: &str) -> Option<Ulimit> {
     };
     // -1 means unlimited, and becomes the largest unsigned value.
     let is_valid = soft >= -1 && hard >= -1 && soft.cast_unsigned() <= hard.cast_unsigned();
-    let kind = RlimitKind::parse(name).filter(|_| is_valid)?;
+    if !is_valid {
+        return None;
+    }
+    let kind = RlimitKind::parse(name)?;
     Some(Ulimit {
         name: kind.name().to_owned(),
         soft,

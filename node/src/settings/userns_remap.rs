@@ -75,7 +75,8 @@ fn find_group(text: &str) -> Result<Vec<String>, String> {
 
 /// Maps the ranges of `names` to consecutive IDs from 0. The error is a line that is malformed or includes root.
 fn ranges<'a>(text: &'a str, names: &[String]) -> Result<Vec<IdRange>, &'a str> {
-    let (mut found, mut container) = (Vec::new(), 0_u32);
+    let mut found = Vec::new();
+    let mut container = 0_u32;
     for line in text.lines().map(str::trim) {
         let Some((_, range)) = line
             .split_once(':')

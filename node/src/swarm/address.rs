@@ -179,20 +179,15 @@ pub fn advertise(
 pub async fn source_address_for(remotes: &[String]) -> Option<IpAddr> {
     let source = |remote: SocketAddr| {
         let socket = UdpSocket::bind(if remote.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
-        socket
-            .connect(remote)
-            .and_then(|()| socket.local_addr())
-            .ok()
-            .filter(|local| !local.ip().is_loopback())
+        socket.connect(remote).ok()?;
+        let local = socket.local_addr().ok()?.ip();
+        (!local.is_loopback()).then_some(local)
     };
     for remote in remotes {
-        if let Some(local) = tokio::net::lookup_host(remote)
-            .await
-            .into_iter()
-            .flatten()
-            .find_map(source)
+        if let Ok(mut addresses) = tokio::net::lookup_host(remote).await
+            && let Some(local) = addresses.find_map(source)
         {
-            return Some(local.ip());
+            return Some(local);
         }
     }
     None
@@ -227,31 +222,31 @@ pub fn data_path(value: &str, advertise: SocketAddr, host: &[InterfaceAddress]) 
 
 /// Returns the addresses at which other hosts on the same LANs can reach this one.
 pub fn lan_addresses(host: &[InterfaceAddress]) -> impl Iterator<Item = &InterfaceAddress> {
-    let is_external = |one: &&InterfaceAddress| one.usable && !is_container_interface(&one.interface);
+    let is_external = |entry: &&InterfaceAddress| entry.usable && !is_container_interface(&entry.interface);
     host.iter()
         .filter(is_external)
-        .filter(|one| one.address.is_ipv4() || is_routable_ipv6(one.address))
+        .filter(|entry| entry.address.is_ipv4() || is_routable_ipv6(entry.address))
 }
 
 /// Returns the address that replaced `lost` on `interface`, or `None` if there is no candidate or more than one.
 pub fn replacement_address(lost: IpAddr, interface: &str, host: &[InterfaceAddress]) -> Option<IpAddr> {
-    let same_family = || lan_addresses(host).filter(|one| one.address.is_ipv4() == lost.is_ipv4());
-    let of_interface: Vec<&InterfaceAddress> = same_family().filter(|one| one.interface == interface).collect();
+    let same_family = || lan_addresses(host).filter(|entry| entry.address.is_ipv4() == lost.is_ipv4());
+    let of_interface: Vec<&InterfaceAddress> = same_family().filter(|entry| entry.interface == interface).collect();
     // A host that was moved to other hardware may have different interface names.
-    let interface_exists = host.iter().any(|one| one.interface == interface);
+    let interface_exists = host.iter().any(|entry| entry.interface == interface);
     let candidates = if interface_exists {
         of_interface
     } else {
         same_family().collect()
     };
     match candidates.as_slice() {
-        [one] => Some(one.address),
+        [entry] => Some(entry.address),
         _ => None,
     }
 }
 
 fn only_address(host: &[InterfaceAddress]) -> Result<IpAddr, AddressError> {
-    let v4: Vec<&InterfaceAddress> = lan_addresses(host).filter(|one| one.address.is_ipv4()).collect();
+    let v4: Vec<&InterfaceAddress> = lan_addresses(host).filter(|entry| entry.address.is_ipv4()).collect();
     let candidates = if v4.is_empty() {
         lan_addresses(host).collect()
     } else {
@@ -259,9 +254,9 @@ fn only_address(host: &[InterfaceAddress]) -> Result<IpAddr, AddressError> {
     };
     match candidates.as_slice() {
         [] => Err(AddressError::None),
-        [one] => Ok(one.address),
+        [entry] => Ok(entry.address),
         [first, others @ ..] if others.iter().all(|other| other.interface == first.interface) => {
-            let list: Vec<String> = candidates.iter().map(|one| one.address.to_string()).collect();
+            let list: Vec<String> = candidates.iter().map(|entry| entry.address.to_string()).collect();
             Err(AddressError::Several(format!(
                 "interface {} ({})",
                 first.interface,
@@ -271,7 +266,7 @@ fn only_address(host: &[InterfaceAddress]) -> Result<IpAddr, AddressError> {
         several => {
             let list: Vec<String> = several
                 .iter()
-                .map(|one| format!("{} on {}", one.address, one.interface))
+                .map(|entry| format!("{} on {}", entry.address, entry.interface))
                 .collect();
             Err(AddressError::Several(format!(
                 "different interfaces ({})",
@@ -309,22 +304,25 @@ fn resolve(flag: &'static str, value: &str, port: u16, host: &[InterfaceAddress]
         Some((interface, port)) => (interface, port.parse().map_err(|_| invalid())?),
         None => (value, port),
     };
-    let of_interface = || host.iter().filter(|one| one.interface == interface);
+    let of_interface = || host.iter().filter(|entry| entry.interface == interface);
     if of_interface().next().is_none() {
         return Err(invalid());
     }
-    let mut candidates: Vec<IpAddr> = of_interface().map(|one| one.address).filter(IpAddr::is_ipv4).collect();
+    let mut candidates: Vec<IpAddr> = of_interface()
+        .map(|entry| entry.address)
+        .filter(IpAddr::is_ipv4)
+        .collect();
     if candidates.is_empty() {
         candidates.extend(
             of_interface()
-                .map(|one| one.address)
+                .map(|entry| entry.address)
                 .filter(|address| is_routable_ipv6(*address)),
         );
     }
     let interface = interface.to_owned();
     match candidates[..] {
         [] => Err(AddressError::InterfaceWithoutAddress { flag, interface }),
-        [one] => Ok(SocketAddr::new(one, port)),
+        [entry] => Ok(SocketAddr::new(entry, port)),
         [first, second, ..] => Err(AddressError::AmbiguousInterface {
             flag,
             interface,

@@ -222,7 +222,8 @@ mod tests {
 
     #[tokio::test]
     async fn manager_replies_only_to_known_nodes_of_its_swarm() {
-        let (ours, theirs) = (ClusterId::from_random(7), ClusterId::from_random(8));
+        let ours = ClusterId::from_random(7);
+        let theirs = ClusterId::from_random(8);
         let member = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let manager = socket.local_addr().unwrap();

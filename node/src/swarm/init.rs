@@ -1,5 +1,7 @@
 //! Prepares a new swarm for `swarm init`: validates the parameters and creates the root CA and the first credentials.
 
+use std::ops::RangeInclusive;
+
 use rand::Rng;
 use shoal_manager::ca::{IssueParams, JoinToken, KeyAndRequest, RootSigner, TokenSecret, import_root};
 use shoal_manager::keys::UnlockKey;
@@ -13,6 +15,17 @@ use super::state::SwarmState;
 use super::{InitParameters, SwarmError, now};
 use crate::identity::{Credentials, Enrolled};
 
+/// Docker's defaults for `--default-addr-pool`, `--default-addr-pool-mask-length` and `--data-path-port`.
+const DEFAULT_ADDRESS_POOL: &str = "10.0.0.0/8";
+const DEFAULT_SUBNET_SIZE: u32 = 24;
+const DEFAULT_DATA_PATH_PORT: u32 = 4789;
+
+/// The longest prefix that an overlay network's subnet may have.
+const SUBNET_SIZE_MAX: u8 = 29;
+
+/// IANA's registered ports.
+const DATA_PATH_PORTS: RangeInclusive<u16> = 1024..=49151;
+
 /// Creates a new swarm's first credentials and its manager's initial parameters.
 pub(super) async fn bootstrap(
     mut parameters: InitParameters,
@@ -25,7 +38,8 @@ pub(super) async fn bootstrap(
     let data_path_port = data_path_port(parameters.data_path_port, state.listen.port())?;
     shoal_network::check_vxlan_port(data_path_port).map_err(SwarmError::DataPath)?;
     let root_ca = first_root(&parameters, now)?;
-    let (node, cluster) = (NodeId::from_random(random()), ClusterId::from_random(random()));
+    let node = NodeId::from_random(random());
+    let cluster = ClusterId::from_random(random());
     let key_and_csr = KeyAndRequest::generate()?;
     let expiry = parameters.spec.ca.node_certificate_expiry;
     let issuance = IssueParams {
@@ -38,14 +52,10 @@ pub(super) async fn bootstrap(
         .sign(&key_and_csr.request_pem, &issuance, now)
         .await?;
     let root_pem = root_ca.certificate_pem.clone();
-    for external in parameters
-        .spec
-        .ca
-        .external
-        .iter_mut()
-        .filter(|external| external.root_pem.trim().is_empty())
-    {
-        external.root_pem.clone_from(&root_pem);
+    for external in &mut parameters.spec.ca.external {
+        if external.root_pem.trim().is_empty() {
+            external.root_pem.clone_from(&root_pem);
+        }
     }
     let token = || JoinToken::new(&root_pem, TokenSecret(random())).to_text();
     let unlock_key = parameters.spec.autolock_managers.then(UnlockKey::generate);
@@ -65,22 +75,18 @@ pub(super) async fn bootstrap(
         data_path_address: state.data_path.to_string(),
     };
     let credentials = Credentials::new(certificate, key_and_csr.key_pem, root_pem)?;
-    Ok((
-        Enrolled {
-            credentials,
-            unlock_key,
-            time: now,
-        },
-        init,
-    ))
+    let enrolled = Enrolled {
+        credentials,
+        unlock_key,
+        time: now,
+    };
+    Ok((enrolled, init))
 }
 
 /// Generates a root CA or, if an external CA names its root, uses that.
 fn first_root(parameters: &InitParameters, now: Timestamp) -> Result<RootCa, SwarmError> {
-    match parameters
-        .spec
-        .ca
-        .external
+    let external_cas = &parameters.spec.ca.external;
+    match external_cas
         .iter()
         .find(|external| !external.root_pem.trim().is_empty())
     {
@@ -96,7 +102,7 @@ fn default_address_pool(pools: &[String]) -> Result<Vec<Cidr>, SwarmError> {
         remedy,
     };
     let named: Vec<String> = if pools.is_empty() {
-        vec!["10.0.0.0/8".to_owned()]
+        vec![DEFAULT_ADDRESS_POOL.to_owned()]
     } else {
         pools.to_vec()
     };
@@ -117,10 +123,10 @@ fn default_address_pool(pools: &[String]) -> Result<Vec<Cidr>, SwarmError> {
 }
 
 fn subnet_size(size: u32, pools: &[Cidr]) -> Result<u8, SwarmError> {
-    let size = if size == 0 { 24 } else { size };
+    let size = if size == 0 { DEFAULT_SUBNET_SIZE } else { size };
     let prefix = u8::try_from(size)
         .ok()
-        .filter(|prefix| *prefix <= 29)
+        .filter(|prefix| *prefix <= SUBNET_SIZE_MAX)
         .ok_or(SwarmError::SubnetSize(size))?;
     match pools.iter().find(|pool| pool.prefix > prefix) {
         Some(pool) => Err(SwarmError::SubnetLargerThanPool { pool: *pool, size }),
@@ -129,21 +135,18 @@ fn subnet_size(size: u32, pools: &[Cidr]) -> Result<u8, SwarmError> {
 }
 
 fn data_path_port(port: u32, manager_port: u16) -> Result<u16, SwarmError> {
-    let port = if port == 0 { 4789 } else { port };
+    let port = if port == 0 { DEFAULT_DATA_PATH_PORT } else { port };
     let invalid = |remedy| SwarmError::Parameter {
         field: "--data-path-port",
         value: port.to_string(),
         remedy,
     };
-    let fits = (1024..=49151).contains(&port);
     let port = u16::try_from(port)
         .ok()
-        .filter(|_| fits)
+        .filter(|port| DATA_PATH_PORTS.contains(port))
         .ok_or(SwarmError::DataPathPort(port))?;
-    if [manager_port, DEFAULT_PORT]
-        .iter()
-        .any(|taken| [port, port + 1].contains(taken))
-    {
+    let needed = [port, port + 1];
+    if needed.contains(&manager_port) || needed.contains(&DEFAULT_PORT) {
         return Err(invalid(
             "this port, or the next one (used by encrypted networks), is needed for manager discovery; choose another",
         ));

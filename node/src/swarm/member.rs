@@ -145,7 +145,9 @@ impl Member {
         if let Err(error) = &responder {
             tracing::warn!(%error, "failed to start the discovery responder; nodes that lose their managers will not find this one automatically");
         }
-        (self.manager, self.responder, self.removed_from_raft) = (Some(manager), responder.ok(), false);
+        self.manager = Some(manager);
+        self.responder = responder.ok();
+        self.removed_from_raft = false;
         Ok(())
     }
 
@@ -195,7 +197,8 @@ impl Member {
             return std::future::pending().await;
         };
         let handle = manager.handle();
-        let (keystore, relock_at) = (&self.keystore, self.relock_at);
+        let keystore = &self.keystore;
+        let relock_at = self.relock_at;
         let lock = async {
             if let Some(at) = relock_at {
                 sleep_until(at).await;
@@ -207,7 +210,8 @@ impl Member {
         };
         tokio::select! {
             exit = manager.wait() => {
-                (self.manager, self.responder) = (None, None);
+                self.manager = None;
+                self.responder = None;
                 self.removed_from_raft = matches!(exit, ManagerExit::Demoted);
                 ManagerEvent::Exited(exit)
             }
@@ -280,7 +284,8 @@ impl Member {
                     let role = enrolled.credentials.holder.role;
                     // All TLS configurations read from the identity, so they use the new certificate too.
                     self.identity.replace(enrolled);
-                    (self.renewed_at, self.renewal_pending) = (Some(Instant::now()), false);
+                    self.renewed_at = Some(Instant::now());
+                    self.renewal_pending = false;
                     return Ok(role);
                 }
                 Err(error) => last = error.into(),

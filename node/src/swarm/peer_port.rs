@@ -100,10 +100,8 @@ impl Credentials for SwarmCredentials {
     }
 
     fn identify(&self, certificate: &[u8]) -> Option<CertificateHolder> {
-        let (holder, validity) = (
-            Identity::from_der(certificate).ok()?,
-            Validity::from_der(certificate).ok()?,
-        );
+        let holder = Identity::from_der(certificate).ok()?;
+        let validity = Validity::from_der(certificate).ok()?;
         let is_valid = holder.cluster == self.cluster && self.tls.clock.now() <= validity.not_after;
         is_valid.then_some(CertificateHolder {
             node: holder.node,

@@ -76,7 +76,8 @@ impl SwarmState {
             ))
         };
         next.interfaces = used.into_iter().filter_map(seen).collect();
-        let (before, now) = (self.advertise.to_string(), next.advertise.to_string());
+        let before = self.advertise.to_string();
+        let now = next.advertise.to_string();
         next.managers
             .iter_mut()
             .filter(|manager| **manager == before)

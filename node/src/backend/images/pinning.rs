@@ -72,7 +72,8 @@ impl Images {
         if found.is_some() && (image.manifest.is_some() || reference.digest().is_some()) {
             return None;
         }
-        let (control, local) = (self.swarm.control().ok()?, LocalDigests::new(reference, &image));
+        let control = self.swarm.control().ok()?;
+        let local = LocalDigests::new(reference, &image);
         // A node that is still joining has not reported its version.
         let mut nodes = control
             .nodes()

@@ -19,24 +19,18 @@ pub(super) async fn of_swarm<'a>(
     paths: &[String],
     local: &(dyn Fn() -> BoxFuture<'a, Result<NodeHostPaths, ApiError>> + Sync),
 ) -> Result<Vec<NodeHostPaths>, ApiError> {
-    let nodes = queries
-        .swarm
-        .control()?
-        .nodes()
-        .await?
-        .into_iter()
-        .map(|view| view.node)
-        .collect();
+    let views = queries.swarm.control()?.nodes().await?;
+    let nodes = views.into_iter().map(|view| view.node).collect();
     let parameters: Vec<String> = paths
         .iter()
         .map(|path| format!("path={}", utf8_percent_encode(path, NON_ALPHANUMERIC)))
         .collect();
     let url = format!("/shoal/node/host-paths?{}", parameters.join("&"));
-    let mut entries = Vec::new();
-    for (node, result) in queries
+    let answers = queries
         .ask(nodes, &|_| url.clone(), &|_| local(), HOST_PATHS_TIMEOUT)
-        .await
-    {
+        .await;
+    let mut entries = Vec::new();
+    for (node, result) in answers {
         let hostname = node.description.hostname;
         let mut entry = NodeHostPaths {
             node_id: node.id.to_string(),
@@ -54,12 +48,14 @@ pub(super) async fn of_swarm<'a>(
     Ok(entries)
 }
 
-/// Blocks if a path is on a network share that does not respond.
+/// Examines the paths on this node. Blocks if a path is on a network share that does not respond.
 pub(super) fn of_node(paths: Vec<String>) -> Result<NodeHostPaths, ApiError> {
     let mut found = NodeHostPaths::default();
     for path in paths {
         match examine(&path) {
-            Ok(state) => found.paths.extend([(path, state)]),
+            Ok(state) => {
+                found.paths.insert(path, state);
+            }
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
             Err(error) => return Err(ApiError::system(format!("failed to examine {path:?}: {error}"))),
         }
@@ -82,7 +78,7 @@ fn examine(path: &str) -> io::Result<HostPath> {
     })
 }
 
-/// A new file system has `lost+found`.
+/// Ignores `lost+found`, which even a new file system has.
 fn has_no_entries(directory: &str) -> io::Result<bool> {
     for entry in fs::read_dir(directory)? {
         if entry?.file_name() != "lost+found" {

@@ -34,6 +34,7 @@ pub(super) fn send_to_client(
         .boxed()
 }
 
+/// Writes a download.
 struct ToClient {
     runtime: Handle,
     chunks: mpsc::Sender<Bytes>,
@@ -84,6 +85,7 @@ impl Read for FromClient {
     }
 }
 
+/// Blocks this thread until `work` is done, or until the client counts as stalled.
 fn wait<T>(runtime: &Handle, work: impl Future<Output = T>) -> io::Result<T> {
     let outcome = runtime.block_on(async { timeout(FILE_TRANSFER_STALL_TIMEOUT, work).await });
     outcome.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the client has stalled"))

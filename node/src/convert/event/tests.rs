@@ -123,9 +123,11 @@ fn create_update_and_remove_produce_events() {
 
 #[test]
 fn only_task_transitions_produce_events() {
-    let (one, two) = (task(TaskState::Starting), task(TaskState::Running));
+    let one = task(TaskState::Starting);
+    let two = task(TaskState::Running);
     let name = one.name();
-    let (service, node) = (one.service, NodeId::from_random(1));
+    let service = one.service;
+    let node = NodeId::from_random(1);
     let changes = vec![
         Change::Task(difference(Some(one.clone()), Some(one.clone()))),
         Change::Task(difference(Some(one), Some(two))),

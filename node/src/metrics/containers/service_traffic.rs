@@ -68,7 +68,8 @@ impl ServiceTraffic {
                 *total += current.saturating_sub(*last);
                 *last = current.max(*last);
             }
-            (task.at, service.at) = (now, now);
+            task.at = now;
+            service.at = now;
         }
         // A task that is missing from one sample must not be counted again from its start.
         let is_recent = |seen: &Seen| now.since(seen.at) < SERVICE_TRAFFIC_RETENTION;
