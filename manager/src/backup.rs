@@ -156,37 +156,7 @@ pub fn write(snapshot: &StoreSnapshot, now: Timestamp, passphrase: Option<&Sensi
 
 /// Verifies a backup's checksum, decrypts it and decodes its snapshot.
 pub fn read(file: &[u8], passphrase: Option<&Sensitive>) -> Result<Backup, BackupError> {
-    let damaged = |what| BackupError::Damaged { what };
-    let rest = file.strip_prefix(MAGIC).ok_or(BackupError::NotABackup)?;
-    let (version, rest) = rest
-        .split_first_chunk::<4>()
-        .ok_or_else(|| damaged("it is truncated before the header"))?;
-    let found = u32::from_le_bytes(*version);
-    if found > VERSION {
-        return Err(BackupError::Newer { found });
-    }
-    let content = file
-        .len()
-        .checked_sub(CHECKSUM_BYTES)
-        .ok_or_else(|| damaged("it is truncated before the header"))?;
-    let (content, checksum) = file.split_at(content);
-    let expected: [u8; CHECKSUM_BYTES] = Sha256::digest(content).into();
-    if expected != *checksum {
-        return Err(damaged("checksum mismatch"));
-    }
-    let (length, _) = rest
-        .split_first_chunk::<4>()
-        .ok_or_else(|| damaged("it is truncated before the header"))?;
-    let length = u32::from_le_bytes(*length) as usize;
-    if length > BACKUP_HEADER_BYTES {
-        return Err(damaged("its header is too long"));
-    }
-    let rest = content
-        .get(PREFIX_BYTES..)
-        .ok_or_else(|| damaged("it is truncated before the header"))?;
-    let (text, body) = rest
-        .split_at_checked(length)
-        .ok_or_else(|| damaged("its header is truncated"))?;
+    let Sections { header: text, body } = verify_and_split(file)?;
     let header: BackupHeader = serde_json::from_slice(text).map_err(|_| damaged("its header is invalid"))?;
     let snapshot = match (&header.encryption, passphrase) {
         (None, _) => Bytes::copy_from_slice(body),
@@ -204,6 +174,46 @@ pub fn read(file: &[u8], passphrase: Option<&Sensitive>) -> Result<Backup, Backu
         snapshot,
         tables,
     })
+}
+
+/// The parts of a backup file that are covered by its checksum.
+struct Sections<'a> {
+    /// The JSON header.
+    header: &'a [u8],
+    /// The snapshot, which may be encrypted.
+    body: &'a [u8],
+}
+
+/// Checks the file's magic number, version and checksum, and locates its sections.
+fn verify_and_split(file: &[u8]) -> Result<Sections<'_>, BackupError> {
+    let truncated = || damaged("it is truncated before the header");
+    let after_magic = file.strip_prefix(MAGIC).ok_or(BackupError::NotABackup)?;
+    let (version, after_version) = after_magic.split_first_chunk::<4>().ok_or_else(truncated)?;
+    let found = u32::from_le_bytes(*version);
+    if found > VERSION {
+        return Err(BackupError::Newer { found });
+    }
+
+    let (content, checksum) = file.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(truncated)?;
+    let expected: [u8; CHECKSUM_BYTES] = Sha256::digest(content).into();
+    if expected != *checksum {
+        return Err(damaged("checksum mismatch"));
+    }
+
+    let (length, _) = after_version.split_first_chunk::<4>().ok_or_else(truncated)?;
+    let header_length = u32::from_le_bytes(*length) as usize;
+    if header_length > BACKUP_HEADER_BYTES {
+        return Err(damaged("its header is too long"));
+    }
+    let sections = content.get(PREFIX_BYTES..).ok_or_else(truncated)?;
+    let (header, body) = sections
+        .split_at_checked(header_length)
+        .ok_or_else(|| damaged("its header is truncated"))?;
+    Ok(Sections { header, body })
+}
+
+fn damaged(what: &'static str) -> BackupError {
+    BackupError::Damaged { what }
 }
 
 impl Backup {

@@ -33,6 +33,7 @@ pub async fn maintain(manager: &ManagerHandle) {
     }
 }
 
+/// Plans again after each relevant change, and runs the due jobs a few at a time. Returns if the manager cannot read.
 async fn run(manager: &ManagerHandle) {
     let mut changes = manager.subscribe_changes();
     // A new leader's store may lack its predecessor's last entries until it has served a read.
@@ -41,7 +42,7 @@ async fn run(manager: &ManagerHandle) {
     }
     let mut jobs = FuturesUnordered::new();
     let mut running = BTreeSet::new();
-    // It holds at most one round.
+    // At most one round of self-tests runs at a time.
     let mut tests = FuturesUnordered::new();
     while let Some(tables) = manager.tables().await {
         let plan = decide(&tables, now());
@@ -60,17 +61,11 @@ async fn run(manager: &ManagerHandle) {
         let mut is_stale = false;
         let changed = async {
             sleep(CERTIFICATE_PASS_INTERVAL).await;
-            let matters = |change: &Change| {
-                matches!(
-                    change,
-                    Change::Service(_) | Change::Cluster(_) | Change::Certificate(_) | Change::SecretOrConfig(_)
-                )
-            };
-            while changes
-                .recv()
-                .await
-                .is_ok_and(|set| !set.resynced && !set.changes.iter().any(matters))
-            {}
+            while let Ok(set) = changes.recv().await {
+                if set.resynced || set.changes.iter().any(affects_certificates) {
+                    break;
+                }
+            }
             changes = changes.resubscribe();
         };
         let mut changed = std::pin::pin!(timeout(pause, changed));
@@ -79,14 +74,12 @@ async fn run(manager: &ManagerHandle) {
                 && let (Some((action, certificate)), Some(tables)) = (due.pop(), &tables)
             {
                 running.insert(certificate.subject.clone());
-                jobs.push(perform(
-                    action,
-                    Job {
-                        manager,
-                        tables: tables.clone(),
-                        certificate,
-                    },
-                ));
+                let job = Job {
+                    manager,
+                    tables: tables.clone(),
+                    certificate,
+                };
+                jobs.push(perform(action, job));
             }
             if is_stale && due.is_empty() {
                 break;
@@ -100,6 +93,13 @@ async fn run(manager: &ManagerHandle) {
     }
 }
 
+fn affects_certificates(change: &Change) -> bool {
+    matches!(
+        change,
+        Change::Service(_) | Change::Cluster(_) | Change::Certificate(_) | Change::SecretOrConfig(_)
+    )
+}
+
 /// Tests the challenges of certificates that wait, and ends the wait of those that get further than before.
 async fn test_again(manager: &ManagerHandle, waiting: Vec<Certificate>) {
     sleep(SELF_TEST_INTERVAL).await;
@@ -111,14 +111,17 @@ async fn test_again(manager: &ManagerHandle, waiting: Vec<Certificate>) {
         };
         let (result, _) = self_test::run(tables, &host).await;
         // An attempt that is due may be running, and could not store its result after this write.
-        if certificate.retry_at > now()
-            && record_later_test(&mut certificate, result, now())
-            && let Err(error) = manager
-                .call(ControlRequest::PutCertificate {
-                    certificate: Box::new(certificate),
-                })
-                .await
-        {
+        if certificate.retry_at <= now() {
+            return;
+        }
+        let must_store = record_later_test(&mut certificate, result, now());
+        if !must_store {
+            return;
+        }
+        let request = ControlRequest::PutCertificate {
+            certificate: Box::new(certificate),
+        };
+        if let Err(error) = manager.call(request).await {
             tracing::debug!(host, %error, "failed to store the result of a challenge's test");
         }
     };

@@ -76,6 +76,14 @@ pub struct MemberStatus {
     pub reachability: Reachability,
 }
 
+/// Where to send a request that only the leader can serve.
+enum LeaderLocation {
+    /// This manager is the leader.
+    Local,
+    /// The leader's host:port.
+    Remote(String),
+}
+
 impl ManagerHandle {
     /// Executes a control request, locally or on the leader. Returns the reply and the log index that it reflects. The
     /// index is zero if a delete succeeded in an attempt whose reply was lost.
@@ -96,15 +104,8 @@ impl ManagerHandle {
         actor: Option<&Actor>,
         request: ControlRequest,
     ) -> Result<(ControlReply, u64), ControlError> {
-        let is_enforced = || {
-            self.0
-                .view
-                .borrow()
-                .cluster
-                .as_ref()
-                .is_some_and(|it| it.format_version >= FormatVersion::V10)
-        };
-        if actor.is_some_and(|actor| actor.kind != ActorKind::Host) && !is_enforced() {
+        let has_limited_rights = actor.is_some_and(|actor| actor.kind != ActorKind::Host);
+        if has_limited_rights && !self.does_swarm_enforce_rights() {
             return Err(unavailable(
                 "the leader may be too old to limit a client's rights: upgrade all managers",
             ));
@@ -114,8 +115,10 @@ impl ManagerHandle {
             let request = &request;
             async move {
                 match leader {
-                    None => local_attempt(self.call_locally(request.clone(), actor.cloned()).await),
-                    Some(address) => forwarded_attempt(self.0.leader.call(&address, request, actor, remaining).await),
+                    LeaderLocation::Local => local_attempt(self.call_locally(request.clone(), actor.cloned()).await),
+                    LeaderLocation::Remote(address) => {
+                        forwarded_attempt(self.0.leader.call(&address, request, actor, remaining).await)
+                    }
                 }
             }
         });
@@ -126,6 +129,14 @@ impl ManagerHandle {
             }
             (result, _) => result.map_err(RequestFailure::into_error),
         }
+    }
+
+    /// Returns whether the swarm's format version guarantees that the leader checks a client's rights.
+    fn does_swarm_enforce_rights(&self) -> bool {
+        let view = self.0.view.borrow();
+        view.cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.format_version >= FormatVersion::V10)
     }
 
     /// Returns the success reply for a delete request, if its object exists in this manager's store.
@@ -150,13 +161,8 @@ impl ManagerHandle {
 
     /// Returns this manager's copy of the store, which may lag behind the leader's. Works without a leader.
     pub async fn tables(&self) -> Option<Tables> {
-        self.0
-            .mailbox
-            .snapshot(0)
-            .await
-            .ok()
-            .flatten()
-            .map(StoreSnapshot::into_tables)
+        let snapshot = self.0.mailbox.snapshot(0).await.ok()?;
+        snapshot.map(StoreSnapshot::into_tables)
     }
 
     /// Returns a snapshot of the store for a backup, including every write acknowledged before the call.
@@ -184,29 +190,26 @@ impl ManagerHandle {
     /// # Errors
     /// The call can be retried after a failure. Until it succeeds, all keys are needed to start the manager.
     pub async fn rekey(&self, key: &DataKey) -> Result<(), ManagerError> {
-        Ok(self
+        let outcome = self
             .0
             .mailbox
             .rekey(key.clone())
             .await
-            .map_err(|_| ManagerError::Ended)??)
+            .map_err(|_| ManagerError::Ended)?;
+        Ok(outcome?)
     }
 
     /// Waits until the swarm's autolock key differs from `current`, and returns the new key. `None` means that autolock
     /// is off. Never resolves after the manager has exited.
     pub async fn wait_for_unlock_key_change(&self, current: Option<&UnlockKey>) -> Option<UnlockKey> {
-        let wanted = |view: &View| {
-            let cluster = view.cluster.as_ref()?;
-            Some(
-                cluster
-                    .unlock_key
-                    .as_ref()
-                    .and_then(|key| key.0.parse::<UnlockKey>().ok()),
-            )
+        let key_in = |view: &View| {
+            let stored = view.cluster.as_ref()?.unlock_key.as_ref()?;
+            stored.0.parse::<UnlockKey>().ok()
         };
-        let differs = |view: &View| wanted(view).is_some_and(|wanted| wanted.as_ref() != current);
+        // The setting is unknown until the view has the cluster.
+        let differs = |view: &View| view.cluster.is_some() && key_in(view).as_ref() != current;
         let mut view = self.0.view.clone();
-        let changed = view.wait_for(differs).await.ok().map(|view| wanted(&view).flatten());
+        let changed = view.wait_for(differs).await.ok().map(|view| key_in(&view));
         match changed {
             Some(key) => key,
             None => std::future::pending().await,
@@ -252,8 +255,10 @@ impl ManagerHandle {
     pub async fn remove_member(&self, node: NodeId) -> Result<(), ControlError> {
         self.retry_on_leader(|leader, remaining| async move {
             match leader {
-                None => local_attempt(self.0.mailbox.request(PlaneRequest::Leave { node }).await.map(|_| ())),
-                Some(address) => {
+                LeaderLocation::Local => {
+                    local_attempt(self.0.mailbox.request(PlaneRequest::Leave { node }).await.map(|_| ()))
+                }
+                LeaderLocation::Remote(address) => {
                     let request = LeaveRequest {
                         node_id: node.to_string(),
                     };
@@ -459,25 +464,29 @@ impl ManagerHandle {
 
     /// Retries until an attempt completes, the request times out, or there has been no leader for [`LEADER_WAIT`].
     ///
-    /// Each attempt receives the leader's address (`None` if this manager is the leader) and the remaining time. It is
-    /// abandoned if the leader changes, because the old leader may be down.
+    /// Each attempt receives the leader's location and the remaining time. An attempt is abandoned if the leader
+    /// changes, because the old leader may be down.
     async fn retry_on_leader<T, F, Fut>(&self, attempt: F) -> Result<T, RequestFailure>
     where
-        F: Fn(Option<String>, Duration) -> Fut,
+        F: Fn(LeaderLocation, Duration) -> Fut,
         Fut: Future<Output = Attempt<T>>,
     {
         let until = Instant::now() + REQUEST_TIMEOUT;
         let mut leadership = self.0.leadership.clone();
         let mut lost = false;
-        let mut leaderless = None;
+        let mut leaderless_since = None;
         loop {
             let remaining = until.saturating_duration_since(Instant::now());
             let leader = match &*leadership.borrow_and_update() {
-                Leadership::Leader => Some(None),
-                Leadership::Follower { leader: Some(leader) } => Some(Some(leader.address.clone())),
+                Leadership::Leader => Some(LeaderLocation::Local),
+                Leadership::Follower { leader: Some(leader) } => Some(LeaderLocation::Remote(leader.address.clone())),
                 Leadership::Follower { leader: None } => None,
             };
-            leaderless = leader.is_none().then(|| leaderless.unwrap_or_else(Instant::now));
+            if leader.is_some() {
+                leaderless_since = None;
+            } else if leaderless_since.is_none() {
+                leaderless_since = Some(Instant::now());
+            }
             let mut watched = leadership.clone();
             let changed = async move {
                 // Fails only if the driver has exited, which also ends the attempt.
@@ -490,12 +499,10 @@ impl ManagerHandle {
                     outcome = attempt(leader, remaining) => outcome,
                     () = changed => Attempt::Lost(unavailable("the leader changed during the request")),
                 },
-                None => Attempt::NotApplied(
-                    self.view()
-                        .halted
-                        .as_deref()
-                        .map_or_else(ControlError::no_leader, unavailable),
-                ),
+                None => match self.view().halted.as_deref() {
+                    Some(reason) => Attempt::NotApplied(unavailable(reason)),
+                    None => Attempt::NotApplied(ControlError::no_leader()),
+                },
             };
             let error = match outcome {
                 Attempt::Completed(result) => return result.map_err(|refusal| RequestFailure { error: refusal, lost }),
@@ -512,7 +519,7 @@ impl ManagerHandle {
                     lost,
                 });
             }
-            let deadline = leaderless.map_or(until, |since| until.min(since + LEADER_WAIT));
+            let deadline = leaderless_since.map_or(until, |since| until.min(since + LEADER_WAIT));
             if Instant::now() + CALL_RETRY >= deadline {
                 return Err(RequestFailure { error, lost });
             }

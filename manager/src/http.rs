@@ -102,14 +102,14 @@ async fn connect(server: Uri, proxy: Option<Intercept>, proxy_tls: Arc<ClientCon
     }
 }
 
-/// Parses a Retry-After header.
+/// Parses a Retry-After header, which is a number of seconds or a date. Returns `None` for a date in the past.
 pub(crate) fn retry_after(value: &HeaderValue) -> Option<Duration> {
     let text = value.to_str().ok()?;
-    text.parse().ok().map(Duration::from_secs).or_else(|| {
-        (OffsetDateTime::parse(text, &Rfc2822).ok()? - OffsetDateTime::now_utc())
-            .try_into()
-            .ok()
-    })
+    if let Ok(seconds) = text.parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let date = OffsetDateTime::parse(text, &Rfc2822).ok()?;
+    (date - OffsetDateTime::now_utc()).try_into().ok()
 }
 
 /// A JSON POST request.

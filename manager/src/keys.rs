@@ -226,6 +226,7 @@ impl KeyFile {
         let damaged = || KeyError::Damaged {
             path: self.path.clone(),
         };
+        // The file is a sequence of whole keys, with the current one first.
         let (keys, []) = plain.as_chunks::<32>() else {
             return Err(damaged());
         };
@@ -278,8 +279,8 @@ impl KeyFile {
 fn encrypt(key: &DataKey, kind: &'static [u8], plain: &[u8]) -> io::Result<Vec<u8>> {
     let salt = new_salt()?;
     let mut encrypted = [&salt[..], plain].concat();
-    let key = FileKey::new(key, &salt, kind).and_then(|key| key.encrypt(0, &mut encrypted, SALT_BYTES));
-    key.map_err(|_| io::Error::other("failed to encrypt the key"))?;
+    let outcome = FileKey::new(key, &salt, kind).and_then(|key| key.encrypt(0, &mut encrypted, SALT_BYTES));
+    outcome.map_err(|_| io::Error::other("failed to encrypt the key"))?;
     Ok(encrypted)
 }
 

@@ -31,16 +31,16 @@ impl ManagerHandle {
         if !self.view().is_leader() {
             return None;
         }
-        let (ControlReply::Services(services), index) =
-            self.call_locally(ControlRequest::ListServices, None).await.ok()?
-        else {
+        let (reply, index) = self.call_locally(ControlRequest::ListServices, None).await.ok()?;
+        let ControlReply::Services(services) = reply else {
             return None;
         };
         let request = ControlRequest::ListProblems { since: None };
         let (ControlReply::Problems(problems), _) = self.call_locally(request, None).await.ok()? else {
             return None;
         };
-        let tables = self.mailbox().snapshot(index).await.ok()??.into_tables();
+        let snapshot = self.mailbox().snapshot(index).await.ok()?;
+        let tables = snapshot?.into_tables();
         let status = self.local_status();
         let mut members = MembersView {
             own: status.raft_id,
@@ -86,10 +86,9 @@ impl LeaderSnapshot {
     /// Returns the number of Raft voters, and how many of them are reachable.
     #[must_use]
     pub fn voters(&self) -> (usize, usize) {
-        (
-            self.members.voters.len(),
-            self.members.voters.values().filter(|health| health.reachable).count(),
-        )
+        let voters = &self.members.voters;
+        let reachable = voters.values().filter(|health| health.reachable).count();
+        (voters.len(), reachable)
     }
 
     /// Simulates the loss of each node in turn, which takes seconds in a large swarm. Images are not examined. Returns

@@ -247,7 +247,7 @@ pub const CATCH_UP_POLL: Duration = Duration::from_millis(100);
 /// The minimum remaining lifetime of a new root CA. Rotation is manual work that should not recur every few weeks.
 pub const ROOT_LIFE_LEFT_MIN: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// The certificates that are obtained at once.
+/// The maximum number of certificates that are obtained at once.
 pub(crate) const CERTIFICATE_JOBS_MAX: usize = 8;
 
 /// The shortest time between two looks at all certificates.
@@ -298,7 +298,7 @@ pub(crate) const ACME_PAUSE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 pub(crate) const ROUTE_CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 pub(crate) const ROUTE_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
 
-/// Of the CA for users, and of the certificates of the port that serves them.
+/// The lifetime of the CA for users, and of the certificates of the port that serves them.
 pub(crate) const USER_CA_LIFETIME: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 /// An OIDC issuer's keys are fetched at most this often, whatever tokens arrive.
@@ -307,6 +307,7 @@ pub(crate) const OIDC_REFRESH_MIN: Duration = Duration::from_secs(10);
 /// A key that its issuer has withdrawn is accepted for at most this long.
 pub(crate) const OIDC_KEYS_LIFETIME: Duration = Duration::from_secs(600);
 
+/// How long a request to an OIDC issuer may take, and how large its response may be.
 pub(crate) const OIDC_FETCH_TIMEOUT: Duration = Duration::from_secs(8);
 pub(crate) const OIDC_RESPONSE_BYTES_MAX: usize = 256 << 10;
 
@@ -316,7 +317,7 @@ pub(crate) const OIDC_CLOCK_SKEW: f64 = 30.0;
 /// Changes that arrive within this time lead to one plan of notifications.
 pub(crate) const ALERT_PASS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The Standard Webhooks specification recommends 15 to 30 seconds.
+/// The timeout for sending a notification. The Standard Webhooks specification recommends 15 to 30 seconds.
 pub(crate) const ALERT_SEND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Slack splits a message at 4,000 characters, and Telegram and ntfy accept 4,096. This leaves room for a code fence.
@@ -325,7 +326,7 @@ pub(crate) const MESSAGE_TEXT_BYTES: usize = 3900;
 /// Discord accepts 2,000 characters, including the code fence.
 pub(crate) const DISCORD_TEXT_BYTES: usize = 1990;
 
-/// It fits all items of a message.
+/// The length of a mail's text, which fits all items of a message.
 pub(crate) const MAIL_TEXT_BYTES: usize = 40_000;
 
 /// How long the floating command may run. A cloud's CLI waits for its action, and a hung run delays the next failover.

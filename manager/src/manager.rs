@@ -26,7 +26,7 @@ use crate::limits::REQUEST_TIMEOUT;
 use crate::member_file::{MemberFile, MemberFileError};
 use crate::wal::FileLog;
 use join::{request_join, request_removal};
-use launch::{Parts, launch};
+use launch::{BoundServer, LaunchInputs, launch};
 
 /// A running manager. Dropping it stops it immediately.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl Manager {
     /// Creates a new swarm with this node as its only member. On failure, no swarm state remains.
     pub async fn bootstrap(config: ManagerConfig, init: InitParameters) -> Result<Self, ManagerError> {
         let (log, restored) = open_empty_log(&config)?;
-        let (server, address, stop) = bind_server(&config).await?;
+        let server = bind_server(&config).await?;
         let member = MemberFile {
             raft_id: new_raft_id(),
             node: config.node,
@@ -70,20 +70,16 @@ impl Manager {
             data_path_port: init.data_path_port,
             description: init.description,
             availability: init.availability,
-            manager_address: advertised(&config, address),
+            manager_address: advertised(&config, server.address),
             data_path_address: init.data_path_address,
         };
-        let manager = launch(
-            &config,
-            Parts {
-                log,
-                restored,
-                member,
-                server,
-                address,
-                stop,
-            },
-        )?;
+        let inputs = LaunchInputs {
+            log,
+            restored,
+            member,
+            server,
+        };
+        let manager = launch(&config, inputs)?;
         match manager.create_swarm(swarm).await {
             Ok(()) => Ok(manager),
             Err(error) => {
@@ -96,14 +92,10 @@ impl Manager {
 
     /// Creates the swarm and waits until this manager is the leader.
     async fn create_swarm(&self, swarm: NewSwarm) -> Result<(), ManagerError> {
-        match self
-            .handle
-            .mailbox()
-            .request(PlaneRequest::Bootstrap(Box::new(swarm)))
-            .await?
-        {
-            (Answer::Bootstrapped { .. }, _) => {}
-            _ => return Err(ControlError::new(ControlErrorKind::Internal, "unexpected reply type").into()),
+        let request = PlaneRequest::Bootstrap(Box::new(swarm));
+        let (answer, _index) = self.handle.mailbox().request(request).await?;
+        if !matches!(answer, Answer::Bootstrapped { .. }) {
+            return Err(ControlError::new(ControlErrorKind::Internal, "unexpected reply type").into());
         }
         let mut leadership = self.handle.leadership();
         let elected = leadership.wait_for(|leadership| matches!(leadership, Leadership::Leader));
@@ -121,8 +113,8 @@ impl Manager {
     pub async fn join(config: ManagerConfig, remotes: &[String]) -> Result<Self, ManagerError> {
         let (log, restored) = open_empty_log(&config)?;
         // The leader connects back before it admits this manager, so start listening first.
-        let (server, address, stop) = bind_server(&config).await?;
-        let raft_id = request_join(&config, &advertised(&config, address), remotes).await?;
+        let server = bind_server(&config).await?;
+        let raft_id = request_join(&config, &advertised(&config, server.address), remotes).await?;
         let member = MemberFile {
             raft_id,
             node: config.node,
@@ -130,17 +122,13 @@ impl Manager {
             recovering: false,
         };
         member.save(&config.data_dir)?;
-        launch(
-            &config,
-            Parts {
-                log,
-                restored,
-                member,
-                server,
-                address,
-                stop,
-            },
-        )
+        let inputs = LaunchInputs {
+            log,
+            restored,
+            member,
+            server,
+        };
+        launch(&config, inputs)
     }
 
     /// Removes this node from the swarm after its first [`Manager::join`] failed, so that the record that came with its
@@ -167,18 +155,14 @@ impl Manager {
             return Self::recover(config).await;
         }
         let (log, restored) = FileLog::open(&log_directory(&config), config.data_keys.clone())?;
-        let (server, address, stop) = bind_server(&config).await?;
-        launch(
-            &config,
-            Parts {
-                log,
-                restored,
-                member,
-                server,
-                address,
-                stop,
-            },
-        )
+        let server = bind_server(&config).await?;
+        let inputs = LaunchInputs {
+            log,
+            restored,
+            member,
+            server,
+        };
+        launch(&config, inputs)
     }
 
     /// Returns whether `data_dir` holds a Raft member that [`Manager::start`] can start.
@@ -254,7 +238,7 @@ fn open_empty_log(config: &ManagerConfig) -> Result<(FileLog, Restored), Manager
     }
 }
 
-async fn bind_server(config: &ManagerConfig) -> Result<(GrpcServer, SocketAddr, CancellationToken), ManagerError> {
+async fn bind_server(config: &ManagerConfig) -> Result<BoundServer, ManagerError> {
     let listen = |cause| ManagerError::Listen {
         address: config.listen,
         cause,
@@ -262,8 +246,8 @@ async fn bind_server(config: &ManagerConfig) -> Result<(GrpcServer, SocketAddr, 
     let listener = TcpListener::bind(config.listen).await.map_err(listen)?;
     let address = listener.local_addr().map_err(listen)?;
     let stop = CancellationToken::new();
-    let server = GrpcServer::open(listener, config, stop.clone()).map_err(ManagerError::Thread)?;
-    Ok((server, address, stop))
+    let grpc = GrpcServer::open(listener, config, stop.clone()).map_err(ManagerError::Thread)?;
+    Ok(BoundServer { grpc, address, stop })
 }
 
 /// Removes the log of a failed bootstrap, so that the next attempt starts clean.

@@ -47,19 +47,20 @@ pub(crate) enum SecretError {
 impl Plugins {
     pub(crate) fn new(registry: Registry, mailbox: Mailbox) -> (Self, PluginCalls) {
         let (sender, requests) = mpsc::channel(PLUGIN_CALLS);
-        (
-            Self(sender),
-            PluginCalls {
-                registry,
-                requests,
-                mailbox,
-            },
-        )
+        let calls = PluginCalls {
+            registry,
+            requests,
+            mailbox,
+        };
+        (Self(sender), calls)
     }
 
     /// Queues a request. If the queue is full, returns the input that fails the request immediately.
     pub(crate) fn submit(&self, request: DriverRequest) -> Option<Input> {
-        let rejected = self.0.try_send(request).err()?.into_inner();
+        let rejected = match self.0.try_send(request) {
+            Ok(()) => return None,
+            Err(error) => error.into_inner(),
+        };
         let reason =
             format!("too many plugin requests in progress (limit {PLUGIN_CALLS}): check which plugin is hanging");
         Some(Input::DriverAnswered {

@@ -11,8 +11,8 @@ use rustls::client::ResolvesClientCert;
 use shoal_proto::model::{ClusterSpec, ExternalCa, Role, RootCa, RootChange, Timestamp};
 
 use crate::ca::{
-    self, CaError, IssueParams, RootSigner, RotationError, RotationTarget, SWARM_CA_NAME, is_cross_signed,
-    matches_request, role_name,
+    self, CaError, ExpectedCertificate, IssueParams, RootSigner, RotationError, RotationTarget, SWARM_CA_NAME,
+    is_cross_signed, matches_request, role_name,
 };
 use cfssl::{Cfssl, Name, SignRequest, Subject};
 
@@ -93,26 +93,35 @@ impl<'a> Signer<'a> {
         now: Timestamp,
     ) -> Result<String, SigningError> {
         let (root_pem, key_pem, cross_signed_pem) = self.authority.signing();
-        let mut outcome = Err(SigningError::NoSigner);
+        let mut last_error = None;
         for external_ca in self.external_cas_for(root_pem) {
             let request = node_request(request_pem, issuance);
-            outcome = match Cfssl::new(external_ca, self.client_cert.clone())?.sign(&request).await {
-                Ok(signed) => {
-                    let requested = (request_pem, &*request.hosts);
-                    if matches_request((root_pem, &signed), requested, issuance, now).is_ok_and(|fits| fits) {
-                        return Ok(format!("{}\n{cross_signed_pem}", signed.trim_end()));
-                    }
-                    Err(SigningError::Altered(external_ca.url.clone()))
+            let client = Cfssl::new(external_ca, self.client_cert.clone())?;
+            let signed = match client.sign(&request).await {
+                Ok(signed) => signed,
+                Err(error) => {
+                    last_error = Some(error.into());
+                    continue;
                 }
-                Err(error) => Err(error.into()),
             };
-        }
-        match outcome {
-            Err(SigningError::NoSigner) if !key_pem.0.is_empty() => {
-                Ok(RootSigner::from_stored(self.authority)?.sign(request_pem, issuance, now)?)
+            let expected = ExpectedCertificate {
+                root_pem,
+                request_pem,
+                names: &request.hosts,
+                issuance,
+            };
+            if matches_request(&signed, &expected, now).unwrap_or(false) {
+                return Ok(format!("{}\n{cross_signed_pem}", signed.trim_end()));
             }
-            outcome => outcome,
+            last_error = Some(SigningError::Altered(external_ca.url.clone()));
         }
+        if let Some(error) = last_error {
+            return Err(error);
+        }
+        if key_pem.0.is_empty() {
+            return Err(SigningError::NoSigner);
+        }
+        Ok(RootSigner::from_stored(self.authority)?.sign(request_pem, issuance, now)?)
     }
 
     /// Validates new CA settings and returns the root change for `target`, if any. External CAs are contacted only if
@@ -133,17 +142,17 @@ impl<'a> Signer<'a> {
         let (root_pem, key_pem) = match &change {
             Some(RootChange { to: Some(next), .. }) => (&*next.certificate_pem, &next.key_pem),
             Some(_) => (&*self.authority.certificate_pem, &self.authority.key_pem),
-            None => (self.authority.signing().0, self.authority.signing().1),
+            None => {
+                let (root_pem, key_pem, _cross_signed_pem) = self.authority.signing();
+                (root_pem, key_pem)
+            }
         };
         // External CAs of a previous root may stay configured; they are not used.
-        let is_new = |external_ca: &&ExternalCa| !before.ca.external.contains(external_ca);
-        if let Some(external_ca) = self
-            .external
-            .iter()
-            .filter(is_new)
-            .find(|external_ca| external_ca.root_pem.trim() != root_pem.trim())
-        {
-            return Err(SigningError::OtherRoot(external_ca.url.clone()));
+        for external_ca in self.external {
+            let is_new = !before.ca.external.contains(external_ca);
+            if is_new && external_ca.root_pem.trim() != root_pem.trim() {
+                return Err(SigningError::OtherRoot(external_ca.url.clone()));
+            }
         }
         if key_pem.0.is_empty() && self.external_cas_for(root_pem).next().is_none() {
             return Err(SigningError::NoSigner);
@@ -171,13 +180,11 @@ impl<'a> Signer<'a> {
             return Err(SigningError::ExternalToExternal);
         }
         let cross_signed_pem = self.cross_sign_externally(&next).await?;
-        Ok(ca::replace_root(
-            current,
-            RootCa {
-                cross_signed_pem,
-                ..next
-            },
-        )?)
+        let next = RootCa {
+            cross_signed_pem,
+            ..next
+        };
+        Ok(ca::replace_root(current, next)?)
     }
 
     async fn cross_sign_externally(&self, next: &RootCa) -> Result<String, SigningError> {

@@ -289,7 +289,8 @@ async fn a_webhook_is_signed_as_the_specification_says() {
     let message = message("https://a:b%40@example.com/hook?c=d", SECRET);
     let (head, body) = format(&message).await;
     assert_eq!(head.uri, "https://example.com/hook?c=d");
-    let headers = ["authorization", "webhook-id", "webhook-timestamp", "webhook-signature"].map(|it| &head.headers[it]);
+    let headers =
+        ["authorization", "webhook-id", "webhook-timestamp", "webhook-signature"].map(|name| &head.headers[name]);
     assert_eq!(
         headers,
         [

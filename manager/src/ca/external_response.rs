@@ -9,14 +9,31 @@ use x509_parser::prelude::FromDer;
 use super::certificate::{Issuer, first_certificate};
 use super::{CaError, Identity, IssueParams, Validity};
 
-/// Returns whether a node certificate is signed by the given root, has the CSR's public key and the requested identity
-/// and names, and has not expired.
+/// What an external CA was asked to sign.
+#[derive(Clone, Copy)]
+pub(crate) struct ExpectedCertificate<'a> {
+    /// The root that must have signed the certificate.
+    pub(crate) root_pem: &'a str,
+    /// The CSR, which has the public key.
+    pub(crate) request_pem: &'a str,
+    /// The DNS names that the certificate must have.
+    pub(crate) names: &'a [String],
+    pub(crate) issuance: &'a IssueParams,
+}
+
+/// Returns whether a node certificate is signed by the expected root, has the CSR's public key and the requested
+/// identity and names, and has not expired.
 pub(crate) fn matches_request(
-    (root_pem, signed_pem): (&str, &str),
-    (request_pem, names): (&str, &[String]),
-    issuance: &IssueParams,
+    signed_pem: &str,
+    expected: &ExpectedCertificate<'_>,
     now: Timestamp,
 ) -> Result<bool, CaError> {
+    let ExpectedCertificate {
+        root_pem,
+        request_pem,
+        names,
+        issuance,
+    } = *expected;
     let der = first_certificate(signed_pem)?;
     let (_, signed) = x509_parser::parse_x509_certificate(&der).map_err(|_| CaError::Certificate)?;
     let (_, request) = x509_parser::pem::parse_x509_pem(request_pem.as_bytes()).map_err(|_| CaError::Certificate)?;
@@ -43,8 +60,8 @@ pub(crate) fn is_cross_signed(root_pem: &str, cross_signed_pem: &str, other_pem:
 fn is_signed_by(signed: &X509Certificate<'_>, root_pem: &str) -> Result<bool, CaError> {
     let der = first_certificate(root_pem)?;
     let (_, root) = x509_parser::parse_x509_certificate(&der).map_err(|_| CaError::Certificate)?;
-    let names = signed.issuer().as_raw() == root.subject().as_raw();
-    Ok(names && signed.verify_signature(Some(root.public_key())).is_ok())
+    let names_root = signed.issuer().as_raw() == root.subject().as_raw();
+    Ok(names_root && signed.verify_signature(Some(root.public_key())).is_ok())
 }
 
 fn has_dns_name(certificate: &X509Certificate<'_>, name: &str) -> bool {
@@ -55,7 +72,7 @@ fn has_dns_name(certificate: &X509Certificate<'_>, name: &str) -> bool {
         .value
         .general_names
         .iter()
-        .any(|one| matches!(one, GeneralName::DNSName(one) if *one == name))
+        .any(|entry| matches!(entry, GeneralName::DNSName(dns_name) if *dns_name == name))
 }
 
 #[cfg(test)]
@@ -88,13 +105,13 @@ mod tests {
         ];
         let fits = |signer: &RootSigner, key: &KeyAndRequest, issuance: &IssueParams, now| {
             let signed = signer.sign(&key.request_pem, issuance, NOW).unwrap();
-            matches_request(
-                (root.certificate_pem(), &signed),
-                (&request.request_pem, &names),
-                &requested,
-                now,
-            )
-            .unwrap()
+            let expected = ExpectedCertificate {
+                root_pem: root.certificate_pem(),
+                request_pem: &request.request_pem,
+                names: &names,
+                issuance: &requested,
+            };
+            matches_request(&signed, &expected, now).unwrap()
         };
         assert!(fits(&root, &request, &requested, NOW));
         assert!(!fits(&other, &request, &requested, NOW));

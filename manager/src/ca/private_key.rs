@@ -17,6 +17,7 @@ pub(super) fn read_private_key(pem: &str) -> Result<KeyPair, CaError> {
         PrivateKeyDer::Pkcs8(key) => key.secret_pkcs8_der().to_vec(),
         PrivateKeyDer::Sec1(key) => {
             let key = key.secret_sec1_der();
+            // PKCS#8 names the curve outside the key, so find the curve's identifier inside it.
             let curve = CURVES
                 .iter()
                 .find(|curve| key.windows(curve.len()).any(|part| part == **curve));
@@ -31,10 +32,9 @@ pub(super) fn read_private_key(pem: &str) -> Result<KeyPair, CaError> {
 /// Encodes a version 0 PrivateKeyInfo.
 fn pkcs8(algorithm: &[u8], key: &[u8]) -> Vec<u8> {
     let version = [0x02, 0x01, 0x00];
-    der(
-        SEQUENCE,
-        &[&version, der(SEQUENCE, algorithm).as_slice(), &der(OCTET_STRING, key)].concat(),
-    )
+    let algorithm = der(SEQUENCE, algorithm);
+    let key = der(OCTET_STRING, key);
+    der(SEQUENCE, &[&version, algorithm.as_slice(), &key].concat())
 }
 
 /// Encodes a DER tag, length and value. The content must be shorter than 64 KiB, which holds for keys.

@@ -62,13 +62,11 @@ pub fn rotate(current: &RootCa, target: RotationTarget, now: Timestamp) -> Resul
     };
     let signer = RootSigner::read(&current.certificate_pem, &current.key_pem)?;
     let cross_signed_pem = signer.cross_sign(&next.certificate_pem, now)?;
-    replace_root(
-        current,
-        RootCa {
-            cross_signed_pem,
-            ..next
-        },
-    )
+    let next = RootCa {
+        cross_signed_pem,
+        ..next
+    };
+    replace_root(current, next)
 }
 
 /// Returns a change that keeps the current root.
@@ -122,13 +120,11 @@ pub fn import_root(certificate_pem: &str, key_pem: Sensitive, now: Timestamp) ->
     }
     let certificate_pem = format!("{}\n", certificate_pem.trim());
     let is_external = key_pem.0.is_empty();
-    if !is_external
-        && RootSigner::read(&certificate_pem, &key_pem)?
-            .key()
-            .subject_public_key_info()
-            != certificate.public_key().raw
-    {
-        return Err(RotationError::Mismatch);
+    if !is_external {
+        let signer = RootSigner::read(&certificate_pem, &key_pem)?;
+        if signer.key().subject_public_key_info() != certificate.public_key().raw {
+            return Err(RotationError::Mismatch);
+        }
     }
     Ok(RootCa {
         certificate_pem,

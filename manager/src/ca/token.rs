@@ -102,11 +102,7 @@ impl FromStr for JoinToken {
         }
         let rest = text.trim().strip_prefix(PREFIX).ok_or(TokenError::Malformed)?;
         let (digest, secret) = rest.split_once('-').ok_or(TokenError::Malformed)?;
-        let base36 = |part: &str| {
-            part.bytes()
-                .all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase())
-        };
-        if digest.len() == DIGEST_DIGITS && secret.len() == SECRET_DIGITS && base36(digest) && base36(secret) {
+        if is_base36(digest, DIGEST_DIGITS) && is_base36(secret, SECRET_DIGITS) {
             Ok(Self {
                 digest: digest.to_owned(),
                 secret: secret.to_owned(),
@@ -131,10 +127,13 @@ impl fmt::Debug for TokenSecret {
 
 /// Hashes the PEM text as transmitted, without surrounding whitespace.
 fn root_digest(root_pem: &str) -> String {
-    base36(
-        digest::digest(&digest::SHA256, root_pem.trim().as_bytes()).as_ref(),
-        DIGEST_DIGITS,
-    )
+    let hash = digest::digest(&digest::SHA256, root_pem.trim().as_bytes());
+    base36(hash.as_ref(), DIGEST_DIGITS)
+}
+
+fn is_base36(text: &str, digits: usize) -> bool {
+    let is_digit = |byte: u8| byte.is_ascii_digit() || byte.is_ascii_lowercase();
+    text.len() == digits && text.bytes().all(is_digit)
 }
 
 /// Formats a big-endian number in base 36, left-padded with zeros.
@@ -142,6 +141,7 @@ fn base36(number: &[u8], digits: usize) -> String {
     let mut number = number.to_vec();
     let mut text = vec![b'0'; digits];
     for digit in text.iter_mut().rev() {
+        // Divide the number by 36 in place, by long division. The remainder is the next digit.
         let mut remainder = 0u32;
         for byte in &mut number {
             let value = (remainder << 8) | u32::from(*byte);

@@ -49,12 +49,7 @@ pub(super) async fn create_account(job: &Job<'_>) -> Result<Issued, JobError> {
         Error::Json(_) => http.classify(Error::Str(
             "the response is not an ACME directory: check --acme-directory",
         )),
-        Error::Api(problem)
-            if problem
-                .r#type
-                .as_ref()
-                .is_some_and(|it| it.ends_with("externalAccountRequired")) =>
-        {
+        Error::Api(problem) if needs_external_account(&problem) => {
             JobError::refusal("the CA requires an external account: run `shoal swarm update --acme-eab SECRET`")
         }
         error => http.classify(error),
@@ -64,6 +59,13 @@ pub(super) async fn create_account(job: &Job<'_>) -> Result<Issued, JobError> {
         private: Sensitive(serde_json::to_string(&credentials)?),
         not_after: Timestamp(i64::MAX),
     })
+}
+
+fn needs_external_account(problem: &Problem) -> bool {
+    problem
+        .r#type
+        .as_ref()
+        .is_some_and(|kind| kind.ends_with("externalAccountRequired"))
 }
 
 async fn sign_in(job: &Job<'_>) -> Result<(Account, Http), JobError> {
@@ -78,6 +80,7 @@ async fn sign_in(job: &Job<'_>) -> Result<(Account, Http), JobError> {
     Ok((account.map_err(|error| http.classify(error))?, http))
 }
 
+/// Obtains a certificate for `host`, with the job's open order if it has one.
 pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobError> {
     let mut kind = ChallengeType::Http01;
     if has_provider(&job.tables, host) {
@@ -97,15 +100,11 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
     }
     let mut order = opened.map_err(|error| http.classify(error))?;
     let new_key = Sensitive(KeyPair::generate()?.serialize_pem());
-    let key = job
-        .certificate
-        .order
-        .get_or_insert_with(|| AcmeOrder {
-            url: order.url().to_owned(),
-            key: new_key,
-        })
-        .key
-        .clone();
+    let stored_order = job.certificate.order.get_or_insert_with(|| AcmeOrder {
+        url: order.url().to_owned(),
+        key: new_key,
+    });
+    let key = stored_order.key.clone();
     job.save().await?;
     let mut advice = DNS_ADVICE.to_owned();
     if kind == ChallengeType::Dns01 {
@@ -129,7 +128,7 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
         Err(error) if order.state().status == OrderStatus::Invalid => {
             let message = reason(&account, order.url())
                 .await
-                .map(|it| format!("validation failed: {it}; {advice}"));
+                .map(|detail| format!("validation failed: {detail}; {advice}"));
             return Err(JobError::refusal(message.unwrap_or_else(|| error.to_string())));
         }
         Err(error) => return Err(http.classify(error)),
@@ -191,6 +190,7 @@ async fn dns_value(order: &mut Order) -> Result<Option<String>, Error> {
         .map(|challenge| challenge.key_authorization().dns_value()))
 }
 
+/// Has the CA validate the order's challenges and sign `request`, as far as it has not yet. Returns the chain in PEM.
 async fn finish(order: &mut Order, kind: ChallengeType, request: &[u8]) -> Result<String, Error> {
     if order.state().status == OrderStatus::Pending {
         let mut authorizations = order.authorizations();
@@ -248,12 +248,12 @@ pub(super) async fn check_renewal(job: &mut Job<'_>) {
                 .ordered_at
                 .last()
                 .map_or(chosen, |at| (*at + ACME_PAUSE).min(certificate.renew_at));
-            if !(start..=end).contains(&certificate.renew_at)
-                && certificate
-                    .issued
-                    .as_ref()
-                    .is_some_and(|issued| chosen < issued.not_after)
-            {
+            let is_in_window = (start..=end).contains(&certificate.renew_at);
+            let is_before_expiry = certificate
+                .issued
+                .as_ref()
+                .is_some_and(|issued| chosen < issued.not_after);
+            if !is_in_window && is_before_expiry {
                 certificate.renew_at = if chosen < now() { chosen.max(earliest) } else { chosen };
             }
             certificate.check_at = Some(now() + pause.clamp(Duration::from_secs(60), 24 * ACME_PAUSE));

@@ -33,15 +33,11 @@ impl Http {
         })
     }
 
+    /// Decides whether an error is a request to pause, a refusal by the CA, or an outage.
     pub(super) fn classify(&self, error: Error) -> JobError {
         let failure = match (self.pause.get(), &error) {
             (Some(pause), _) => Failure::Throttled(*pause),
-            (None, Error::Api(problem))
-                if problem.status.is_none_or(|status| status < 500)
-                    && !problem.r#type.as_ref().is_some_and(|kind| kind.ends_with("badNonce")) =>
-            {
-                Failure::Refusal
-            }
+            (None, Error::Api(problem)) if is_refusal(problem) => Failure::Refusal,
             (None, _) => Failure::Outage,
         };
         JobError {
@@ -62,7 +58,8 @@ impl Http {
         let is_post = request.method() == Method::POST;
         let (parts, body) = self.client.request(request).await?.into_parts();
         let asked = parts.headers.get(RETRY_AFTER).and_then(retry_after);
-        if parts.status == StatusCode::TOO_MANY_REQUESTS || (parts.status.is_server_error() && asked.is_some()) {
+        let is_overloaded = parts.status.is_server_error() && asked.is_some();
+        if parts.status == StatusCode::TOO_MANY_REQUESTS || is_overloaded {
             self.pause
                 .get_or_init(|| asked.unwrap_or(ACME_PAUSE).min(ACME_PAUSE_MAX));
         }
@@ -77,6 +74,13 @@ impl Http {
             body: Box::new(body),
         })
     }
+}
+
+/// Returns whether the CA objects to the request itself. A server error or a stale nonce may pass with a retry.
+fn is_refusal(problem: &Problem) -> bool {
+    let is_server_error = problem.status.is_some_and(|status| status >= 500);
+    let is_bad_nonce = problem.r#type.as_ref().is_some_and(|kind| kind.ends_with("badNonce"));
+    !is_server_error && !is_bad_nonce
 }
 
 impl HttpClient for Http {

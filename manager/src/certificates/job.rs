@@ -44,10 +44,9 @@ impl<E: std::error::Error> From<E> for JobError {
 impl Job<'_> {
     /// Commits the certificate, and takes its new version.
     pub(super) async fn save(&mut self) -> Result<(), JobError> {
+        let certificate = Box::new(self.certificate.clone());
         self.manager
-            .call(ControlRequest::PutCertificate {
-                certificate: Box::new(self.certificate.clone()),
-            })
+            .call(ControlRequest::PutCertificate { certificate })
             .await?;
         if let Some(tables) = self.manager.tables().await
             && let Some(stored) = tables.certificate_of(&self.certificate.subject)

@@ -11,9 +11,9 @@ use shoal_proto::model::{CertificateSubject, ClusterId, Issued, PRIVATE_DOMAINS,
 use time::OffsetDateTime;
 
 use super::job::JobError;
-use crate::limits::{ROUTE_CA_LIFETIME, ROUTE_CERTIFICATE_LIFETIME};
+use crate::limits::{CERTIFICATE_BACKDATE, ROUTE_CA_LIFETIME, ROUTE_CERTIFICATE_LIFETIME};
 
-/// Its name constraints make it useless for public sites, so that it is safer to trust.
+/// Creates the CA. Its name constraints make it useless for public sites, so that it is safer to trust.
 pub(super) fn create_ca(cluster: ClusterId) -> Result<Issued, JobError> {
     let mut params = valid_for(CertificateParams::default(), ROUTE_CA_LIFETIME);
     params
@@ -37,6 +37,7 @@ pub(super) fn create_ca(cluster: ClusterId) -> Result<Issued, JobError> {
     })
 }
 
+/// Issues a certificate for `host` from the swarm's CA.
 pub(super) fn sign(tables: &Tables, host: &str) -> Result<Issued, JobError> {
     let ca = tables
         .certificate_of(&CertificateSubject::SwarmCa)
@@ -65,9 +66,9 @@ pub(super) fn for_host(host: &str) -> Result<CertificateParams, rcgen::Error> {
     Ok(params)
 }
 
-/// It begins an hour ago, for clients whose clocks are behind.
+/// Sets the validity period, which is backdated for clients whose clocks are behind.
 fn valid_for(mut params: CertificateParams, lifetime: Duration) -> CertificateParams {
-    params.not_before = OffsetDateTime::now_utc() - Duration::from_secs(3600);
+    params.not_before = OffsetDateTime::now_utc() - CERTIFICATE_BACKDATE;
     params.not_after = params.not_before + lifetime;
     params
 }

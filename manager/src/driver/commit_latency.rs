@@ -68,9 +68,11 @@ pub(crate) struct CommitTimer {
 }
 
 impl CommitTimer {
+    /// Notes that the write of a batch begins.
     pub(super) fn writing(&mut self, persist: &Persist, now: Instant) {
-        self.pending
-            .extend(persist.entries.last().map(|entry| (entry.index, now)));
+        if let Some(last) = persist.entries.last() {
+            self.pending.push_back((last.index, now));
+        }
     }
 
     /// Records the batches up to `index`. A follower records nothing, because it learns of commits late.

@@ -153,18 +153,18 @@ pub(crate) struct Stopped;
 
 impl Mailbox {
     pub(crate) fn new() -> (Self, Inbox) {
-        let ((normal, normal_receiver), (priority, priority_receiver)) = (mpsc::channel(INBOX), mpsc::channel(INBOX));
-        (
-            Self {
-                normal,
-                priority,
-                throttle: WriteThrottle::new(),
-            },
-            Inbox {
-                normal: normal_receiver,
-                priority: priority_receiver,
-            },
-        )
+        let (normal, normal_receiver) = mpsc::channel(INBOX);
+        let (priority, priority_receiver) = mpsc::channel(INBOX);
+        let mailbox = Self {
+            normal,
+            priority,
+            throttle: WriteThrottle::new(),
+        };
+        let inbox = Inbox {
+            normal: normal_receiver,
+            priority: priority_receiver,
+        };
+        (mailbox, inbox)
     }
 
     /// Sends a message, waiting for channel capacity. This applies backpressure to senders.

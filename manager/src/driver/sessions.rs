@@ -90,14 +90,15 @@ impl Sessions {
 
     /// Queues a best-effort event and returns whether it was accepted. A full queue does not close the session.
     pub(super) fn offer(&self, node: NodeId, event: &SessionEvent) -> bool {
-        let node_sessions = self.0.values().filter(|session| session.node == node);
-        // Reserve half of the queue for events that must not be lost.
-        let with_capacity =
-            node_sessions.filter(|session| session.events.capacity() > session.events.max_capacity() / 2);
-        with_capacity
-            .filter(|session| session.events.try_send(event.clone()).is_ok())
-            .count()
-            > 0
+        let mut is_accepted = false;
+        for session in self.0.values().filter(|session| session.node == node) {
+            // Reserve half of the queue for events that must not be lost.
+            let has_room = session.events.capacity() > session.events.max_capacity() / 2;
+            if has_room {
+                is_accepted |= session.events.try_send(event.clone()).is_ok();
+            }
+        }
+        is_accepted
     }
 
     pub(super) fn close(&mut self, session: SessionId, reason: CloseReason) {

@@ -21,8 +21,12 @@ impl WriteThrottle {
     }
 
     pub(super) fn applies_to(request: &ControlRequest) -> bool {
-        matches!(request, ControlRequest::CreateSecretOrConfig { spec, .. } | ControlRequest::UpdateSecretOrConfig { spec, .. }
-            if spec.data.len() >= BULK_BYTES)
+        match request {
+            ControlRequest::CreateSecretOrConfig { spec, .. } | ControlRequest::UpdateSecretOrConfig { spec, .. } => {
+                spec.data.len() >= BULK_BYTES
+            }
+            _ => false,
+        }
     }
 
     /// Runs a write after the previous write and its pause have finished.

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use shoal_proto::model::{ClusterId, NodeId, Role, Timestamp};
 use tonic::{Request, Status};
 
-use crate::ca::{Identity, Validity};
+use crate::ca::{CaError, Identity, Validity};
 
 /// The other end of a connection.
 #[derive(Debug, Clone, Copy)]
@@ -32,18 +32,24 @@ pub(super) struct PeerCert {
     pub(super) is_expired: bool,
 }
 
+impl PeerCert {
+    fn parse(der: &[u8], now: Timestamp) -> Result<Self, CaError> {
+        let holder = Identity::from_der(der)?;
+        let validity = Validity::from_der(der)?;
+        Ok(Self {
+            holder,
+            not_before: validity.not_before,
+            is_expired: now > validity.not_after,
+        })
+    }
+}
+
 impl Caller {
     /// Parses the peer's DER certificate and checks its expiry against `now`.
     pub(super) fn new(remote: SocketAddr, certificate: Option<&[u8]>, now: Timestamp) -> Self {
-        let read = |der| Ok((Identity::from_der(der)?, Validity::from_der(der)?));
-        let certificate = match certificate.map(read).transpose() {
-            Ok(None) => Certificate::None,
-            Err::<_, crate::ca::CaError>(_) => Certificate::Unreadable,
-            Ok(Some((holder, validity))) => Certificate::Node(PeerCert {
-                holder,
-                not_before: validity.not_before,
-                is_expired: now > validity.not_after,
-            }),
+        let certificate = match certificate {
+            Some(der) => PeerCert::parse(der, now).map_or(Certificate::Unreadable, Certificate::Node),
+            None => Certificate::None,
         };
         Self { remote, certificate }
     }

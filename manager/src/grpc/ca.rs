@@ -89,6 +89,7 @@ impl Services {
         self.authorize_manager(request).await.map(|_| named)
     }
 
+    /// Issues the first certificate of a node that presents a join token, and adds the node to the swarm.
     async fn admit(&self, issue_request: &IssueRequest) -> Result<IssueReply, Status> {
         let cluster = self.cluster_settings()?;
         let _: JoinToken = issue_request
@@ -100,16 +101,12 @@ impl Services {
         let node = NodeId::from_random(rand::random());
         // Sign before creating the node, so that an invalid CSR leaves no node behind.
         let reply = self.sign(&cluster, &issue_request.request_pem, node, role).await?;
-        match self
-            .manager
-            .mailbox()
-            .request(PlaneRequest::Admit {
-                node,
-                role,
-                availability,
-            })
-            .await
-        {
+        let admit = PlaneRequest::Admit {
+            node,
+            role,
+            availability,
+        };
+        match self.manager.mailbox().request(admit).await {
             Ok((Answer::Admitted { .. }, _)) => Ok(reply),
             Ok(_) => Err(Status::internal("unexpected reply type")),
             Err(error) => Err(to_status(error)),
@@ -162,7 +159,11 @@ impl Services {
                 SigningError::Ca(error) => Status::internal(format!("{error}")),
                 error => Status::unavailable(shoal_fs::chain(&error)),
             })?;
-        let unlock_key = cluster.unlock_key.as_ref().filter(|_| role == Role::Manager);
+        let unlock_key = if role == Role::Manager {
+            cluster.unlock_key.as_ref()
+        } else {
+            None
+        };
         Ok(IssueReply {
             certificate_pem,
             root_pem: cluster.root_ca.certificate_pem.clone(),

@@ -21,8 +21,12 @@ impl Control for Services {
                 "cannot decode the request, which may be from a different Shoal version: {error}"
             ))
         })?;
-        let actor = (!call.actor.is_empty()).then(|| decode(&call.actor)).transpose();
-        let actor = actor.map_err(|error| Status::invalid_argument(format!("cannot decode the caller: {error}")))?;
+        let invalid_actor = |error: CodecError| Status::invalid_argument(format!("cannot decode the caller: {error}"));
+        let actor = if call.actor.is_empty() {
+            None
+        } else {
+            Some(decode(&call.actor).map_err(invalid_actor)?)
+        };
         let outcome = if call.forwarded {
             let view = self.manager.view();
             if !view.is_leader() {

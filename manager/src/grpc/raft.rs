@@ -34,8 +34,9 @@ impl Raft for Services {
                 } else if sender.borrow().is_none() {
                     return Err(Status::invalid_argument("the first batch must identify its sender"));
                 }
-                let inputs = batch.messages.into_iter();
-                let inputs = inputs
+                let inputs = batch
+                    .messages
+                    .into_iter()
                     .map(|message| Input::RaftMessage {
                         message,
                         snapshot: None,
@@ -76,28 +77,24 @@ impl Raft for Services {
             let forwarded = request.metadata().contains_key(FORWARDED);
             let leader = self.forward_target(&request).await?;
             let mut body = request.into_inner();
-            let node = subject(&body.node_id, caller, forwarded)?;
+            let node = parse_node(&body.node_id)?;
+            // A manager that forwards the request has already checked this.
+            if !forwarded {
+                require_caller(node, caller)?;
+            }
             body.address = reachable_address(&body.address, from.remote.ip())?;
             if let Some(leader) = leader {
-                return self
-                    .manager
-                    .leader()
-                    .join(&leader, body, time_limit)
-                    .await
-                    .map(Response::new);
+                let reply = self.manager.leader().join(&leader, body, time_limit).await?;
+                return Ok(Response::new(reply));
             }
             self.dial_back(node, &body.address).await?;
             let format_version = FormatVersion(body.format_version).max(FormatVersion::V1);
-            match self
-                .manager
-                .mailbox()
-                .request(PlaneRequest::Join {
-                    node,
-                    address: body.address,
-                    format_version,
-                })
-                .await
-            {
+            let join = PlaneRequest::Join {
+                node,
+                address: body.address,
+                format_version,
+            };
+            match self.manager.mailbox().request(join).await {
                 Ok((Answer::Joined { raft_id, members }, _)) => Ok(Response::new(JoinReply {
                     raft_id,
                     members: members.into_iter().map(raft_member).collect(),
@@ -117,12 +114,8 @@ impl Raft for Services {
             let body = request.into_inner();
             let node = parse_node(&body.node_id)?;
             if let Some(leader) = leader {
-                return self
-                    .manager
-                    .leader()
-                    .leave(&leader, body, time_limit)
-                    .await
-                    .map(Response::new);
+                let reply = self.manager.leader().leave(&leader, body, time_limit).await?;
+                return Ok(Response::new(reply));
             }
             match self.manager.mailbox().request(PlaneRequest::Leave { node }).await {
                 Ok((Answer::Left, _)) => Ok(Response::new(LeaveReply {})),
@@ -175,7 +168,8 @@ impl Services {
     }
 
     async fn record_sender(&self, sender: RaftMember, caller: NodeId) -> Result<(), Status> {
-        let node = subject(&sender.node_id, caller, false)?;
+        let node = parse_node(&sender.node_id)?;
+        require_caller(node, caller)?;
         let member = Member {
             raft_id: sender.raft_id,
             node,
@@ -212,11 +206,10 @@ fn not_a_member(text: &str) -> Status {
     mark_removed(Status::permission_denied(text))
 }
 
-/// Returns the node that a request names, which must be the caller unless a manager forwarded the request.
-fn subject(named: &str, caller: NodeId, forwarded: bool) -> Result<NodeId, Status> {
-    let named = parse_node(named)?;
-    if named == caller || forwarded {
-        Ok(named)
+/// Fails unless the node that a request names is the caller.
+fn require_caller(named: NodeId, caller: NodeId) -> Result<(), Status> {
+    if named == caller {
+        Ok(())
     } else {
         Err(Status::permission_denied(format!(
             "node {caller} cannot act on behalf of node {named}"
@@ -242,6 +235,7 @@ fn reachable_address(address: &str, observed: IpAddr) -> Result<String, Status> 
     }
 }
 
+/// Joins the chunks. Returns the Raft message that announces the snapshot, and the snapshot's data.
 async fn receive_snapshot(mut chunks: Streaming<SnapshotChunk>) -> Result<(Bytes, Bytes), Status> {
     let mut message = Bytes::new();
     let mut data = BytesMut::new();

@@ -154,14 +154,16 @@ impl Session {
     }
 
     async fn registration(&self, stream: &mut Streaming<WorkerFrame>) -> Result<Register, SessionEnd> {
-        match timeout(REGISTER_TIMEOUT, stream.message()).await {
-            Ok(Ok(Some(WorkerFrame {
-                kind: Some(WorkerKind::Register(register)),
-            }))) => Ok(register),
-            Ok(Ok(Some(_))) => Err(Status::invalid_argument("the first frame must be Register").into()),
-            Ok(Ok(None) | Err(_)) => Err(SessionEnd::Disconnected),
-            Err(_) => Err(Status::deadline_exceeded("timed out waiting for the first frame").into()),
-        }
+        let Ok(received) = timeout(REGISTER_TIMEOUT, stream.message()).await else {
+            return Err(Status::deadline_exceeded("timed out waiting for the first frame").into());
+        };
+        let Ok(Some(frame)) = received else {
+            return Err(SessionEnd::Disconnected);
+        };
+        let Some(WorkerKind::Register(register)) = frame.kind else {
+            return Err(Status::invalid_argument("the first frame must be Register").into());
+        };
+        Ok(register)
     }
 
     fn opened_input(&self, register: Register) -> Result<Input, Status> {
@@ -183,37 +185,35 @@ impl Session {
                 Status::invalid_argument(format!("invalid data path address '{text}': expected an IP address"))
             })?),
         };
+        let observed_address = match data_path_address {
+            // A manager behind NAT connects to itself over loopback, which is not the node's address.
+            Some(address) if self.observed.is_loopback() => address,
+            Some(_) | None => self.observed,
+        };
         Ok(Input::SessionOpened {
             node: self.node,
             session: self.id,
             description: Box::new(description),
-            // A manager behind NAT connects to itself over loopback, which is not the node's address.
-            observed_address: data_path_address
-                .filter(|_| self.observed.is_loopback())
-                .unwrap_or(self.observed),
+            observed_address,
             data_path_address,
         })
     }
 
-    async fn handle_frame(&self, kind: WorkerKind, heartbeat: Duration) -> Result<(), SessionEnd> {
+    /// Converts a worker's frame to the control plane's input.
+    fn frame_input(&self, kind: WorkerKind) -> Result<Input, Status> {
         let node = self.node;
         let session = self.id;
-        let announced = if let WorkerKind::Heartbeat(beat) = &kind {
-            beat.departure()
-        } else {
-            WireDeparture::None
-        };
-        let input = match kind {
+        Ok(match kind {
             WorkerKind::Heartbeat(beat) if beat.lease > 0 => Input::Renew {
                 node,
                 session,
                 number: beat.lease,
             },
             WorkerKind::Heartbeat(_) => Input::Heartbeat { node, session },
-            WorkerKind::Statuses(it) => Input::Reports {
+            WorkerKind::Statuses(frame) => Input::Reports {
                 node,
                 session,
-                reports: parse(&it.reports, "task reports")?,
+                reports: parse(&frame.reports, "task reports")?,
             },
             WorkerKind::Applied(applied) => {
                 let tasks = applied.busy_task_ids.iter().map(|id| id.parse::<TaskId>());
@@ -245,53 +245,63 @@ impl Session {
                     shortage: pressure,
                 }
             }
-            WorkerKind::VolumesReleased(it) => Input::VolumesReleased {
+            WorkerKind::VolumesReleased(frame) => Input::VolumesReleased {
                 node,
                 session,
-                volumes: parse(&it.volumes, "released volumes")?,
+                volumes: parse(&frame.volumes, "released volumes")?,
             },
-            WorkerKind::DataJobs(it) => Input::DataJobReports {
+            WorkerKind::DataJobs(frame) => Input::DataJobReports {
                 node,
                 session,
-                reports: parse(&it.reports, "data job reports")?,
+                reports: parse(&frame.reports, "data job reports")?,
             },
-            WorkerKind::Moves(it) => Input::MoveReports {
+            WorkerKind::Moves(frame) => Input::MoveReports {
                 node,
                 session,
-                reports: parse(&it.reports, "move reports")?,
+                reports: parse(&frame.reports, "move reports")?,
             },
-            WorkerKind::Verified(it) => Input::Verified {
+            WorkerKind::Verified(frame) => Input::Verified {
                 node,
                 session,
-                verification: parse(&it.verification, "verification result")?,
+                verification: parse(&frame.verification, "verification result")?,
             },
-            WorkerKind::Attachments(it) => Input::Attachments {
+            WorkerKind::Attachments(frame) => Input::Attachments {
                 node,
                 session,
-                requests: parse(&it.requests, "network attachment requests")?,
+                requests: parse(&frame.requests, "network attachment requests")?,
             },
-            WorkerKind::Images(it) => Input::Images {
+            WorkerKind::Images(frame) => Input::Images {
                 node,
                 session,
-                report: parse(&it.report, "image report")?,
+                report: parse(&frame.report, "image report")?,
             },
-            WorkerKind::Load(it) => Input::Load {
+            WorkerKind::Load(frame) => Input::Load {
                 node,
                 session,
-                report: parse(&it.report, "load report")?,
+                report: parse(&frame.report, "load report")?,
             },
-            WorkerKind::Health(it) => Input::Health {
+            WorkerKind::Health(frame) => Input::Health {
                 node,
                 session,
-                report: parse(&it.report, "health report")?,
+                report: parse(&frame.report, "health report")?,
             },
-            WorkerKind::LocalVolumes(it) => Input::LocalVolumes {
+            WorkerKind::LocalVolumes(frame) => Input::LocalVolumes {
                 node,
                 session,
-                report: parse(&it.report, "volume report")?,
+                report: parse(&frame.report, "volume report")?,
             },
-            WorkerKind::Register(_) => return Err(Status::invalid_argument("Register must be the first frame").into()),
+            WorkerKind::Register(_) => return Err(Status::invalid_argument("Register must be the first frame")),
+        })
+    }
+
+    /// Passes a frame to the driver, with any departure that it announces, and answers a heartbeat.
+    async fn handle_frame(&self, kind: WorkerKind, heartbeat: Duration) -> Result<(), SessionEnd> {
+        let announced = if let WorkerKind::Heartbeat(beat) = &kind {
+            beat.departure()
+        } else {
+            WireDeparture::None
         };
+        let input = self.frame_input(kind)?;
         let needs_reply = matches!(input, Input::Heartbeat { .. } | Input::Renew { .. });
         let departure = match announced {
             WireDeparture::None => None,
@@ -299,11 +309,13 @@ impl Session {
             WireDeparture::Shutdown => Some(Departure::Shutdown),
         };
         let mut inputs = vec![input];
-        inputs.extend(departure.map(|departure| Input::Departure {
-            node,
-            session,
-            departure,
-        }));
+        if let Some(departure) = departure {
+            inputs.push(Input::Departure {
+                node: self.node,
+                session: self.id,
+                departure,
+            });
+        }
         self.send_to_driver(Message::Inputs(inputs)).await?;
         if needs_reply {
             self.send(ManagerKind::Heartbeat(HeartbeatReply {

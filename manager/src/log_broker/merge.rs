@@ -6,7 +6,7 @@ use shoal_proto::model::NodeId;
 
 use super::LogLine;
 
-/// No queue is empty.
+/// The lines that wait to be merged, by node. No queue is empty.
 #[derive(Debug, Default)]
 pub(super) struct Merge(BTreeMap<NodeId, VecDeque<LogLine>>);
 
@@ -27,6 +27,7 @@ impl Merge {
 
     /// Takes the earliest lines until one node has no more, because its next batch may hold the next line.
     pub(super) fn take(&mut self) -> Vec<LogLine> {
+        // The time of each node's first line, earliest first.
         let mut heads: BTreeSet<_> = self
             .0
             .iter()

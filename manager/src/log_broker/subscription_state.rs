@@ -41,7 +41,7 @@ pub(super) struct SubscriptionState {
 struct KnownNode {
     hostname: String,
     state: NodeState,
-    /// It sorts its lines and keeps those of removed tasks.
+    /// The node is new enough to have a log archive: it sorts its lines and keeps those of removed tasks.
     has_archive: bool,
 }
 
@@ -58,7 +58,7 @@ struct LogSource {
     interruptions: u32,
     /// Whether the subscriber has been warned that this node is missing.
     warned: bool,
-    /// It has sent the lines that existed at the start.
+    /// The node has sent the lines that existed at the start.
     is_caught_up: bool,
 }
 
@@ -75,6 +75,18 @@ impl LogSource {
             interruptions: 0,
             warned: false,
             is_caught_up: resumes,
+        }
+    }
+
+    /// Returns where the node should continue: just before the time of each task's last line.
+    fn resume(&self, started_at: Timestamp) -> LogResume {
+        let after = self
+            .positions
+            .iter()
+            .map(|(task, last)| (*task, Timestamp(last.time.0.saturating_sub(1))));
+        LogResume {
+            started_at,
+            after: after.collect(),
         }
     }
 }
@@ -211,7 +223,9 @@ impl SubscriptionState {
     }
 
     pub(super) fn record_caught_up(&mut self, node: NodeId) {
-        self.sources.entry(node).and_modify(|source| source.is_caught_up = true);
+        if let Some(source) = self.sources.get_mut(&node) {
+            source.is_caught_up = true;
+        }
     }
 
     /// Returns whether the merge has lines, and no node may yet send an earlier one.
@@ -250,7 +264,9 @@ impl SubscriptionState {
         source.phase = Phase::Publishing;
         source.warned = false;
         source.resumes = true;
-        source.positions.values_mut().for_each(|position| position.received = 0);
+        for position in source.positions.values_mut() {
+            position.received = 0;
+        }
         true
     }
 
@@ -290,7 +306,8 @@ impl SubscriptionState {
     pub(super) fn is_incomplete(&self) -> bool {
         let is_missing = |(node, source): (&NodeId, &LogSource)| {
             let is_expected = self.nodes.contains_key(node) || matches!(self.target, LogTarget::Task(_));
-            is_expected && source.warned && (source.task.is_some() || !source.positions.is_empty())
+            let has_lines = source.task.is_some() || !source.positions.is_empty();
+            is_expected && source.warned && has_lines
         };
         self.has_gap || self.sources.iter().any(is_missing)
     }
@@ -305,14 +322,13 @@ impl SubscriptionState {
             return;
         }
         source.interruptions += 1;
-        source.phase = if source.interruptions >= LOG_ATTEMPTS {
-            Phase::Requested { next: now, until: now }
+        // After too many interruptions, the request times out at once.
+        let until = if source.interruptions >= LOG_ATTEMPTS {
+            now
         } else {
-            Phase::Requested {
-                next: now,
-                until: now + LOG_NODE_TIMEOUT,
-            }
+            now + LOG_NODE_TIMEOUT
         };
+        source.phase = Phase::Requested { next: now, until };
     }
 
     /// Returns the actions that are due now.
@@ -332,7 +348,8 @@ impl SubscriptionState {
                         retry_at: now + LOG_NODE_RETRY,
                     };
                     source.is_caught_up = true;
-                    if !std::mem::replace(&mut source.warned, true) {
+                    if !source.warned {
+                        source.warned = true;
                         let reason = reason.unwrap_or("it is not responding");
                         let text = missing_text(*node, self.nodes.get(node), reason);
                         actions.push(SubscriptionAction::Warn {
@@ -342,24 +359,14 @@ impl SubscriptionState {
                         });
                     }
                 }
-                _ => {}
+                Phase::Requested { .. } | Phase::Publishing | Phase::Done | Phase::Missing { .. } => {}
             }
             if let Phase::Requested { next, .. } = &mut source.phase
                 && *next <= now
             {
                 *next = now + LOG_REQUEST_RETRY;
-                let after = source
-                    .positions
-                    .iter()
-                    .map(|(task, last)| (*task, Timestamp(last.time.0.saturating_sub(1))));
-                let resume = LogResume {
-                    started_at: self.started_at,
-                    after: after.collect(),
-                };
-                actions.push(SubscriptionAction::Request {
-                    node: *node,
-                    resume: source.resumes.then_some(resume),
-                });
+                let resume = source.resumes.then(|| source.resume(self.started_at));
+                actions.push(SubscriptionAction::Request { node: *node, resume });
             }
         }
         self.started = true;
@@ -374,7 +381,7 @@ impl SubscriptionState {
         let phases = self.sources.values().filter_map(|source| match source.phase {
             Phase::Requested { next, until } => Some(next.min(until)),
             Phase::Missing { retry_at } if self.follow => Some(retry_at.max(now + LOG_REQUEST_RETRY)),
-            _ => None,
+            Phase::Missing { .. } | Phase::Publishing | Phase::Done => None,
         });
         let settled = (self.follow && self.has_ended()).then(|| self.last_activity + LOG_SETTLE);
         phases.chain(settled).min().unwrap_or(now + IDLE)
@@ -388,8 +395,9 @@ impl SubscriptionState {
         if !self.follow {
             return is_complete;
         }
-        let is_one = matches!(self.target, LogTarget::Task(_));
-        self.has_ended() && (now >= self.last_activity + LOG_SETTLE || (is_complete && is_one))
+        let is_quiet = now >= self.last_activity + LOG_SETTLE;
+        let is_complete_task = is_complete && matches!(self.target, LogTarget::Task(_));
+        self.has_ended() && (is_quiet || is_complete_task)
     }
 
     /// Returns whether the target can write no more lines, and no node is still searching the old ones.
@@ -411,19 +419,13 @@ impl SubscriptionState {
 
 /// Returns why a node cannot publish, or `None` if it should be able to.
 fn missing_reason(node: Option<&KnownNode>) -> Option<&'static str> {
-    match node {
-        None => Some("it is no longer in the swarm"),
-        Some(KnownNode {
-            state: NodeState::Down, ..
-        }) => Some("it is down"),
-        Some(KnownNode {
-            state: NodeState::Disconnected,
-            ..
-        }) => Some("its daemon is away"),
-        Some(KnownNode {
-            state: NodeState::Ready | NodeState::Unknown,
-            ..
-        }) => None,
+    let Some(node) = node else {
+        return Some("it is no longer in the swarm");
+    };
+    match node.state {
+        NodeState::Down => Some("it is down"),
+        NodeState::Disconnected => Some("its daemon is away"),
+        NodeState::Ready | NodeState::Unknown => None,
     }
 }
 

@@ -1,5 +1,6 @@
 //! The actor for one log subscription, which performs the actions that its [`SubscriptionState`] returns.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -78,7 +79,7 @@ impl SubscriptionTask {
                 if action == SubscriptionAction::End && subscriber.state().is_incomplete() {
                     return self.fail(IncompleteLogs::Missing).await;
                 }
-                if self.perform(action).await.is_err() {
+                if self.perform(action).await.is_break() {
                     return;
                 }
             }
@@ -111,18 +112,21 @@ impl SubscriptionTask {
         let _disconnected = lines.send(Err(error)).await;
     }
 
-    /// Returns `Err` if the logs are complete or the subscriber has disconnected.
-    async fn perform(&mut self, action: SubscriptionAction) -> Result<(), ()> {
+    /// Returns `Break` if the logs are complete or the subscriber has disconnected.
+    async fn perform(&mut self, action: SubscriptionAction) -> ControlFlow<()> {
         match action {
             SubscriptionAction::Request { node, resume } => {
                 self.request_logs(node, resume);
-                Ok(())
+                ControlFlow::Continue(())
             }
             SubscriptionAction::Warn { node, task, text } => {
                 let line = self.warning_line(node, task, text);
-                self.guard.subscriber.lines.send(Ok(vec![line])).await.map_err(|_| ())
+                match self.guard.subscriber.lines.send(Ok(vec![line])).await {
+                    Ok(()) => ControlFlow::Continue(()),
+                    Err(_disconnected) => ControlFlow::Break(()),
+                }
             }
-            SubscriptionAction::End => Err(()),
+            SubscriptionAction::End => ControlFlow::Break(()),
         }
     }
 
@@ -164,24 +168,22 @@ impl SubscriptionTask {
         let at = Instant::now();
         for change in &set.changes {
             match change {
-                Change::Task(difference) => {
-                    let Some(task) = difference.after.as_ref().or(difference.before.as_ref()) else {
-                        continue;
-                    };
-                    match &difference.after {
-                        _ if !self.concerns(task) => {}
-                        Some(task) => state.update_task(task, at),
-                        None => state.remove_task(task.id, at),
-                    }
-                }
+                Change::Task(difference) => match (&difference.after, &difference.before) {
+                    (Some(task), _) if self.concerns(task) => state.update_task(task, at),
+                    (None, Some(task)) if self.concerns(task) => state.remove_task(task.id, at),
+                    _ => {}
+                },
                 Change::Node(difference) => match (&difference.after, &difference.before) {
                     (Some(node), _) => state.update_node(node, at),
                     (None, Some(node)) => state.remove_node(node.id),
                     (None, None) => {}
                 },
                 Change::Service(difference) => {
-                    let removed = difference.before.as_ref().filter(|_| difference.after.is_none());
-                    if removed.is_some_and(|service| service.id == self.service) {
+                    let was_target = difference
+                        .before
+                        .as_ref()
+                        .is_some_and(|service| service.id == self.service);
+                    if was_target && difference.after.is_none() {
                         state.target_removed();
                     }
                 }
@@ -202,12 +204,8 @@ impl SubscriptionTask {
         let service = ControlRequest::GetService {
             reference: self.service.to_string(),
         };
-        if self
-            .manager
-            .call(service)
-            .await
-            .is_err_and(|error| error.kind == ControlErrorKind::NotFound)
-        {
+        let lookup = self.manager.call(service).await;
+        if lookup.is_err_and(|error| error.kind == ControlErrorKind::NotFound) {
             self.guard.subscriber.state().target_removed();
         }
         if let Err(error) = self.load().await {
@@ -232,7 +230,8 @@ impl SubscriptionTask {
             Err(error) if error.kind == ControlErrorKind::NotFound && self.options.archive.is_some() => {
                 ControlReply::Tasks(Vec::new())
             }
-            reply => reply?.0,
+            Err(error) => return Err(error),
+            Ok((reply, _index)) => reply,
         };
         let (ControlReply::Nodes(nodes), ControlReply::Tasks(tasks)) = (nodes, tasks) else {
             return Err(ControlError::new(ControlErrorKind::Internal, "unexpected reply type"));

@@ -158,16 +158,16 @@ impl Publication {
         Ok(())
     }
 
+    fn has_unmerged_lines(&self) -> bool {
+        let state = self.subscriber.state();
+        state.merge.as_ref().is_some_and(|merge| merge.holds(self.node))
+    }
+
+    /// Waits until the merge has passed on this node's previous batch.
     async fn wait_for_merge(&self) -> Result<(), SubscriberGone> {
         loop {
             let merged = self.subscriber.merged.notified();
-            if !self
-                .subscriber
-                .state()
-                .merge
-                .as_ref()
-                .is_some_and(|merge| merge.holds(self.node))
-            {
+            if !self.has_unmerged_lines() {
                 return Ok(());
             }
             self.subscriber

@@ -97,11 +97,10 @@ pub(super) async fn request_removal(config: &ManagerConfig, remote: &str) -> Res
         .await
         .map_err(|_| Status::deadline_exceeded("timed out"))??;
     match response.into_inner().outcome {
-        Some(Outcome::Refusal(bytes)) => Err(Status::failed_precondition(
-            decode::<ControlError>(&bytes)
-                .map(|error| error.message)
-                .unwrap_or_default(),
-        )),
+        Some(Outcome::Refusal(bytes)) => {
+            let message = decode::<ControlError>(&bytes).map(|error| error.message);
+            Err(Status::failed_precondition(message.unwrap_or_default()))
+        }
         _ => Ok(()),
     }
 }

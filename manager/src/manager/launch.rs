@@ -23,24 +23,33 @@ use crate::transport::Peers;
 use crate::wal::FileLog;
 
 /// The inputs for assembling a manager.
-pub(super) struct Parts {
+pub(super) struct LaunchInputs {
     pub(super) log: FileLog,
     pub(super) restored: Restored,
     pub(super) member: MemberFile,
-    pub(super) server: GrpcServer,
+    pub(super) server: BoundServer,
+}
+
+/// A gRPC server that has its socket but does not serve yet.
+pub(super) struct BoundServer {
+    pub(super) grpc: GrpcServer,
     pub(super) address: SocketAddr,
+    /// Stops the server and the rest of the manager.
     pub(super) stop: CancellationToken,
 }
 
-pub(super) fn launch(config: &ManagerConfig, parts: Parts) -> Result<Manager, ManagerError> {
-    let Parts {
+pub(super) fn launch(config: &ManagerConfig, inputs: LaunchInputs) -> Result<Manager, ManagerError> {
+    let LaunchInputs {
         log,
         restored,
         member,
         server,
+    } = inputs;
+    let BoundServer {
+        grpc: server,
         address,
         stop,
-    } = parts;
+    } = server;
     let own = Member {
         raft_id: member.raft_id,
         node: config.node,
@@ -132,14 +141,16 @@ impl Supervisor {
     async fn run(mut self) -> ManagerExit {
         let serving = self.server.serve(self.handle);
         tokio::pin!(serving);
-        let early = tokio::select! {
-            end = &mut self.driver => Ok(end),
-            served = &mut serving => Err(served),
-        };
-        self.stop.cancel();
-        let (driver, served) = match early {
-            Ok(end) => (end, serving.await),
-            Err(served) => (self.driver.await, served),
+        // Whichever ends first, stop the other and wait for it.
+        let (driver, served) = tokio::select! {
+            end = &mut self.driver => {
+                self.stop.cancel();
+                (end, serving.await)
+            }
+            served = &mut serving => {
+                self.stop.cancel();
+                (self.driver.await, served)
+            }
         };
         let end = match (driver, served) {
             (Ok(DriverExit::Demoted), _) => ManagerExit::Demoted,

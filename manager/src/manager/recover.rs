@@ -14,7 +14,7 @@ use shoal_manager_core::{
 };
 use shoal_proto::model::Timestamp;
 
-use super::launch::{Parts, launch};
+use super::launch::{LaunchInputs, launch};
 use super::{Manager, advertised, bind_server, log_directory, new_raft_id, open_empty_log, own_member};
 use crate::backup::Backup;
 use crate::config::{ManagerConfig, RestoreParameters};
@@ -31,8 +31,8 @@ impl Manager {
     pub async fn recover(config: ManagerConfig) -> Result<Self, ManagerError> {
         let member = own_member(&config)?;
         let (mut log, restored) = FileLog::open(&log_directory(&config), config.data_keys.clone())?;
-        let (server, address, stop) = bind_server(&config).await?;
-        let recovery_node = new_recovery_node(&config, address);
+        let server = bind_server(&config).await?;
+        let recovery_node = new_recovery_node(&config, server.address);
         let member = MemberFile {
             raft_id: recovery_node.raft_id,
             ..member
@@ -40,21 +40,15 @@ impl Manager {
         let recovery = recover(&restored, &recovery_node, now())?;
         let restored = persist_recovery(&config, &mut log, member, &recovery)?;
         tracing::warn!(demoted = ?recovery.demoted, "forced a new cluster: this manager is now the only Raft member");
-        launch(
-            &config,
-            Parts {
-                log,
-                restored,
-                member,
-                server,
-                address,
-                stop,
-            },
-        )
+        let inputs = LaunchInputs {
+            log,
+            restored,
+            member,
+            server,
+        };
+        launch(&config, inputs)
     }
-}
 
-impl Manager {
     /// Restores a swarm from a backup, with this node, which was not in that swarm, as its only Raft member. Other
     /// nodes are down until they connect.
     ///
@@ -67,13 +61,13 @@ impl Manager {
     ) -> Result<Self, ManagerError> {
         check_node_description(&parameters.description)?;
         let (mut log, _) = open_empty_log(&config)?;
-        let (server, address, stop) = bind_server(&config).await?;
+        let server = bind_server(&config).await?;
         let RestoreParameters {
             description,
             availability,
             data_path_address,
         } = parameters;
-        let manager = new_recovery_node(&config, address);
+        let manager = new_recovery_node(&config, server.address);
         let member = MemberFile {
             raft_id: manager.raft_id,
             node: config.node,
@@ -89,17 +83,13 @@ impl Manager {
         let recovery = restore_backup(&backup.snapshot, &restore_node, now())?;
         member.save(&config.data_dir)?;
         log.append(recovery.persist.clone())?;
-        launch(
-            &config,
-            Parts {
-                log,
-                restored: recovery.restored(),
-                member,
-                server,
-                address,
-                stop,
-            },
-        )
+        let inputs = LaunchInputs {
+            log,
+            restored: recovery.restored(),
+            member,
+            server,
+        };
+        launch(&config, inputs)
     }
 }
 
@@ -115,20 +105,14 @@ fn new_recovery_node(config: &ManagerConfig, bound: SocketAddr) -> RecoveryNode 
 fn persist_recovery(
     config: &ManagerConfig,
     log: &mut FileLog,
-    member: MemberFile,
+    mut member: MemberFile,
     recovery: &Recovery,
 ) -> Result<Restored, ManagerError> {
-    MemberFile {
-        recovering: true,
-        ..member
-    }
-    .save(&config.data_dir)?;
+    member.recovering = true;
+    member.save(&config.data_dir)?;
     log.append(recovery.persist.clone())?;
-    MemberFile {
-        recovering: false,
-        ..member
-    }
-    .save(&config.data_dir)?;
+    member.recovering = false;
+    member.save(&config.data_dir)?;
     Ok(recovery.restored())
 }
 

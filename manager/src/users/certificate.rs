@@ -14,10 +14,15 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use shoal_proto::model::{ClusterId, Issued, Sensitive, Timestamp, UserKey};
 use time::OffsetDateTime;
 
-use crate::limits::USER_CA_LIFETIME;
+use crate::limits::{CERTIFICATE_BACKDATE, USER_CA_LIFETIME};
+
+/// The longest common name that X.509 allows.
+const NAME_CHARS_MAX: usize = 64;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
+/// Creates the CA that signs the certificates of users and of the port that serves them.
+///
 /// # Errors
 /// Fails if no key can be generated.
 pub fn create_ca(cluster: ClusterId) -> Result<Issued, Failure> {
@@ -66,25 +71,34 @@ pub fn server_config(ca: &Issued, names: Vec<String>) -> Result<ServerConfig, Fa
     Ok(config)
 }
 
+/// Generates a key and a certificate for it, which is self-signed if there is no `ca`.
 fn sign(mut params: CertificateParams, name: &str, lifetime: Duration, ca: Option<&Issued>) -> Result<Issued, Failure> {
     let now = OffsetDateTime::now_utc();
     params.distinguished_name.push(DnType::CommonName, name);
-    // For hosts whose clocks are behind.
-    params.not_before = now - Duration::from_secs(3600);
+    params.not_before = now - CERTIFICATE_BACKDATE;
     params.not_after = now + lifetime;
     params.use_authority_key_identifier_extension = ca.is_some();
     let key = KeyPair::generate()?;
     let certificate = match ca {
-        Some(ca) => params.signed_by(
-            &key,
-            &Issuer::from_ca_cert_pem(&ca.public, KeyPair::from_pem(&ca.private.0)?)?,
-        )?,
+        Some(ca) => {
+            let issuer = Issuer::from_ca_cert_pem(&ca.public, KeyPair::from_pem(&ca.private.0)?)?;
+            params.signed_by(&key, &issuer)?
+        }
         None => params.self_signed(&key)?,
     };
     Ok(Issued {
         public: certificate.pem(),
         private: Sensitive(key.serialize_pem()),
         not_after: timestamp(params.not_after),
+    })
+}
+
+/// Parses the `ID.SERIAL` that [`issue`] writes as the organizational unit.
+fn parse_user_key(unit: &str) -> Option<UserKey> {
+    let (id, serial) = unit.split_once('.')?;
+    Some(UserKey {
+        id: id.parse().ok()?,
+        serial: serial.parse().ok()?,
     })
 }
 
@@ -96,31 +110,21 @@ fn timestamp(time: OffsetDateTime) -> Timestamp {
 #[derive(Debug, Clone)]
 pub struct Holder {
     pub name: String,
-    /// It means something only if the CA for users has signed the certificate.
+    /// The key is meaningful only if the CA for users has signed the certificate.
     pub key: Option<UserKey>,
     pub expires: Timestamp,
 }
 
 impl Holder {
+    /// Reads a DER certificate. Returns `None` if it is malformed or has no common name.
     #[must_use]
     pub fn of(der: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
         let subject = certificate.subject();
-        let key = subject.iter_organizational_unit().next().and_then(|unit| {
-            let (id, serial) = unit.as_str().ok()?.split_once('.')?;
-            Some(UserKey {
-                id: id.parse().ok()?,
-                serial: serial.parse().ok()?,
-            })
-        });
-        let name = subject
-            .iter_common_name()
-            .next()?
-            .as_str()
-            .ok()?
-            .escape_debug()
-            .take(64)
-            .collect();
+        let unit = subject.iter_organizational_unit().next();
+        let key = unit.and_then(|unit| parse_user_key(unit.as_str().ok()?));
+        let common_name = subject.iter_common_name().next()?.as_str().ok()?;
+        let name = common_name.escape_debug().take(NAME_CHARS_MAX).collect();
         Some(Self {
             name,
             key,

@@ -26,10 +26,55 @@ pub struct Issuers(Arc<Mutex<BTreeMap<[String; 2], SharedKeys>>>);
 
 type SharedKeys = Arc<Mutex<Keys>>;
 
+/// What is known of one issuer's keys.
 #[derive(Debug, Default)]
 struct Keys {
+    /// When the last attempt to fetch them ended, whatever its outcome.
     tried_at: Option<Instant>,
-    fetched: Option<(Instant, Vec<Value>)>,
+    fetched: Option<FetchedKeys>,
+}
+
+#[derive(Debug)]
+struct FetchedKeys {
+    at: Instant,
+    /// JSON Web Keys.
+    keys: Vec<Value>,
+}
+
+impl Keys {
+    fn verify(&self, trust: &OidcTrust, token: &str) -> Result<String, TokenError> {
+        let Some(fetched) = &self.fetched else {
+            return Err(TokenError::Issuer);
+        };
+        if fetched.at.elapsed() >= OIDC_KEYS_LIFETIME {
+            return Err(TokenError::Issuer);
+        }
+        let now = OffsetDateTime::now_utc().unix_timestamp() as f64;
+        verify(token, &fetched.keys, trust, now)
+    }
+
+    fn may_refresh(&self) -> bool {
+        self.tried_at.is_none_or(|at| at.elapsed() >= OIDC_REFRESH_MIN)
+    }
+
+    /// Fetches the keys again. After a failure, the previous ones stay.
+    async fn refresh(&mut self, trust: &OidcTrust) {
+        let outcome = tokio::time::timeout(OIDC_FETCH_TIMEOUT, fetch(trust)).await;
+        match outcome.unwrap_or_else(|late| Err(late.into())) {
+            Ok(keys) => {
+                self.fetched = Some(FetchedKeys {
+                    at: Instant::now(),
+                    keys,
+                })
+            }
+            Err(error) => tracing::warn!(
+                issuer = trust.issuer,
+                error = shoal_fs::chain(&*error),
+                "failed to fetch the keys of an OIDC issuer"
+            ),
+        }
+        self.tried_at = Some(Instant::now());
+    }
 }
 
 impl Issuers {
@@ -38,52 +83,29 @@ impl Issuers {
     /// # Errors
     /// Fails unless the token meets all conditions.
     pub async fn verify(&self, trust: &OidcTrust, token: &str) -> Result<String, TokenError> {
-        let keys = self
-            .0
-            .lock()
-            .await
+        let shared = self.keys_of(trust).await;
+        let mut keys = shared.lock().await;
+        let outcome = keys.verify(trust, token);
+        let may_lack_key = matches!(outcome, Err(TokenError::Issuer | TokenError::Signature));
+        if may_lack_key && keys.may_refresh() {
+            keys.refresh(trust).await;
+            return keys.verify(trust, token);
+        }
+        outcome
+    }
+
+    async fn keys_of(&self, trust: &OidcTrust) -> SharedKeys {
+        let mut issuers = self.0.lock().await;
+        issuers
             .entry([trust.issuer.clone(), trust.roots.clone()])
             .or_default()
-            .clone();
-        let mut keys = keys.lock().await;
-        let check = |keys: &Keys| {
-            let (_, keys) = keys
-                .fetched
-                .as_ref()
-                .filter(|(at, _)| at.elapsed() < OIDC_KEYS_LIFETIME)
-                .ok_or(TokenError::Issuer)?;
-            verify(token, keys, trust, OffsetDateTime::now_utc().unix_timestamp() as f64)
-        };
-        match check(&keys) {
-            Err(TokenError::Issuer | TokenError::Signature)
-                if keys.tried_at.is_none_or(|at| at.elapsed() >= OIDC_REFRESH_MIN) => {}
-            checked => return checked,
-        }
-        match tokio::time::timeout(OIDC_FETCH_TIMEOUT, fetch(trust))
-            .await
-            .unwrap_or_else(|late| Err(late.into()))
-        {
-            Ok(fetched) => keys.fetched = Some((Instant::now(), fetched)),
-            Err(error) => tracing::warn!(
-                issuer = trust.issuer,
-                error = shoal_fs::chain(&*error),
-                "failed to fetch the keys of an OIDC issuer"
-            ),
-        }
-        keys.tried_at = Some(Instant::now());
-        check(&keys)
+            .clone()
     }
 }
 
 async fn fetch(trust: &OidcTrust) -> Result<Vec<Value>, Failure> {
-    let configuration = get(
-        trust,
-        &format!(
-            "{}/.well-known/openid-configuration",
-            trust.issuer.trim_end_matches('/')
-        ),
-    )
-    .await?;
+    let issuer = trust.issuer.trim_end_matches('/');
+    let configuration = get(trust, &format!("{issuer}/.well-known/openid-configuration")).await?;
     let set = get(trust, keys_url(&configuration, &trust.issuer)?).await?;
     Ok(set["keys"].as_array().ok_or("it lists no keys")?.clone())
 }
@@ -107,9 +129,8 @@ async fn get(trust: &OidcTrust, url: &str) -> Result<Value, Failure> {
     if head.status != hyper::StatusCode::OK {
         return Err(format!("{url} returned {}", head.status).into());
     }
-    Ok(serde_json::from_slice(
-        &Limited::new(body, OIDC_RESPONSE_BYTES_MAX).collect().await?.to_bytes(),
-    )?)
+    let document = Limited::new(body, OIDC_RESPONSE_BYTES_MAX).collect().await?.to_bytes();
+    Ok(serde_json::from_slice(&document)?)
 }
 
 #[cfg(test)]

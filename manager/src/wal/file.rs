@@ -40,13 +40,14 @@ pub struct FileLog {
     /// The number of older snapshots to keep.
     old_snapshots_kept: usize,
     hard_state: Option<Bytes>,
+    /// `hard_state` is not on disk yet, and is written with the next record.
     hard_state_deferred: bool,
 }
 
 #[derive(Debug)]
 struct FinishedSegment {
     path: PathBuf,
-    /// The highest index that it ever held.
+    /// The highest index that the segment ever held.
     highest: u64,
 }
 
@@ -82,7 +83,7 @@ impl FileLog {
                 }
                 Tail::Torn(_) | Tail::Zeros => contents.truncate_tail(&path)?,
             }
-            let highest = replay.apply(contents.records).map_err(|()| LogError::Corrupt {
+            let highest = replay.apply(contents.records).map_err(|Gap| LogError::Corrupt {
                 path: path.clone(),
                 offset: 0,
             })?;
@@ -110,11 +111,8 @@ impl FileLog {
         };
         // A crash between writing the leader's snapshot and the record that refers to it leaves entries that contradict
         // the snapshot. They were dropped above, and the reset record in the new segment makes that permanent.
-        let reset = contents
-            .entries
-            .is_empty()
-            .then_some(snapshot_index)
-            .filter(|index| *index > 0);
+        let restarts_at_snapshot = contents.entries.is_empty() && snapshot_index > 0;
+        let reset = restarts_at_snapshot.then_some(snapshot_index);
         log.start_segment(reset)?;
         Ok((log, contents))
     }
@@ -131,6 +129,7 @@ impl FileLog {
             last_index = snapshot.index;
         }
         for (position, entry) in record.entries.iter().enumerate() {
+            // The first entry may replace the end of the log.
             let follows = if position == 0 {
                 entry.index <= last_index + 1
             } else {
@@ -167,11 +166,8 @@ impl FileLog {
         if let Some(snapshot) = &write.snapshot {
             self.retire_snapshots_before(snapshot.index)?;
         }
-        if self
-            .current
-            .as_ref()
-            .is_some_and(|segment| segment.len() >= SEGMENT_BYTES)
-        {
+        let is_full = |segment: &SegmentWriter| segment.len() >= SEGMENT_BYTES;
+        if self.current.as_ref().is_some_and(is_full) {
             self.start_segment(None)?;
         }
         Ok(())
@@ -221,9 +217,9 @@ impl FileLog {
             .filter(|old| *old < index)
             .collect();
         let excess = old.len().saturating_sub(self.old_snapshots_kept);
-        old.into_iter()
-            .take(excess)
-            .try_for_each(|old| snapshot::retire(&snapshot_path(&self.directory, old)))?;
+        for retired in old.into_iter().take(excess) {
+            snapshot::retire(&snapshot_path(&self.directory, retired))?;
+        }
         // The next snapshot overwrites the retired file, so the rename must survive a power loss.
         sync_directory(&self.directory)
     }
@@ -332,9 +328,12 @@ struct Replay {
     reset: u64,
 }
 
+/// An entry's index is beyond the end of the log.
+struct Gap;
+
 impl Replay {
     /// Applies a segment's records and returns their highest index. Fails if the entries leave a gap.
-    fn apply(&mut self, records: Vec<Record>) -> Result<u64, ()> {
+    fn apply(&mut self, records: Vec<Record>) -> Result<u64, Gap> {
         let mut highest = 0;
         for record in records {
             if let Some(index) = record.reset {
@@ -353,15 +352,12 @@ impl Replay {
         Ok(highest)
     }
 
-    fn put(&mut self, entry: LogEntry) -> Result<(), ()> {
-        if let Some(first) = self.entries.first().map(|entry| entry.index) {
-            let keep = entry
-                .index
-                .checked_sub(first)
-                .and_then(|keep| usize::try_from(keep).ok())
-                .unwrap_or(0);
+    /// Appends an entry, which replaces any entries from its index on.
+    fn put(&mut self, entry: LogEntry) -> Result<(), Gap> {
+        if let Some(first) = self.entries.first() {
+            let keep = usize::try_from(entry.index.saturating_sub(first.index)).unwrap_or(0);
             if keep > self.entries.len() {
-                return Err(());
+                return Err(Gap);
             }
             self.entries.truncate(keep);
         }

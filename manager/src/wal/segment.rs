@@ -180,8 +180,8 @@ impl SegmentContents {
         contents.tail = match &bytes[offset..] {
             [] => Tail::None,
             rest if rest.iter().all(|byte| *byte == 0) => Tail::Zeros,
-            rest if (1..rest.len()).any(|at| frame_at(rest, at).is_some()) => return Err(corrupt(offset)),
-            rest => Tail::Torn(rest[..rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)].to_vec()),
+            rest if contains_later_frame(rest) => return Err(corrupt(offset)),
+            rest => Tail::Torn(without_trailing_zeros(rest).to_vec()),
         };
         Ok(contents)
     }
@@ -219,6 +219,16 @@ impl SegmentContents {
             .map_err(LogError::io("open", path))?;
         truncate(&file, path, self.end)
     }
+}
+
+/// Returns whether a valid frame starts anywhere after the first byte.
+fn contains_later_frame(bytes: &[u8]) -> bool {
+    (1..bytes.len()).any(|offset| frame_at(bytes, offset).is_some())
+}
+
+fn without_trailing_zeros(bytes: &[u8]) -> &[u8] {
+    let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    &bytes[..end]
 }
 
 fn truncate(file: &File, path: &Path, end: u64) -> Result<(), LogError> {

@@ -92,7 +92,7 @@ async fn next_leader(others: Vec<ManagerHandle>) -> Instant {
         let mut leadership = other.leadership();
         Box::pin(async move {
             leadership
-                .wait_for(|it| matches!(it, Leadership::Leader))
+                .wait_for(|leadership| matches!(leadership, Leadership::Leader))
                 .await
                 .map(drop)
         })
