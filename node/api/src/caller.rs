@@ -15,7 +15,7 @@ tokio::task_local! {
     static ENTRY: Mutex<AuditEntry>;
 }
 
-/// A manager sends it with each request that it relays, so its field names never change.
+/// A client and its rights. A manager sends this with each request that it relays, so its field names never change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     pub name: String,
@@ -50,6 +50,7 @@ pub enum CallerKind {
 }
 
 impl Caller {
+    /// Returns a client of the daemon's own sockets, which is an administrator.
     #[must_use]
     pub fn host(name: impl Into<String>) -> Self {
         Self {
@@ -60,6 +61,7 @@ impl Caller {
         }
     }
 
+    /// Returns a client of the read-only socket, in the container with this name.
     #[must_use]
     pub fn task(name: &str) -> Self {
         Self {
@@ -69,6 +71,7 @@ impl Caller {
         }
     }
 
+    /// Returns a caller without rights. `reason` explains to the client why its requests are refused.
     #[must_use]
     pub fn anonymous(reason: impl Into<String>) -> Self {
         Self {
@@ -85,6 +88,7 @@ impl Caller {
             .unwrap_or_else(|_| Arc::new(Self::anonymous("the request has no caller")))
     }
 
+    /// Runs `work` with this caller as [`Caller::current`].
     pub fn scope<F: Future>(self: Arc<Self>, work: F) -> impl Future<Output = F::Output> {
         CALLER.scope(self, work)
     }
@@ -109,9 +113,11 @@ impl Caller {
     /// Users other than administrators see only the containers of tasks.
     #[must_use]
     pub fn sees_container(&self, labels: &StringMap) -> bool {
-        self.is_admin()
-            || self.kind == CallerKind::Task
-            || (labels.contains_key("com.docker.swarm.task.id") && self.has(Right::View, labels))
+        if self.is_admin() || self.kind == CallerKind::Task {
+            return true;
+        }
+        let is_task = labels.contains_key("com.docker.swarm.task.id");
+        is_task && self.has(Right::View, labels)
     }
 
     /// Checks for a right in the whole swarm.

@@ -52,31 +52,24 @@ fn check(path: &str, handling: Handling, value: &Value, messages: &mut Vec<Strin
         (Handling::Applied | Handling::NoEffect(_), _) => return,
         (Handling::Refused, _) => "Shoal does not support this field; leave it out".to_owned(),
         (_, Value::Array(elements)) => {
-            return elements
-                .iter()
-                .for_each(|element| check(path, handling, element, messages));
+            for element in elements {
+                check(path, handling, element, messages);
+            }
+            return;
         }
         (Handling::Object(schema), _) => {
             for (key, member) in value.as_object().into_iter().flatten() {
                 if let Some((name, handling)) = schema.iter().find(|(name, _)| name.eq_ignore_ascii_case(key)) {
-                    check(
-                        format!("{path}.{name}").trim_start_matches('.'),
-                        *handling,
-                        member,
-                        messages,
-                    );
+                    let member_path = format!("{path}.{name}");
+                    check(member_path.trim_start_matches('.'), *handling, member, messages);
                 }
             }
             return;
         }
         (Handling::Map(schema), _) => {
             for (key, member) in value.as_object().into_iter().flatten() {
-                check(
-                    &format!("{path}.{}", printable(key)),
-                    Handling::Object(schema),
-                    member,
-                    messages,
-                );
+                let member_path = format!("{path}.{}", printable(key));
+                check(&member_path, Handling::Object(schema), member, messages);
             }
             return;
         }

@@ -41,8 +41,8 @@ pub enum BuildClient {
 #[derive(Clone, Default)]
 pub struct BuildQuery {
     pub client: BuildClient,
-    /// By which later requests refer to a build with a session. With the prefix `upload-request:`, this request only
-    /// carries that build's context.
+    /// The ID by which later requests refer to a build with a session. With the prefix `upload-request:`, this request
+    /// only carries that build's context.
     pub id: String,
     pub session: String,
     /// The type and the options of each output of a build with a session.

@@ -22,7 +22,7 @@ pub trait RouteBackend: Send + Sync {
     /// Creates the CA if the swarm has none yet.
     async fn route_ca(&self) -> Result<RouteCa, ApiError>;
 
-    /// Ends the wait of failed certificates: that of the host, or all that the caller may if it is empty.
+    /// Ends the wait of failed certificates: that of `host` or, if it is empty, all that the caller may operate.
     async fn retry_certificates(&self, host: &str) -> Result<Vec<RouteRetry>, ApiError>;
 
     async fn access_logs(&self, request: AccessLogRequest) -> Result<Vec<ProxyNode>, ApiError>;

@@ -5,7 +5,7 @@ use shoal_boxed_async::boxed_async;
 use crate::ApiError;
 use crate::types::{Home, OneOffSpec, ReleaseRequest, Revision, RollbackRequest, VolumeForgetResponse};
 
-/// Dropping it removes the job of a one-off task.
+/// Dropping this guard removes the job of a one-off task.
 pub type RunGuard = Box<dyn Send>;
 
 /// A method that starts a release returns as soon as the managers have stored it.

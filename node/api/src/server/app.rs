@@ -57,7 +57,7 @@ impl App {
         self.spawn_boxed(Box::pin(work))
     }
 
-    /// Is compiled once for each type of result, instead of once for each future.
+    /// This function is compiled once for each type of result, instead of once for each future.
     fn spawn_boxed<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> JoinHandle<Option<T>> {
         let abort = self.abort.clone();
         let work = Caller::current().scope(work);

@@ -62,7 +62,7 @@ struct NamedObject {
     name: String,
 }
 
-/// The handler reports a body that cannot be decoded.
+/// Returns the default value for a body that cannot be decoded. The handler reports that error.
 fn decode<T: DeserializeOwned + Default>(body: &[u8]) -> T {
     decode_partial(body, UNREADABLE_FIELDS_MAX)
         .map(|(value, _)| value)
@@ -187,12 +187,9 @@ fn query(params: &Params) -> Result<AuditQuery, ApiError> {
 
 /// Returns the merged logs of all nodes.
 pub(super) async fn of_swarm(app: &App, call: &Call) -> HandlerResult {
-    response::json(
-        &app.backend
-            .audit
-            .swarm_entries(query(&call.params)?, call.request.uri().query().unwrap_or_default())
-            .await?,
-    )
+    let query = query(&call.params)?;
+    let query_string = call.request.uri().query().unwrap_or_default();
+    response::json(&app.backend.audit.swarm_entries(query, query_string).await?)
 }
 
 /// Returns this node's log.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use futures_util::{StreamExt as _, stream};
@@ -47,9 +47,12 @@ pub(super) async fn build(app: &App, call: &Call) -> HandlerResult {
         .await?;
     // Clients take a stream that ends without an error for a success.
     let shutdown = app.shutdown.clone();
-    let stopped = stream::once(async move { shutdown.is_cancelled() }).filter_map(|is_stopping| async move {
-        is_stopping.then(|| ProgressMessage::failure("the build was cancelled because the daemon is stopping"))
+    let stopped = stream::once(async move {
+        shutdown
+            .is_cancelled()
+            .then(|| ProgressMessage::failure("the build was cancelled because the daemon is stopping"))
     });
+    let stopped = stopped.filter_map(std::future::ready);
     let is_buildkit = call.params.text("version") == "2";
     let lines = messages
         .take_until(app.shutdown.clone().cancelled_owned())
@@ -77,7 +80,8 @@ fn query(params: &Params, headers: &HeaderMap) -> Result<BuildQuery, ApiError> {
         _ => BuildClient::Classic,
     };
     let outputs: Vec<Output> = json(params, "outputs")?;
-    if !outputs.is_empty() && (client != BuildClient::BuildKit || params.text("session").is_empty()) {
+    let has_buildkit_session = client == BuildClient::BuildKit && !params.text("session").is_empty();
+    if !outputs.is_empty() && !has_buildkit_session {
         return Err(ApiError::not_implemented(
             "POST /build does not support outputs without version=2 and a session: build with buildx",
         ));
@@ -123,8 +127,10 @@ fn query(params: &Params, headers: &HeaderMap) -> Result<BuildQuery, ApiError> {
             ..HostConfig::default()
         },
         // As in Docker, malformed credentials count as none.
-        credentials: header(headers, "x-registry-config")
-            .and_then(|json| decode(&json?).ok())
+        credentials: headers
+            .get("x-registry-config")
+            .and_then(decode_base64url)
+            .and_then(|json| decode(&json).ok())
             .unwrap_or_default(),
         secrets: secrets(headers)?,
     })
@@ -159,26 +165,26 @@ fn json<T: DeserializeOwned + Default>(params: &Params, name: &str) -> Result<T,
     }
 }
 
-/// Decodes a header in base64url, with or without padding. The inner `None` means that it is malformed.
-fn header(headers: &HeaderMap, name: &str) -> Option<Option<Vec<u8>>> {
-    headers
-        .get(name)
-        .map(|value| URL_SAFE_NO_PAD.decode(value.to_str().ok()?.trim_end_matches('=')).ok())
+/// Decodes a header in base64url, with or without padding.
+fn decode_base64url(header: &HeaderValue) -> Option<Vec<u8>> {
+    URL_SAFE_NO_PAD.decode(header.to_str().ok()?.trim_end_matches('=')).ok()
 }
 
-/// The error does not quote the header, which holds secrets.
+fn decode_secrets(header: &HeaderValue) -> Option<BTreeMap<String, Vec<u8>>> {
+    let encoded: BTreeMap<String, String> = serde_json::from_slice(&decode_base64url(header)?).ok()?;
+    let mut secrets = BTreeMap::new();
+    for (id, value) in encoded {
+        secrets.insert(id, STANDARD.decode(value).ok()?);
+    }
+    Some(secrets)
+}
+
+/// Returns the build's secrets by ID. The error does not quote the header, which holds them.
 fn secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Vec<u8>>, ApiError> {
-    let Some(json) = header(headers, "x-shoal-build-secrets") else {
+    let Some(header) = headers.get("x-shoal-build-secrets") else {
         return Ok(BTreeMap::new());
     };
-    let encoded = json.and_then(|json| serde_json::from_slice::<BTreeMap<String, String>>(&json).ok());
-    let decode_all = |encoded: BTreeMap<String, String>| {
-        encoded
-            .into_iter()
-            .map(|(id, value)| Some((id, STANDARD.decode(value).ok()?)))
-            .collect()
-    };
-    encoded.and_then(decode_all).ok_or_else(|| {
+    decode_secrets(header).ok_or_else(|| {
         ApiError::invalid_parameter(
             "invalid X-Shoal-Build-Secrets header: expected base64url of a JSON object that maps IDs to base64 values",
         )

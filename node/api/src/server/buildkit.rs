@@ -42,10 +42,9 @@ fn header_text(call: &Call, name: &str) -> String {
 
 fn take_upgrade(call: &Call) -> Result<OnUpgrade, ApiError> {
     const FIX: &str = "send Connection: Upgrade and Upgrade: h2c";
-    match (
-        header_text(call, "Upgrade").as_str(),
-        call.request.extensions().get().cloned(),
-    ) {
+    let protocol = header_text(call, "Upgrade");
+    let upgrade = call.request.extensions().get::<OnUpgrade>().cloned();
+    match (protocol.as_str(), upgrade) {
         ("h2c", Some(upgrade)) => Ok(upgrade),
         ("" | "h2c", _) => Err(ApiError::invalid_parameter(format!(
             "no upgrade proto in request: {FIX}"

@@ -14,7 +14,7 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
         .number::<i64>("limit")?
         .and_then(|limit| u64::try_from(limit).ok())
         .filter(|limit| *limit > 0);
-    let query = ContainerListQuery {
+    let mut query = ContainerListQuery {
         all: params.flag("all"),
         limit,
         size: params.flag("size"),
@@ -26,11 +26,11 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
         .allow_values("health", &["starting", "healthy", "unhealthy", "none"])?;
     query.filters.allow_values("is-task", &["true", "false", "1", "0"])?;
     let caller = Caller::current();
-    let query = ContainerListQuery {
-        limit: if caller.is_admin() { limit } else { None },
-        all: query.all || (limit.is_some() && !caller.is_admin()),
-        ..query
-    };
+    if limit.is_some() && !caller.is_admin() {
+        // The limit applies below, to the containers that the caller may see. It implies `all`.
+        query.limit = None;
+        query.all = true;
+    }
     let mut containers = app.backend.containers.list_containers(query).await?;
     containers.retain(|container| caller.sees_container(&container.labels));
     containers.truncate(limit.map_or(usize::MAX, |limit| limit as usize));

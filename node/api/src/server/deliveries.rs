@@ -21,7 +21,7 @@ impl Deliveries {
     pub(super) fn begin(&self, container: &str) -> Delivery {
         let (sender, receiver) = watch::channel(None);
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, receiver| receiver.has_changed().is_ok());
+        all.retain(|_, receiver| is_in_progress(receiver));
         all.insert(container.to_owned(), receiver);
         Delivery(sender)
     }
@@ -29,20 +29,21 @@ impl Deliveries {
     /// Returns the outcome of the container's latest attach, or success if it has none.
     pub(super) fn outcome(&self, container: &str) -> impl Future<Output = Result<(), ApiError>> + use<> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let open = all
-            .get(container)
-            .filter(|receiver| receiver.has_changed().is_ok())
-            .cloned();
+        let open = all.get(container).filter(|receiver| is_in_progress(receiver)).cloned();
         async move {
             let Some(mut receiver) = open else { return Ok(()) };
-            let failure = receiver
-                .wait_for(Option::is_some)
-                .await
-                .ok()
-                .and_then(|failure| failure.clone());
-            failure.map_or(Ok(()), Err)
+            match receiver.wait_for(Option::is_some).await.as_deref() {
+                Ok(Some(failure)) => Err(failure.clone()),
+                // The delivery was dropped without a failure.
+                _ => Ok(()),
+            }
         }
     }
+}
+
+/// Returns whether the [`Delivery`] still exists: `has_changed` fails once the sender is dropped.
+fn is_in_progress(receiver: &watch::Receiver<Option<ApiError>>) -> bool {
+    receiver.has_changed().is_ok()
 }
 
 impl Delivery {

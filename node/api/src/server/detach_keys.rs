@@ -40,7 +40,8 @@ impl DetachKeys {
                     return (passed, true);
                 }
             } else {
-                passed.extend(&self.sequence[..std::mem::take(&mut self.matched)]);
+                passed.extend(&self.sequence[..self.matched]);
+                self.matched = 0;
                 passed.push(*key);
             }
         }

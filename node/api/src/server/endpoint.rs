@@ -33,13 +33,13 @@ pub(super) enum Target {
     Stacks,
     /// Like `Stacks`, but a worker answers it too.
     Local,
-    /// Like `Local`, but a worker adds a manager's.
+    /// Like `Local`, but a worker adds the swarm's events, which it gets from a manager.
     Events,
     /// Needs the right for the stack in the path. A manager's handler relays it to the volume's node.
     StackVolume,
     /// Needs the right for the container in the path, and is relayed to its node.
     Container(Exchange),
-    /// Like `Container`, for that of the exec in the path.
+    /// Like `Container`, for the container of the exec in the path.
     Exec(Exchange),
 }
 
@@ -74,7 +74,11 @@ pub(super) enum Mode {
 impl Endpoint {
     /// Returns whether every request is recorded, and not only refused ones.
     pub(super) fn is_audited(&self) -> bool {
-        self.mode == Mode::Audited || (self.mode != Mode::Quiet && !self.method.is_safe())
+        match self.mode {
+            Mode::Audited => true,
+            Mode::Quiet => false,
+            Mode::Usual | Mode::Discovery | Mode::Streamed => !self.method.is_safe(),
+        }
     }
 
     /// Returns the name of the endpoint in messages and in the audit log.

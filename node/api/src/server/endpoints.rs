@@ -20,6 +20,7 @@ macro_rules! endpoints {
             path: $path,
             right: Right::$right,
             target: Target::$target$((Exchange::$exchange))?,
+            // The array's first element is the row's mode if it has one, and the default otherwise.
             mode: [$(Mode::$mode,)? Mode::Usual][0],
             handler: |app, call| Box::pin($handler(app, call)),
         }),+];

@@ -16,10 +16,8 @@ use crate::types::{ContainerConfig, IdResponse, PathStat};
 use crate::{ApiError, CommitRequest, ExtractQuery};
 
 pub(super) async fn stat(app: &App, call: &Call) -> HandlerResult {
-    with_stat(
-        &app.backend.files.stat_path(call.object(), path(&call.params)?).await?,
-        StatusCode::OK.into_response(),
-    )
+    let stat = app.backend.files.stat_path(call.object(), path(&call.params)?).await?;
+    with_stat(&stat, StatusCode::OK.into_response())
 }
 
 pub(super) async fn read(app: &App, call: &Call) -> HandlerResult {
@@ -65,17 +63,15 @@ pub(super) async fn commit(app: &App, call: &Call) -> HandlerResult {
         config: config.unwrap_or_default(),
         changes: params.all("changes"),
     };
-    response::json_with(
-        StatusCode::CREATED,
-        &IdResponse {
-            id: app.backend.files.commit_container(request).await?,
-        },
-    )
+    let id = app.backend.files.commit_container(request).await?;
+    response::json_with(StatusCode::CREATED, &IdResponse { id })
 }
 
 fn path(params: &Params) -> Result<&str, ApiError> {
-    let path = Some(params.text("path")).filter(|path| !path.is_empty());
-    path.ok_or_else(|| ApiError::invalid_parameter("bad parameter: path cannot be empty"))
+    match params.text("path") {
+        "" => Err(ApiError::invalid_parameter("bad parameter: path cannot be empty")),
+        path => Ok(path),
+    }
 }
 
 fn with_stat(stat: &PathStat, response: Response) -> HandlerResult {

@@ -96,17 +96,15 @@ async fn serve(
     match located {
         Ok((caller, Some(relay))) => caller.scope(Box::pin(relay.run(app, request))).await,
         Ok((caller, None)) => {
-            let call = Call::new(
-                request,
-                path.iter().map(|(_, value)| value.to_owned()).collect(),
-                document,
-            );
+            let path = path.iter().map(|(_, value)| value.to_owned()).collect();
+            let call = Call::new(request, path, document);
             caller.scope((endpoint.handler)(app, &call)).await
         }
         Err(error) => Err(reject(app, request, error)),
     }
 }
 
+/// Checks that the endpoint is open to this kind of connection, and that the caller has its right.
 fn check_endpoint(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str) -> Result<(), ApiError> {
     let is_served = match app.origin {
         Origin::Client => true,
@@ -221,7 +219,8 @@ async fn locate(
     Ok((caller, relay))
 }
 
-/// A manager may name only a task's container, by its full ID, or an exec in one.
+/// Returns the container that a request names, itself or through an exec. A manager may name only a task's container,
+/// by its full ID, or an exec in one.
 async fn container_of(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str) -> Result<String, ApiError> {
     let is_exec = matches!(endpoint.target, Target::Exec(_));
     let missing = || {
@@ -230,7 +229,8 @@ async fn container_of(endpoint: &Endpoint, app: &App, caller: &Caller, object: &
             if is_exec { "exec instance" } else { "container" }
         ))
     };
-    let container = if !is_exec || (app.origin == Origin::Client && caller.is_admin()) {
+    let is_own_administrator = app.origin == Origin::Client && caller.is_admin();
+    let container = if !is_exec || is_own_administrator {
         object.to_owned()
     } else if let Some(exec) = app.remote_execs.get(object) {
         exec.container.clone()

@@ -62,7 +62,9 @@ impl Hijack {
 
     /// Drops the fixed delay over TCP, for a container that the client has yet to start. No output can be early then.
     pub(super) fn skip_delay(&mut self) {
-        self.header_wait.take_if(|wait| *wait == HeaderWait::Tcp);
+        if self.header_wait == Some(HeaderWait::Tcp) {
+            self.header_wait = None;
+        }
     }
 
     /// Returns the response headers, and runs `session` once they are sent.
@@ -141,9 +143,12 @@ async fn copy_direction(
     let mut chunk = vec![0; EXEC_CHUNK_BYTES];
     loop {
         match timeout(DISCONNECT_POLL, from.read(&mut chunk)).await {
-            Ok(Ok(0)) => break,
-            Ok(length) => {
-                to.write_all(&chunk[..length?]).await?;
+            Ok(read) => {
+                let length = read?;
+                if length == 0 {
+                    break;
+                }
+                to.write_all(&chunk[..length]).await?;
                 to.flush().await?;
             }
             Err(_) if is_half_closed.load(Ordering::Relaxed) => to.write(&[]).await.map(drop)?,

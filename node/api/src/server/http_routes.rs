@@ -7,16 +7,10 @@ use crate::ApiError;
 use crate::types::{AccessLogRequest, AccessLogSelection, NodeLogRequest, ServiceUpdateResponse};
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
-    response::json(
-        &app.backend
-            .http_routes
-            .routes(
-                call.params.text("host"),
-                call.params.text("path"),
-                call.params.flag("nodes"),
-            )
-            .await?,
-    )
+    let host = call.params.text("host");
+    let path = call.params.text("path");
+    let asks_nodes = call.params.flag("nodes");
+    response::json(&app.backend.http_routes.routes(host, path, asks_nodes).await?)
 }
 
 pub(super) async fn pause(app: &App, call: &Call) -> HandlerResult {
@@ -46,12 +40,8 @@ pub(super) async fn ca(app: &App, _: &Call) -> HandlerResult {
 }
 
 pub(super) async fn retry(app: &App, call: &Call) -> HandlerResult {
-    response::json(
-        &app.backend
-            .http_routes
-            .retry_certificates(call.params.text("host"))
-            .await?,
-    )
+    let host = call.params.text("host");
+    response::json(&app.backend.http_routes.retry_certificates(host).await?)
 }
 
 pub(super) async fn logs(app: &App, call: &Call) -> HandlerResult {

@@ -30,10 +30,10 @@ impl ConnectionLimit {
     /// Waits until there is room for another connection.
     pub(super) async fn admit(&mut self) -> Option<Admission> {
         if self.permits.available_permits() == 0 {
-            if self
+            let is_warning_due = self
                 .warned_at
-                .is_none_or(|at| at.elapsed() >= CONNECTION_WARNING_INTERVAL)
-            {
+                .is_none_or(|at| at.elapsed() >= CONNECTION_WARNING_INTERVAL);
+            if is_warning_due {
                 self.warned_at = Some(Instant::now());
                 tracing::warn!(
                     limit = CONNECTIONS_MAX,
@@ -43,6 +43,7 @@ impl ConnectionLimit {
             self.reached.send_replace(true);
         }
         let permit = Arc::clone(&self.permits).acquire_owned().await.ok()?;
+        // Clears the flag, and notifies the connections only if it was set.
         self.reached.send_if_modified(std::mem::take);
         let activity = ActivityReporter(watch::Sender::new(Activity::Unused));
         Some(Admission {
@@ -54,6 +55,8 @@ impl ConnectionLimit {
 }
 
 /// Keeps one client that is not an administrator from taking all connections of a listener.
+///
+/// Each connection holds a clone of its client's `Arc`, so the strong count is the number of that client's connections.
 #[derive(Clone, Default)]
 pub(super) struct ClientLimit(Arc<Mutex<HashMap<String, Weak<()>>>>);
 

@@ -75,22 +75,16 @@ pub(super) async fn load(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn find_project_files(app: &App, call: &Call) -> HandlerResult {
-    response::json(
-        &app.backend
-            .images
-            .project_files(call.object(), call.second_object(), None)
-            .await?,
-    )
+    let stack = call.object();
+    let digest = call.second_object();
+    response::json(&app.backend.images.project_files(stack, digest, None).await?)
 }
 
 pub(super) async fn add_project_files(app: &App, call: &Call) -> HandlerResult {
     let archive = Some(upload(app, call.take_body()));
-    response::json(
-        &app.backend
-            .images
-            .project_files(call.object(), call.second_object(), archive)
-            .await?,
-    )
+    let stack = call.object();
+    let digest = call.second_object();
+    response::json(&app.backend.images.project_files(stack, digest, archive).await?)
 }
 
 pub(super) async fn import(app: &App, params: &Params, body: BoxStream<'static, io::Result<Bytes>>) -> HandlerResult {
@@ -165,14 +159,10 @@ pub(super) fn platform(params: &Params, name: &str) -> Result<String, ApiError> 
         }
     };
     match serde_json::from_str::<OciPlatform>(&text) {
-        Ok(OciPlatform {
-            os,
-            architecture,
-            variant,
-            ..
-        }) if !os.is_empty() && !architecture.is_empty() => Ok(format!("{os}/{architecture}/{variant}")
-            .trim_end_matches('/')
-            .to_owned()),
+        Ok(platform) if !platform.os.is_empty() && !platform.architecture.is_empty() => {
+            let name = format!("{}/{}/{}", platform.os, platform.architecture, platform.variant);
+            Ok(name.trim_end_matches('/').to_owned())
+        }
         _ => Err(ApiError::invalid_parameter(format!(
             r#"failed to parse platform {text:?}: expected JSON such as {{"os":"linux","architecture":"amd64"}}"#
         ))),
@@ -189,9 +179,11 @@ pub(super) fn upload(app: &App, body: Body) -> BoxStream<'static, io::Result<Byt
 
 async fn pump(mut body: Body, sender: mpsc::Sender<io::Result<Bytes>>) {
     while let Some(frame) = body.frame().await {
-        let chunk = match frame.map(hyper::body::Frame::into_data) {
-            Ok(Ok(data)) => Ok(data),
-            Ok(Err(_trailers)) => continue,
+        let chunk = match frame {
+            Ok(frame) => match frame.into_data() {
+                Ok(data) => Ok(data),
+                Err(_trailers) => continue,
+            },
             Err(error) => Err(io::Error::other(error)),
         };
         let broken = chunk.is_err();

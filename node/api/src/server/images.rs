@@ -13,7 +13,9 @@ use crate::{ApiError, ImageListQuery, ImageRemoveQuery, PullRequest};
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     let params = &call.params;
     let mut filters = params.filters(&["before", "dangling", "label", "reference", "since", "until"])?;
-    if call.version.before(25) && !filters.contains("reference") && !params.text("filter").is_empty() {
+    // Before API 1.25, the parameter `filter` selected images by their reference.
+    let has_legacy_filter = call.version.before(25) && !params.text("filter").is_empty();
+    if has_legacy_filter && !filters.contains("reference") {
         filters.insert("reference", params.text("filter"));
     }
     let times: Vec<Timestamp> = filters.values("until").map(parse_until).collect::<Result<_, _>>()?;

@@ -131,6 +131,7 @@ pub(super) async fn wait(app: &App, call: &Call) -> HandlerResult {
     let shutdown = app.shutdown.clone();
     // Other clients may read the output only after their wait, and `docker wait` must not depend on any reader.
     let is_run = condition != WaitCondition::NotRunning && is_cli(call.request.headers());
+    // For `docker run`, the response also waits until the container's output has reached the attached client.
     let delivered = is_run.then(|| app.deliveries.outcome(id));
     let app = app.clone();
     let id = id.to_owned();

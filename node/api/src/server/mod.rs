@@ -1,9 +1,9 @@
 //! The HTTP server, which turns requests on a listening socket into backend calls.
 //!
 //! [`serve`] accepts connections. `dispatch` strips the API version from the path and adds the common response headers.
-//! `endpoints` is the table of the API, and `guard` checks and records each request. Each API area has a module of handlers.
-//! On a manager, `relay` forwards requests for
-//! the containers of tasks to their nodes, where [`PeerServer`] serves them.
+//! `endpoints` is the table of the API, and `guard` checks and records each request. Each API area has a module of
+//! handlers. On a manager, `relay` forwards requests for the containers of tasks to their nodes, where [`PeerServer`]
+//! serves them.
 
 mod alerts;
 mod app;

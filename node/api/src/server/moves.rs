@@ -9,23 +9,15 @@ use super::response::{self, HandlerResult};
 use crate::ApiError;
 
 pub(super) async fn move_container(app: &App, call: &Call) -> HandlerResult {
-    response::json_with(
-        StatusCode::CREATED,
-        &app.backend
-            .moves
-            .move_container(call.object(), target(&call.params)?)
-            .await?,
-    )
+    let node = target(&call.params)?;
+    let started = app.backend.moves.move_container(call.object(), node).await?;
+    response::json_with(StatusCode::CREATED, &started)
 }
 
 pub(super) async fn move_task(app: &App, call: &Call) -> HandlerResult {
-    response::json_with(
-        StatusCode::CREATED,
-        &app.backend
-            .moves
-            .move_task(call.object(), target(&call.params)?)
-            .await?,
-    )
+    let node = target(&call.params)?;
+    let started = app.backend.moves.move_task(call.object(), node).await?;
+    response::json_with(StatusCode::CREATED, &started)
 }
 
 pub(super) async fn drain(app: &App, call: &Call) -> HandlerResult {
@@ -41,12 +33,8 @@ pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn cancel(app: &App, call: &Call) -> HandlerResult {
-    response::json(
-        &app.backend
-            .moves
-            .cancel_move(call.object(), call.params.flag("force"))
-            .await?,
-    )
+    let force = call.params.flag("force");
+    response::json(&app.backend.moves.cancel_move(call.object(), force).await?)
 }
 
 fn target(params: &Params) -> Result<&str, ApiError> {

@@ -26,12 +26,11 @@ pub(super) async fn read(app: &App, call: &Call) -> HandlerResult {
     let rest = call.object();
     let auth = call.registry_auth();
     match rest.rsplit_once('/') {
-        None if rest == "privileges" => response::json(
-            &app.backend
-                .plugins
-                .plugin_privileges(call.params.text("remote"), auth.unwrap_or_default())
-                .await?,
-        ),
+        None if rest == "privileges" => {
+            let remote = call.params.text("remote");
+            let auth = auth.unwrap_or_default();
+            response::json(&app.backend.plugins.plugin_privileges(remote, auth).await?)
+        }
         Some((name, "json")) => response::json(&app.backend.plugins.inspect_plugin(name).await?),
         _ => Err(ApiError::not_found("page not found")),
     }
@@ -69,10 +68,8 @@ pub(super) async fn change(app: &App, call: &Call) -> HandlerResult {
         }
         Some((name, "enable")) => {
             let seconds = params.number::<u32>("timeout")?.filter(|seconds| *seconds > 0);
-            app.backend
-                .plugins
-                .enable_plugin(name, seconds.map(|seconds| Duration::from_secs(seconds.into())))
-                .await?;
+            let timeout = seconds.map(|seconds| Duration::from_secs(seconds.into()));
+            app.backend.plugins.enable_plugin(name, timeout).await?;
             response::empty(StatusCode::OK)
         }
         Some((name, "disable")) => {

@@ -58,8 +58,10 @@ impl Relay {
         Ok(match endpoint.target {
             Target::Container(action) => app.backend.remote.locate_container(reference).await?.map(|container| {
                 let path = Some(endpoint.path.replace("{id}", &container.id));
-                let task = container.named_task.filter(|_| action == Exchange::Inspect);
-                let named_task = task.map(|task| (reference.to_owned(), task));
+                let named_task = match container.named_task {
+                    Some(task) if action == Exchange::Inspect => Some((reference.to_owned(), task)),
+                    Some(_) | None => None,
+                };
                 Self {
                     node: container.node,
                     path,
@@ -94,11 +96,11 @@ impl Relay {
     }
 
     pub(super) async fn run(self, app: &App, request: Request<Body>) -> HandlerResult {
-        if self
+        let is_exec_lost = self
             .exec
             .as_ref()
-            .is_some_and(|exec| exec.is_lost.load(Ordering::Relaxed))
-        {
+            .is_some_and(|exec| exec.is_lost.load(Ordering::Relaxed));
+        if is_exec_lost {
             // The stream has reported the loss, and clients would print an error from here as well.
             return match self.action {
                 Exchange::InspectExec => response::json(&ExecInspect {
@@ -164,15 +166,14 @@ impl Relay {
             }
             (Exchange::Inspect, _) if !is_error => respond(self.inspect(response).await?.into()),
             (Exchange::CreateExec, _) if !is_error => respond(self.record_exec(app, response).await?.into()),
-            (Exchange::Logs, StatusCode::OK) => respond(logs::body(
-                self.output(body_reader(response), is_framed),
-                is_framed,
-                &app.shutdown,
-            )),
-            (Exchange::Stats, StatusCode::OK) => respond(response::body(response::until_shutdown(
-                self.output(body_reader(response), false),
-                &app.shutdown,
-            ))),
+            (Exchange::Logs, StatusCode::OK) => {
+                let lines = self.output(body_reader(response), is_framed);
+                respond(logs::body(lines, is_framed, &app.shutdown))
+            }
+            (Exchange::Stats, StatusCode::OK) => {
+                let samples = self.output(body_reader(response), false);
+                respond(response::body(response::until_shutdown(samples, &app.shutdown)))
+            }
             _ => respond(Body::new(response.into_body())),
         };
         relayed.headers_mut().extend(headers);
@@ -216,6 +217,7 @@ impl Relay {
             .map_err(|_| connection_lost(&*self.node))
     }
 
+    /// Remembers which node has a new exec, so that later requests for its ID go there. Returns the response's body.
     async fn record_exec(&self, app: &App, response: Response<Incoming>) -> Result<Bytes, ApiError> {
         let document = node_client::read_whole(&*self.node, response.into_body()).await?;
         let IdResponse { id } = node_client::decode(&*self.node, &document)?;

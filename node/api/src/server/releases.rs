@@ -12,10 +12,9 @@ use crate::types::{OneOffSpec, ReleaseRequest, RollbackRequest, UpperIdResponse}
 
 pub(super) async fn release(app: &App, call: &Call) -> HandlerResult {
     let mut request: ReleaseRequest = call.json()?;
-    request
-        .services
-        .iter_mut()
-        .for_each(|service| version_gates::service_spec(&mut service.spec));
+    for service in &mut request.services {
+        version_gates::service_spec(&mut service.spec);
+    }
     response::json(&app.backend.releases.release(call.object(), request).await?)
 }
 
@@ -25,10 +24,11 @@ pub(super) async fn roll_back(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
+    let with_changes = call.params.flag_or("changes", true);
     response::json(
         &app.backend
             .releases
-            .revisions(call.object(), None, call.params.flag_or("changes", true))
+            .revisions(call.object(), None, with_changes)
             .await?,
     )
 }
@@ -38,13 +38,13 @@ pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
     let number = number
         .parse()
         .map_err(|_| ApiError::invalid_parameter(format!("invalid revision {number:?}: give its number")))?;
-    response::json(
-        &app.backend
-            .releases
-            .revisions(call.object(), Some(number), call.params.flag_or("changes", true))
-            .await?
-            .pop(),
-    )
+    let with_changes = call.params.flag_or("changes", true);
+    let mut found = app
+        .backend
+        .releases
+        .revisions(call.object(), Some(number), with_changes)
+        .await?;
+    response::json(&found.pop())
 }
 
 pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {

@@ -53,12 +53,8 @@ pub(super) fn decode_body(headers: &HeaderMap, document: &[u8], decode: Decoder<
     if document.is_empty() {
         return Ok(Vec::new());
     }
-    check_content_type(
-        headers
-            .get(header::CONTENT_TYPE)
-            .and_then(|value| value.to_str().ok())
-            .unwrap_or_default(),
-    )?;
+    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    check_content_type(content_type.unwrap_or_default())?;
     match decode(document) {
         Ok(skipped) => Ok(skipped.iter().map(|error| describe(error, document)).collect()),
         Err(error) => Err(ApiError::invalid_parameter(describe(&error, document))),

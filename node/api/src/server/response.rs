@@ -32,12 +32,8 @@ pub(super) fn json_with<T: Serialize>(status: StatusCode, value: &T) -> HandlerR
 }
 
 fn json_response(status: StatusCode, document: serde_json::Result<Vec<u8>>) -> HandlerResult {
-    Ok((
-        status,
-        [(header::CONTENT_TYPE, APPLICATION_JSON)],
-        with_newline(document)?,
-    )
-        .into_response())
+    let headers = [(header::CONTENT_TYPE, APPLICATION_JSON)];
+    Ok((status, headers, with_newline(document)?).into_response())
 }
 
 /// Serializes `value` as JSON followed by a newline.
@@ -62,11 +58,8 @@ pub(super) fn streaming(
     chunks: impl Stream<Item = Result<Bytes, ApiError>> + Send + 'static,
     shutdown: &CancellationToken,
 ) -> Response {
-    (
-        [(header::CONTENT_TYPE, content_type)],
-        body(until_shutdown(chunks.boxed(), shutdown)),
-    )
-        .into_response()
+    let body = body(until_shutdown(chunks.boxed(), shutdown));
+    ([(header::CONTENT_TYPE, content_type)], body).into_response()
 }
 
 /// Ends a stream after its first error, and with an error when the daemon shuts down. Clients take any other end for
@@ -136,12 +129,10 @@ impl IntoResponse for ApiError {
         if self.kind == ErrorKind::System {
             tracing::error!(error = %self, "request failed");
         }
-        let Ok(mut response) = json_with(
-            status,
-            &ErrorResponse {
-                message: self.message.clone(),
-            },
-        ) else {
+        let document = ErrorResponse {
+            message: self.message.clone(),
+        };
+        let Ok(mut response) = json_with(status, &document) else {
             return status.into_response();
         };
         if let Some(code) = self.code {

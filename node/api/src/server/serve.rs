@@ -88,45 +88,57 @@ impl Acceptor {
                 return;
             };
             match self.listener.accept().await {
-                Ok((accepted, header_wait)) => {
-                    let dispatcher = self.dispatcher.clone();
-                    let shutdown = self.app.shutdown.clone();
-                    let idle_timeout = self.idle_timeout;
-                    let backend = Arc::clone(&self.app.backend);
-                    let of_address = match (&self.listener, &accepted) {
-                        (Listener::Users(..), Accepted::Tls(_, address, ..)) => clients.admit(address),
-                        _ => Some(Arc::default()),
-                    };
-                    let clients = clients.clone();
-                    self.app.spawn(async move {
-                        let _of_address = of_address?;
-                        let (socket, caller) = shutdown
-                            .run_until_cancelled(accepted.handshake(&*backend.access))
-                            .await??;
-                        let _of_task = if caller.kind == CallerKind::Task {
-                            Some(clients.admit(&caller.name)?)
-                        } else {
-                            None
-                        };
-                        Connection {
-                            socket,
-                            caller: Arc::new(caller),
-                            header_wait,
-                            dispatcher,
-                            shutdown,
-                            idle_timeout,
-                        }
-                        .run(&admission)
-                        .await;
-                        Some(())
-                    });
-                }
+                Ok((accepted, header_wait)) => self.spawn_connection(accepted, header_wait, admission, &clients),
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");
                     tokio::time::sleep(ACCEPT_RETRY_PAUSE).await;
                 }
             }
         }
+    }
+
+    /// Identifies the client and serves it, in a task of its own. The connection is closed instead if the user's
+    /// address, or the task on the read-only socket, has too many.
+    fn spawn_connection(
+        &self,
+        accepted: Accepted,
+        header_wait: HeaderWait,
+        admission: Admission,
+        clients: &ClientLimit,
+    ) {
+        let dispatcher = self.dispatcher.clone();
+        let shutdown = self.app.shutdown.clone();
+        let idle_timeout = self.idle_timeout;
+        let backend = Arc::clone(&self.app.backend);
+        let address_slot = match (&self.listener, &accepted) {
+            (Listener::Users(..), Accepted::Tls(_, address, ..)) => clients.admit(address),
+            _ => Some(Arc::default()),
+        };
+        let clients = clients.clone();
+        self.app.spawn(async move {
+            let Some(_address_slot) = address_slot else { return };
+            let handshake = shutdown.run_until_cancelled(accepted.handshake(&*backend.access));
+            let Some((socket, caller)) = handshake.await.flatten() else {
+                return;
+            };
+            let _task_slot = if caller.kind == CallerKind::Task {
+                let Some(slot) = clients.admit(&caller.name) else {
+                    return;
+                };
+                Some(slot)
+            } else {
+                None
+            };
+            let connection = Connection {
+                socket,
+                caller: Arc::new(caller),
+                header_wait,
+                dispatcher,
+                shutdown,
+                idle_timeout,
+            };
+            connection.run(&admission).await;
+        });
     }
 }
 
@@ -224,7 +236,10 @@ impl Listener {
 
 /// A new connection. Its handshake runs in its own task, so that a slow client does not block the listener.
 enum Accepted {
+    /// The socket, the client's address and its credential.
     Plain(Socket, String, Credential),
+    /// The socket, the client's address, the server's settings, and a function that makes a credential of the client's
+    /// certificate.
     Tls(TcpStream, String, ServerTls, fn(Option<Vec<u8>>) -> Credential),
 }
 
@@ -232,24 +247,21 @@ impl Accepted {
     /// Returns `None` if the client was rejected.
     async fn handshake(self, access: &dyn AccessBackend) -> Option<(Socket, Caller)> {
         match self {
-            Self::Plain(socket, address, credential) => Some((
-                socket,
-                Caller {
-                    address,
-                    ..access.identify(credential).await.caller
-                },
-            )),
+            Self::Plain(socket, address, credential) => {
+                let caller = access.identify(credential).await.caller;
+                Some((socket, Caller { address, ..caller }))
+            }
             Self::Tls(stream, peer, tls, credential) => match tls.accept(stream).await {
                 Ok(mut stream) => {
                     let Identity { caller, revoked } = access.identify(credential(stream.certificate())).await;
-                    revoked.map_or(Ok(()), |revoked| stream.close_when(revoked)).ok()?;
-                    Some((
-                        Box::new(stream),
-                        Caller {
-                            address: peer,
-                            ..caller
-                        },
-                    ))
+                    if let Some(revoked) = revoked {
+                        stream.close_when(revoked).ok()?;
+                    }
+                    let caller = Caller {
+                        address: peer,
+                        ..caller
+                    };
+                    Some((Box::new(stream), caller))
                 }
                 // Anyone may be able to reach the port for users, and must not fill the log.
                 Err(error) if credential(None) == Credential::User(None) => {

@@ -16,9 +16,9 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
         status: call.params.flag("status") && !call.version.before(41),
     };
     let mut services = app.backend.services.list_services(query).await?;
-    services
-        .iter_mut()
-        .for_each(|service| version_gates::service(call.version, service));
+    for service in &mut services {
+        version_gates::service(call.version, service);
+    }
     response::json(&services)
 }
 
@@ -31,10 +31,8 @@ pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
         registry_auth,
         resolve_image: call.version.before(30),
     };
-    response::json_with(
-        StatusCode::CREATED,
-        &app.backend.services.create_service(spec, query).await?,
-    )
+    let created = app.backend.services.create_service(spec, query).await?;
+    response::json_with(StatusCode::CREATED, &created)
 }
 
 pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {

@@ -85,10 +85,8 @@ impl Session {
                 header_wait.wait().await;
             }
             output.replay(self.history).await?;
-            let Err(error) = output
-                .copy(finished, deadline, &input_ended.unwrap_or_default())
-                .await?
-            else {
+            let input_ended = input_ended.unwrap_or_default();
+            let OutputEnd::Incomplete(error) = output.copy(finished, deadline, &input_ended).await? else {
                 return Ok(());
             };
             let error = ApiError::new(error.kind, format!("the output is incomplete: {error}"));
@@ -110,7 +108,13 @@ impl Session {
             }
         };
         // Nothing else reads an exec's terminal, and the process would block once the terminal's buffer is full.
-        let terminal = output.stdout.take().filter(|_| is_exec && is_terminal);
+        let stdout = output.stdout.take();
+        let terminal = if is_exec && is_terminal {
+            stdout
+        } else {
+            drop(stdout);
+            None
+        };
         match ended {
             Ok(()) => hang_up(input, output).await,
             Err(error) => {
@@ -152,9 +156,12 @@ impl Input {
     async fn copy_until_detach(&mut self) {
         let mut chunk = vec![0; EXEC_CHUNK_BYTES];
         while let Ok(length @ 1..) = self.from_client.read(&mut chunk).await {
-            let Some(keys) = self.detach_keys.as_mut().filter(|_| self.stdin.is_some()) else {
-                self.send(&chunk[..length]).await;
-                continue;
+            let keys = match &mut self.detach_keys {
+                Some(keys) if self.stdin.is_some() => keys,
+                Some(_) | None => {
+                    self.send(&chunk[..length]).await;
+                    continue;
+                }
             };
             let (bytes, detached) = keys.scan(&chunk[..length]);
             self.send(&bytes).await;
@@ -194,6 +201,12 @@ struct Output {
     stderr: Option<ByteReader>,
 }
 
+/// How the output ended for a client that is still connected.
+enum OutputEnd {
+    Complete,
+    Incomplete(ApiError),
+}
+
 impl Output {
     async fn replay(&mut self, mut history: BoxStream<'static, Result<LogRecord, ApiError>>) -> io::Result<()> {
         while let Some(record) = history.next().await {
@@ -212,13 +225,13 @@ impl Output {
     }
 
     /// Forwards both streams in the order in which data arrives, until they have ended and the process has `finished`.
-    /// Fails if the client has disconnected. The inner error says why the output is incomplete.
+    /// Fails if the client has disconnected.
     async fn copy(
         &mut self,
         mut finished: BoxFuture<'static, Result<(), ApiError>>,
         deadline: impl Future<Output = ()>,
         input_ended: &CancellationToken,
-    ) -> io::Result<Result<(), ApiError>> {
+    ) -> io::Result<OutputEnd> {
         tokio::pin!(deadline);
         let mut out_chunk = vec![0; EXEC_CHUNK_BYTES];
         let mut err_chunk = vec![0; EXEC_CHUNK_BYTES];
@@ -239,8 +252,11 @@ impl Output {
                     0 => self.stderr = None,
                     length => self.send(FrameStream::Stderr, &err_chunk[..length]).await?,
                 },
-                outcome = &mut finished, if is_drained => return Ok(outcome),
-                () = &mut deadline => return Ok(Err(stopping())),
+                outcome = &mut finished, if is_drained => return match outcome {
+                    Ok(()) => Ok(OutputEnd::Complete),
+                    Err(error) => Ok(OutputEnd::Incomplete(error)),
+                },
+                () = &mut deadline => return Ok(OutputEnd::Incomplete(stopping())),
                 // EOF may be a half-close or a disconnect. An empty write shows which: at once on a Unix socket, and
                 // after a reset or a failed keepalive over TCP.
                 _ = poll_due => self.to_client.write(&[]).await.map(drop)?,

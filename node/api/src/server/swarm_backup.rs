@@ -15,7 +15,7 @@ use crate::ApiError;
 use crate::limits::{BACKUP_BYTES_MAX, BACKUP_CHUNK_BYTES};
 use crate::types::{BackupRequest, RestoreQuery};
 
-/// The value is base64-encoded, like registry credentials.
+/// The header with the backup's passphrase. The value is base64-encoded, like registry credentials.
 const PASSPHRASE: &str = "x-shoal-passphrase";
 
 pub(super) async fn backup(app: &App, call: &Call) -> HandlerResult {
@@ -53,6 +53,7 @@ fn passphrase(headers: &HeaderMap) -> Result<String, ApiError> {
     decoded.ok_or_else(|| ApiError::invalid_parameter("invalid X-Shoal-Passphrase: expected base64-encoded UTF-8 text"))
 }
 
+/// Reads the body to its end, even if it is too large to keep.
 async fn read_whole(mut body: Body) -> Result<Bytes, ApiError> {
     let mut read = BytesMut::new();
     let mut length = 0_usize;

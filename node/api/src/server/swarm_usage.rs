@@ -8,12 +8,8 @@ use crate::types::Timestamp;
 use crate::{ApiError, HistoryQuery, HistorySubject, NodeHistoryQuery, TaskStatsQuery};
 
 pub(super) async fn swarm_stats(app: &App, call: &Call) -> HandlerResult {
-    response::json(
-        &app.backend
-            .swarm_usage
-            .swarm_stats(references(&call.params, "node"), tasks(&call.params))
-            .await?,
-    )
+    let nodes = references(&call.params, "node");
+    response::json(&app.backend.swarm_usage.swarm_stats(nodes, tasks(&call.params)).await?)
 }
 
 pub(super) async fn node_stats(app: &App, call: &Call) -> HandlerResult {

@@ -58,12 +58,8 @@ pub(super) async fn list_records(app: &App, _: &Call) -> HandlerResult {
 }
 
 pub(super) async fn forget(app: &App, call: &Call) -> HandlerResult {
-    response::json(
-        &app.backend
-            .swarm_usage
-            .forget_volume(call.object(), node_of_copy(call)?)
-            .await?,
-    )
+    let node = node_of_copy(call)?;
+    response::json(&app.backend.swarm_usage.forget_volume(call.object(), node).await?)
 }
 
 /// Deletes one copy of a stack's volume. Only an administrator can delete one that is in no stack.

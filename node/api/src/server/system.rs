@@ -26,6 +26,8 @@ pub(super) async fn ping(app: &App, _: &Call) -> HandlerResult {
     Ok((headers, managers, "OK").into_response())
 }
 
+/// Returns the header that lists the managers' addresses for users. An anonymous caller gets an empty list. There is no
+/// header while this manager cannot check users.
 async fn managers_header(app: &App) -> Option<String> {
     let access = &app.backend.access;
     match Caller::current().kind {
@@ -39,11 +41,11 @@ pub(super) async fn version(app: &App, _: &Call) -> HandlerResult {
     let mut found = app.backend.system.version().await?;
     let max = version::MAX.to_string();
     let min = version::MIN.to_string();
-    for engine in found
+    let engines = found
         .components
         .iter_mut()
-        .filter(|component| component.name == "Engine")
-    {
+        .filter(|component| component.name == "Engine");
+    for engine in engines {
         engine.details.insert("ApiVersion".into(), max.clone());
         engine.details.insert("MinAPIVersion".into(), min.clone());
     }

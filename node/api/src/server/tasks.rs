@@ -33,7 +33,7 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
 }
 
 /// The Docker CLI reports success once the tasks of a rollback run, and only a failed request prevents that. An update
-/// clears the status of an earlier rollback, so this one has undone the client's change.
+/// clears the status of an earlier rollback, so a rollback in the status has undone this client's change.
 fn check_not_rolled_back(service: &Service, up_to_date: &[Task]) -> Result<(), ApiError> {
     let Some(status) = &service.update_status else {
         return Ok(());
@@ -48,7 +48,8 @@ fn check_not_rolled_back(service: &Service, up_to_date: &[Task]) -> Result<(), A
     };
     let running = wanted().filter(|task| task.status.state == TaskState::Running).count() as u64;
     let replicas = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas);
-    if status.state == Some(UpdateState::RollbackCompleted) || running >= replicas.unwrap_or(wanted().count() as u64) {
+    let are_all_running = running >= replicas.unwrap_or(wanted().count() as u64);
+    if status.state == Some(UpdateState::RollbackCompleted) || are_all_running {
         return Err(ApiError::conflict(format!("service rolled back: {}", status.message)));
     }
     Ok(())

@@ -93,24 +93,33 @@ impl ServerTls {
     /// Performs the handshake, including the check of the client's certificate.
     pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<TlsSocket> {
         let handshake = TlsAcceptor::from(Arc::clone(&self.0)).accept(stream);
-        tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, handshake)
-            .await?
-            .map(|stream| TlsSocket(stream, JoinSet::new()))
+        let stream = tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, handshake).await??;
+        Ok(TlsSocket {
+            stream,
+            revocation: JoinSet::new(),
+        })
     }
 }
 
 /// A TLS connection whose empty writes reach the TCP socket. They send nothing, and fail if the client has gone.
-pub(super) struct TlsSocket(TlsStream<TcpStream>, JoinSet<io::Result<()>>);
+pub(super) struct TlsSocket {
+    stream: TlsStream<TcpStream>,
+    /// The task of [`Self::close_when`], which is cancelled when the socket is dropped.
+    revocation: JoinSet<io::Result<()>>,
+}
 
 impl TlsSocket {
+    /// Returns the client's certificate in DER, if it presented one.
     pub(super) fn certificate(&self) -> Option<Vec<u8>> {
-        Some(self.0.get_ref().1.peer_certificates()?.first()?.to_vec())
+        let (_, session) = self.stream.get_ref();
+        Some(session.peer_certificates()?.first()?.to_vec())
     }
 
     /// Shuts the TCP socket down when `revoked` resolves, which ends any stream, whichever task owns it by then.
     pub(super) fn close_when(&mut self, revoked: BoxFuture<'static, ()>) -> io::Result<()> {
-        let socket = std::net::TcpStream::from(self.0.get_ref().0.as_fd().try_clone_to_owned()?);
-        self.1.spawn(boxed(async move {
+        let (tcp, _) = self.stream.get_ref();
+        let socket = std::net::TcpStream::from(tcp.as_fd().try_clone_to_owned()?);
+        self.revocation.spawn(boxed(async move {
             revoked.await;
             tokio::time::sleep(REVOCATION_DELAY).await;
             socket.shutdown(std::net::Shutdown::Both)
@@ -121,24 +130,25 @@ impl TlsSocket {
 
 impl AsyncRead for TlsSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buffer)
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
 impl AsyncWrite for TlsSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if bytes.is_empty() {
-            return Pin::new(self.0.get_mut().0).poll_write(cx, bytes);
+            let (tcp, _) = self.stream.get_mut();
+            return Pin::new(tcp).poll_write(cx, bytes);
         }
-        Pin::new(&mut self.0).poll_write(cx, bytes)
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+        Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 

@@ -29,7 +29,11 @@ pub(super) async fn stats(app: &App, call: &Call) -> HandlerResult {
     let later = stream::try_unfold((app.clone(), first), |(app, last)| async move {
         match next_stats(&app, &last).await {
             Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
-            next => next.and_then(|next| Ok(Some((response::json_line(&next)?, (app, next))))),
+            Err(error) => Err(error),
+            Ok(next) => {
+                let line = response::json_line(&next)?;
+                Ok(Some((line, (app, next))))
+            }
         }
     });
     Ok(response::streaming(
@@ -50,12 +54,8 @@ async fn next_stats(app: &App, last: &ContainerStats) -> Result<ContainerStats, 
 }
 
 pub(super) async fn top(app: &App, call: &Call) -> HandlerResult {
-    response::json(
-        &app.backend
-            .usage
-            .list_processes(call.object(), call.params.text("ps_args"))
-            .await?,
-    )
+    let ps_arguments = call.params.text("ps_args");
+    response::json(&app.backend.usage.list_processes(call.object(), ps_arguments).await?)
 }
 
 /// From API 1.42, `type` selects what to measure.
@@ -72,33 +72,23 @@ pub(super) async fn disk_usage(app: &App, call: &Call) -> HandlerResult {
             TYPES.join(", ")
         )));
     }
-    let [images, containers, volumes, build_cache] =
-        TYPES.map(|name| wanted.is_empty() || wanted.iter().any(|wanted| wanted == name));
-    let mut usage = app
-        .backend
-        .usage
-        .disk_usage(DiskUsageQuery {
-            images,
-            containers,
-            volumes,
-            build_cache,
-        })
-        .await?;
-    usage
-        .images
-        .iter_mut()
-        .flatten()
-        .for_each(|image| version_gates::image_summary(call.version, image));
+    let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|wanted| wanted == name);
+    let query = DiskUsageQuery {
+        images: is_wanted("image"),
+        containers: is_wanted("container"),
+        volumes: is_wanted("volume"),
+        build_cache: is_wanted("build-cache"),
+    };
+    let mut usage = app.backend.usage.disk_usage(query).await?;
+    for image in usage.images.iter_mut().flatten() {
+        version_gates::image_summary(call.version, image);
+    }
     response::json(&usage)
 }
 
 pub(super) async fn prune_containers(app: &App, call: &Call) -> HandlerResult {
-    response::json(
-        &app.backend
-            .usage
-            .prune_containers(call.params.prune_query(&["label", "label!", "until"])?)
-            .await?,
-    )
+    let query = call.params.prune_query(&["label", "label!", "until"])?;
+    response::json(&app.backend.usage.prune_containers(query).await?)
 }
 
 pub(super) async fn prune_images(app: &App, call: &Call) -> HandlerResult {

@@ -44,12 +44,8 @@ pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn renew(app: &App, call: &Call) -> HandlerResult {
-    response::json(
-        &app.backend
-            .users
-            .renew_user(call.object().to_owned(), lifetime(&call.params)?)
-            .await?,
-    )
+    let lifetime = lifetime(&call.params)?;
+    response::json(&app.backend.users.renew_user(call.object().to_owned(), lifetime).await?)
 }
 
 pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
@@ -78,9 +74,17 @@ pub(super) async fn revoke(app: &App, call: &Call) -> HandlerResult {
     change(app, call.object(), UserChange::Revoke { scopes, build }).await
 }
 
+/// Names the rights in the request's audit entry.
 fn note_rights(rights: &Rights) {
-    let roles = rights.roles.iter().map(|(scope, role)| format!("{scope}={role}"));
-    Caller::note(|entry| entry.fields = roles.chain(rights.build.then(|| "build".to_owned())).collect());
+    let mut fields: Vec<String> = rights
+        .roles
+        .iter()
+        .map(|(scope, role)| format!("{scope}={role}"))
+        .collect();
+    if rights.build {
+        fields.push("build".to_owned());
+    }
+    Caller::note(|entry| entry.fields = fields);
 }
 
 async fn change(app: &App, name: &str, change: UserChange) -> HandlerResult {

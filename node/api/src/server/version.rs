@@ -58,7 +58,8 @@ pub(super) fn split_version(path: &str) -> Result<(ApiVersion, String), Unsuppor
     };
     let mut clean = String::with_capacity(rest.len());
     for letter in rest.chars() {
-        if letter != '/' || !clean.ends_with('/') {
+        let is_repeated_slash = letter == '/' && clean.ends_with('/');
+        if !is_repeated_slash {
             clean.push(letter);
         }
     }

@@ -105,7 +105,7 @@ mod tests {
             let mut spec: ServiceSpec = decode(json.as_bytes()).unwrap();
             service_spec(&mut spec);
             [spec.networks, spec.task_template.networks]
-                .map(|list| list.into_iter().map(|one| one.target).collect::<String>())
+                .map(|list| list.into_iter().map(|network| network.target).collect::<String>())
         };
         assert_eq!(targets(r#"{"Networks":[{"Target":"a"}]}"#), ["", "a"]);
         assert_eq!(
@@ -129,7 +129,7 @@ mod tests {
                 .network_settings
                 .networks
                 .into_values()
-                .flat_map(|one| one.aliases)
+                .flat_map(|network| network.aliases)
                 .collect::<Vec<_>>()
         };
         assert_eq!(aliases("1.45"), [["db"]]);

@@ -69,7 +69,10 @@ async fn relay(connection: Upgraded, session: DuplexStream) {
     let (output, mut input) = tokio::io::split(session);
     let receive = async {
         while let Some(Ok(message)) = from_client.next().await {
-            if (message.is_binary() || message.is_text()) && input.write_all(&message.into_data()).await.is_err() {
+            if !message.is_binary() && !message.is_text() {
+                continue;
+            }
+            if input.write_all(&message.into_data()).await.is_err() {
                 break;
             }
         }

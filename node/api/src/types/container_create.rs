@@ -32,17 +32,11 @@ struct CreateBody {
 }
 
 impl From<CreateBody> for ContainerCreateRequest {
-    fn from(
-        CreateBody {
-            config,
-            host_config,
-            networking_config,
-        }: CreateBody,
-    ) -> Self {
+    fn from(body: CreateBody) -> Self {
         Self {
-            config,
-            host_config,
-            networking_config,
+            config: body.config,
+            host_config: body.host_config,
+            networking_config: body.networking_config,
         }
     }
 }

@@ -57,14 +57,18 @@ impl PathStat {
             0o140_000 => SOCKET,
             _ => 0,
         };
-        let special = [(0o4000, SETUID), (0o2000, SETGID), (0o1000, STICKY)];
-        special
-            .into_iter()
-            .filter(|(bit, _)| unix & bit != 0)
-            .fold(kind | unix & 0o777, |mode, (_, bit)| mode | bit)
+        let permissions = unix & 0o777;
+        let mut mode = kind | permissions;
+        for (unix_bit, go_bit) in [(0o4000, SETUID), (0o2000, SETGID), (0o1000, STICKY)] {
+            if unix & unix_bit != 0 {
+                mode |= go_bit;
+            }
+        }
+        mode
     }
 }
 
+// The bits of Go's `os.FileMode`.
 const DIRECTORY: u32 = 1 << 31;
 const SYMLINK: u32 = 1 << 27;
 const DEVICE: u32 = 1 << 26;

@@ -1,7 +1,7 @@
 //! The response to `GET /shoal/swarm/addresses`.
 //!
-//! A floating address is held by one node at a time, and moves to another when that node fails. The swarm can also run a
-//! command, or update DNS records, whenever the holders or the serving nodes change.
+//! A floating address is held by one node at a time, and moves to another when that node fails. The swarm can also run
+//! a command, or update DNS records, whenever the holders or the serving nodes change.
 
 use serde::{Deserialize, Serialize};
 

@@ -115,10 +115,13 @@ fn remove_field(document: &mut Value, path: &[Segment]) -> Option<Value> {
     let [parents @ .., Segment::Key(key)] = path else {
         return None;
     };
-    let object = parents.iter().try_fold(document, |value, segment| match segment {
-        Segment::Key(key) => value.get_mut(key),
-        Segment::Index(index) => value.get_mut(index),
-    })?;
+    let mut object = document;
+    for segment in parents {
+        object = match segment {
+            Segment::Key(key) => object.get_mut(key)?,
+            Segment::Index(index) => object.get_mut(index)?,
+        };
+    }
     object.as_object_mut()?.remove(key)
 }
 

@@ -106,7 +106,7 @@ pub struct Revision {
     pub failure: Option<ReleaseFailure>,
     /// A job or a `pre_start` step was started, so data may have changed.
     pub job_ran: bool,
-    /// Those that it changes, in the order of their dependencies.
+    /// The services that the revision changes, in the order of their dependencies.
     pub services: Vec<RevisionService>,
     /// In the response to a release: what it does to networks, secrets and configs.
     pub actions: Vec<String>,
@@ -167,10 +167,10 @@ pub struct RevisionService {
     /// `create`, `update` or `remove`.
     pub action: String,
     pub applied: bool,
-    /// The revert has left it as it was, for the sake of data that a newer image has written.
+    /// The revert has left the service as it was, for the sake of data that a newer image has written.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub kept: bool,
-    /// Its progress, while the revision is active.
+    /// The service's progress, while the revision is active.
     pub status: String,
     /// The value of its label `shoal.depends-on`.
     pub depends_on: String,

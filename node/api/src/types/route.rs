@@ -47,7 +47,7 @@ pub struct Route {
     pub problem: String,
 }
 
-/// Also the body of `POST /shoal/routes/pause`.
+/// How a paused host answers requests. This is also the body of `POST /shoal/routes/pause`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RoutePause {
@@ -87,9 +87,9 @@ pub struct RouteTask {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RouteTraffic {
-    /// By the first digit of the status.
+    /// The number of responses by the first digit of the status.
     pub responses: [u64; 5],
-    /// By the time until the response's headers. The last one has no bound.
+    /// The number of responses by the time until their headers. The last bucket has no upper bound.
     pub latencies: [u64; 13],
     pub total_microseconds: u64,
     /// The last ten requests of each node within five minutes, without those that the proxy redirected or refused.
@@ -105,7 +105,7 @@ pub struct ProxyNode {
     pub node_id: String,
     pub hostname: String,
     pub address: String,
-    /// Why it does not serve, or could not be asked.
+    /// Why the node does not serve, or could not be asked.
     pub error: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log: Option<AccessLog>,

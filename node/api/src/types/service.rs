@@ -42,11 +42,11 @@ pub struct Service {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CanaryStatus {
-    /// Its share of the requests. Zero means blue-green.
+    /// The new version's share of the requests. Zero means blue-green.
     pub percent: f64,
     /// `starting`, `ready` or `inconclusive`.
     pub stage: String,
-    /// The slots whose tasks run it.
+    /// The slots whose tasks run the new version.
     pub slots: Vec<u64>,
 }
 

@@ -26,7 +26,7 @@ impl LifecycleBackend for Fake {
             .iter()
             .flat_map(|(port, all)| {
                 all.iter()
-                    .map(move |one| format!("{}:{}:{port}", one.host_ip, one.host_port))
+                    .map(move |binding| format!("{}:{}:{port}", binding.host_ip, binding.host_port))
             })
             .collect();
         let name = query.name;

@@ -61,7 +61,7 @@ impl PluginBackend for Fake {
         } = request;
         let granted: Vec<_> = privileges
             .iter()
-            .map(|it| format!("{}={}", it.name, it.value.join(",")))
+            .map(|privilege| format!("{}={}", privilege.name, privilege.value.join(",")))
             .collect();
         self.record(format!("pull_plugin({remote}, {name}, {is_upgrade}, {granted:?})"));
         Ok((NAME.into(), done()))

@@ -13,7 +13,7 @@ impl SecretBackend for Fake {
         Ok(state
             .secrets
             .iter()
-            .filter(|it| filters.matches_prefix("name", &it.spec.name))
+            .filter(|object| filters.matches_prefix("name", &object.spec.name))
             .cloned()
             .collect())
     }
@@ -61,7 +61,7 @@ impl SecretBackend for Fake {
         Ok(state
             .configs
             .iter()
-            .filter(|it| filters.matches_prefix("name", &it.spec.name))
+            .filter(|object| filters.matches_prefix("name", &object.spec.name))
             .cloned()
             .collect())
     }
