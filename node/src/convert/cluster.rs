@@ -18,11 +18,6 @@ pub fn cluster_spec(spec: types::SwarmSpec, base: &ClusterSpec) -> Result<Cluste
             spec.name
         )));
     }
-    let or = |value: u64, default: u64| if value == 0 { default } else { value };
-    let tick = |field: &str, value: i64, default: u64| match u64::try_from(value) {
-        Ok(value) => Ok(or(value, default)),
-        Err(_) => Err(ValidationError::new(field, value, "expected a non-negative number")),
-    };
     let heartbeat = match spec.dispatcher.heartbeat_period {
         0 => base.heartbeat_period,
         period => duration("Spec.Dispatcher.HeartbeatPeriod", period)?,
@@ -43,28 +38,11 @@ pub fn cluster_spec(spec: types::SwarmSpec, base: &ClusterSpec) -> Result<Cluste
             .orchestration
             .task_history_retention_limit
             .unwrap_or(base.task_history_retention_limit),
-        raft: RaftConfig {
-            snapshot_interval: or(spec.raft.snapshot_interval, base.raft.snapshot_interval),
-            keep_old_snapshots: spec.raft.keep_old_snapshots.unwrap_or(base.raft.keep_old_snapshots),
-            log_entries_for_slow_followers: or(
-                spec.raft.log_entries_for_slow_followers,
-                base.raft.log_entries_for_slow_followers,
-            ),
-            election_tick: tick(
-                "Spec.Raft.ElectionTick",
-                spec.raft.election_tick,
-                base.raft.election_tick,
-            )?,
-            heartbeat_tick: tick(
-                "Spec.Raft.HeartbeatTick",
-                spec.raft.heartbeat_tick,
-                base.raft.heartbeat_tick,
-            )?,
-        },
+        raft: raft_config(&spec.raft, &base.raft)?,
         heartbeat_period: heartbeat,
         ca: CaConfig {
             node_certificate_expiry: expiry,
-            force_rotate: or(spec.ca_config.force_rotate, base.ca.force_rotate),
+            force_rotate: nonzero_or(spec.ca_config.force_rotate, base.ca.force_rotate),
             external: if external.is_empty() {
                 base.ca.external.clone()
             } else {
@@ -78,6 +56,28 @@ pub fn cluster_spec(spec: types::SwarmSpec, base: &ClusterSpec) -> Result<Cluste
             .map(log_driver)
             .or_else(|| base.log_driver.clone()),
     })
+}
+
+fn raft_config(given: &types::RaftConfig, base: &RaftConfig) -> Result<RaftConfig, ValidationError> {
+    let ticks = |field: &str, value: i64, default: u64| match u64::try_from(value) {
+        Ok(value) => Ok(nonzero_or(value, default)),
+        Err(_) => Err(ValidationError::new(field, value, "expected a non-negative number")),
+    };
+    Ok(RaftConfig {
+        snapshot_interval: nonzero_or(given.snapshot_interval, base.snapshot_interval),
+        keep_old_snapshots: given.keep_old_snapshots.unwrap_or(base.keep_old_snapshots),
+        log_entries_for_slow_followers: nonzero_or(
+            given.log_entries_for_slow_followers,
+            base.log_entries_for_slow_followers,
+        ),
+        election_tick: ticks("Spec.Raft.ElectionTick", given.election_tick, base.election_tick)?,
+        heartbeat_tick: ticks("Spec.Raft.HeartbeatTick", given.heartbeat_tick, base.heartbeat_tick)?,
+    })
+}
+
+/// In Docker's API, zero means that a number is not set.
+fn nonzero_or(value: u64, default: u64) -> u64 {
+    if value == 0 { default } else { value }
 }
 
 /// Converts the cluster object to its API form.

@@ -10,11 +10,8 @@ use crate::limits::{HEALTH_DURATION_NANOS_MIN, HOSTNAME_BYTES_MAX};
 /// Checks the fields that an image can have too.
 pub(super) fn check_config(config: &ContainerConfig) -> Result<(), ValidationError> {
     reject_control_characters("User", [&config.user])?;
-    if let Some(entry) = config
-        .env
-        .iter()
-        .find(|entry| entry.is_empty() || entry.starts_with('='))
-    {
+    let has_no_name = |entry: &&String| entry.is_empty() || entry.starts_with('=');
+    if let Some(entry) = config.env.iter().find(has_no_name) {
         let entry = entry.escape_debug();
         return Err(ValidationError::text(format!(
             "invalid environment variable: {entry}: expected NAME or NAME=VALUE"
@@ -43,15 +40,17 @@ fn check_health(check: &HealthConfig) -> Result<(), ValidationError> {
         ("StartPeriod", check.start_period),
         ("StartInterval", check.start_interval),
     ];
-    let message = match durations
-        .into_iter()
-        .find(|(_, nanos)| *nanos != 0 && *nanos < HEALTH_DURATION_NANOS_MIN)
-    {
-        Some((field, nanos)) => format!("{field} in Healthcheck cannot be less than 1ms: it is {nanos} nanoseconds"),
-        None if check.retries < 0 => format!("Retries in Healthcheck cannot be negative: it is {}", check.retries),
-        None => return Ok(()),
-    };
-    Err(ValidationError::text(message))
+    for (field, nanos) in durations {
+        if nanos != 0 && nanos < HEALTH_DURATION_NANOS_MIN {
+            let message = format!("{field} in Healthcheck cannot be less than 1ms: it is {nanos} nanoseconds");
+            return Err(ValidationError::text(message));
+        }
+    }
+    if check.retries < 0 {
+        let message = format!("Retries in Healthcheck cannot be negative: it is {}", check.retries);
+        return Err(ValidationError::text(message));
+    }
+    Ok(())
 }
 
 /// Checks the names and addresses that end up in the container's `/etc` files or in logs.
@@ -74,48 +73,59 @@ pub(super) fn check_names(config: &ContainerConfig, host: &HostConfig) -> Result
             "invalid Annotations: the empty string is not permitted as an annotation key",
         ));
     }
-    match host
-        .dns
-        .iter()
-        .flatten()
-        .find(|server| server.parse::<IpAddr>().is_err())
-    {
-        Some(server) => Err(ValidationError::new(
-            "HostConfig.Dns",
-            server.escape_debug(),
-            "use an IP address",
-        )),
-        None => Ok(()),
+    for server in host.dns.iter().flatten() {
+        if server.parse::<IpAddr>().is_err() {
+            return Err(ValidationError::new(
+                "HostConfig.Dns",
+                server.escape_debug(),
+                "use an IP address",
+            ));
+        }
     }
+    Ok(())
 }
 
 /// Refuses the settings that need a network namespace of the container's own.
 pub(super) fn check_network_mode(config: &ContainerConfig, host: &HostConfig) -> Result<(), ValidationError> {
-    let is_set = |list: &Option<Vec<String>>| list.as_ref().is_some_and(|list| !list.is_empty());
-    let mode = host.network_mode.as_str();
-    let conflict = match mode {
+    let conflict = match host.network_mode.as_str() {
         "container" | "container:" => {
             return Err(ValidationError::text(
                 "invalid network mode: invalid container format container:<name|id>",
             ));
         }
-        "host" if is_set(&host.links) => {
-            "host type networking can't be used with links. This would result in undefined behavior"
+        "host" if is_set(host.links.as_deref()) => {
+            Some("host type networking can't be used with links. This would result in undefined behavior")
         }
-        _ if !mode.starts_with("container:") => return Ok(()),
-        _ if !config.hostname.is_empty() => "hostname and the network mode",
-        _ if is_set(&host.links) => {
-            "container type network can't be used with links. This would result in undefined behavior"
-        }
-        _ if is_set(&host.dns) => "dns and the network mode",
-        _ if is_set(&host.extra_hosts) => "custom host-to-IP mapping and the network mode",
-        _ if host.publish_all_ports || !host.port_bindings.is_empty() => {
-            "port publishing and the container type network mode"
-        }
-        _ if !config.exposed_ports.is_empty() => "port exposing and the container type network mode",
-        _ => return Ok(()),
+        mode if mode.starts_with("container:") => conflict_with_container_mode(config, host),
+        _ => None,
     };
-    Err(ValidationError::text(format!("conflicting options: {conflict}")))
+    match conflict {
+        Some(conflict) => Err(ValidationError::text(format!("conflicting options: {conflict}"))),
+        None => Ok(()),
+    }
+}
+
+/// Describes the first setting that rules out sharing another container's network namespace.
+fn conflict_with_container_mode(config: &ContainerConfig, host: &HostConfig) -> Option<&'static str> {
+    if !config.hostname.is_empty() {
+        Some("hostname and the network mode")
+    } else if is_set(host.links.as_deref()) {
+        Some("container type network can't be used with links. This would result in undefined behavior")
+    } else if is_set(host.dns.as_deref()) {
+        Some("dns and the network mode")
+    } else if is_set(host.extra_hosts.as_deref()) {
+        Some("custom host-to-IP mapping and the network mode")
+    } else if host.publish_all_ports || !host.port_bindings.is_empty() {
+        Some("port publishing and the container type network mode")
+    } else if !config.exposed_ports.is_empty() {
+        Some("port exposing and the container type network mode")
+    } else {
+        None
+    }
+}
+
+fn is_set(list: Option<&[String]>) -> bool {
+    list.is_some_and(|list| !list.is_empty())
 }
 
 /// Refuses control characters, which would add lines to `/etc/hosts`, `resolv.conf` or a log.

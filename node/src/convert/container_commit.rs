@@ -21,23 +21,16 @@ pub fn commit_config(
     let cmd = overrides.cmd.filter(|words| !words.is_empty());
     // The container's arguments were meant for its own entrypoint.
     let keeps_cmd = overrides.entrypoint.as_ref().is_none_or(Vec::is_empty);
+    let inherited_cmd = if keeps_cmd { base.cmd } else { None };
+    let ports = overrides.exposed_ports.keys().map(|port| with_protocol(port)).collect();
+    let volumes = overrides.volumes.unwrap_or_default().into_keys().collect();
     Ok(ContainerConfig {
         user: non_empty(overrides.user).unwrap_or(base.user),
-        exposed_ports: union(
-            overrides.exposed_ports.keys().map(|port| with_protocol(port)).collect(),
-            base.exposed_ports,
-            |port| port,
-        ),
-        env: union(overrides.env, base.env, |entry| {
-            entry.split_once('=').map_or(entry, |(name, _)| name)
-        }),
+        exposed_ports: union(ports, base.exposed_ports, |port| port),
+        env: union(overrides.env, base.env, variable_name),
         entrypoint: overrides.entrypoint.or(base.entrypoint),
-        cmd: cmd.or(base.cmd.filter(|_| keeps_cmd)),
-        volumes: union(
-            overrides.volumes.unwrap_or_default().into_keys().collect(),
-            base.volumes,
-            |path| path,
-        ),
+        cmd: cmd.or(inherited_cmd),
+        volumes: union(volumes, base.volumes, |path| path),
         working_dir: non_empty(clean_path(&overrides.working_dir)).unwrap_or(base.working_dir),
         labels: base.labels.into_iter().chain(overrides.labels).collect(),
         stop_signal: non_empty(overrides.stop_signal).unwrap_or(base.stop_signal),
@@ -49,6 +42,10 @@ pub fn commit_config(
         shell: Some(overrides.shell).filter(|words| !words.is_empty()).or(base.shell),
         on_build: overrides.on_build.or(base.on_build),
     })
+}
+
+fn variable_name(entry: &str) -> &str {
+    entry.split_once('=').map_or(entry, |(name, _)| name)
 }
 
 /// Appends the entries of `base` whose key is not in `first`.

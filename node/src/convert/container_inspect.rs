@@ -219,6 +219,12 @@ fn host_config(view: &ContainerView) -> HostConfig {
     let record = &view.record;
     let options = record.options.clone();
     let paths = |paths: &[&str]| (!options.privileged).then(|| paths.iter().map(|path| (*path).to_owned()).collect());
+    let (cap_add, cap_drop) = record.capabilities.clone();
+    let cgroup_ns_mode = if options.host_cgroup_namespace {
+        "host"
+    } else {
+        "private"
+    };
     let mut host = HostConfig {
         log_config: LogConfig {
             kind: record.log.driver.clone(),
@@ -229,14 +235,9 @@ fn host_config(view: &ContainerView) -> HostConfig {
             name: "no".to_owned(),
             maximum_retry_count: 0,
         },
-        cap_add: listed(record.capabilities.0.clone()),
-        cap_drop: listed(record.capabilities.1.clone()),
-        cgroup_ns_mode: if options.host_cgroup_namespace {
-            "host"
-        } else {
-            "private"
-        }
-        .to_owned(),
+        cap_add: listed(cap_add),
+        cap_drop: listed(cap_drop),
+        cgroup_ns_mode: cgroup_ns_mode.to_owned(),
         ipc_mode: if options.shareable_ipc { "shareable" } else { "private" }.to_owned(),
         privileged: options.privileged,
         readonly_rootfs: record.read_only,
@@ -274,17 +275,18 @@ fn extra_hosts(line: &str) -> impl Iterator<Item = String> {
 fn mounts(record: &ContainerRecord, spec: Option<&ContainerSpec>) -> Vec<MountPoint> {
     let convert = |mount: &shoal_engine::MountPoint| {
         let destination = clean_path(&mount.target);
+        let is_volume = mount.kind == "volume";
+        let driver = if is_volume && mount.driver.is_empty() {
+            "local"
+        } else {
+            &mount.driver
+        };
         MountPoint {
             kind: mount.kind.clone(),
             name: mount.name.clone().unwrap_or_default(),
             source: mount.source.display().to_string(),
-            driver: if mount.kind == "volume" && mount.driver.is_empty() {
-                "local"
-            } else {
-                &mount.driver
-            }
-            .to_owned(),
-            mode: mount_mode(&destination, mount.kind == "volume", record, spec),
+            driver: driver.to_owned(),
+            mode: mount_mode(&destination, is_volume, record, spec),
             destination,
             read_write: mount.writable,
             propagation: mount.propagation.clone(),

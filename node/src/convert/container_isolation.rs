@@ -62,18 +62,18 @@ pub(super) fn set_security(spec: &mut ContainerSpec, host: &HostConfig) -> Resul
     spec.capability_add = host.cap_add.clone().unwrap_or_default();
     spec.capability_drop = host.cap_drop.clone().unwrap_or_default();
     spec.sysctls.clone_from(&host.sysctls);
-    host.security_opt
-        .iter()
-        .flatten()
-        .try_for_each(|option| set_security_option(spec, option))?;
+    for option in host.security_opt.iter().flatten() {
+        set_security_option(spec, option)?;
+    }
     reject_control_characters("HostConfig.SecurityOpt", &spec.apparmor_profile)
 }
 
 /// Applies one entry of `SecurityOpt`. It overrides an earlier entry with the same name.
 fn set_security_option(spec: &mut ContainerSpec, option: &str) -> Result<(), ValidationError> {
-    let (name, value) = option
-        .split_once(['=', ':'])
-        .map_or((option, None), |(name, value)| (name, Some(value)));
+    let (name, value) = match option.split_once(['=', ':']) {
+        Some((name, value)) => (name, Some(value)),
+        None => (option, None),
+    };
     let invalid = |remedy: &str| {
         // The number in Docker's message depends on whether the option has a value.
         let number = if value.is_some() { 2 } else { 1 };

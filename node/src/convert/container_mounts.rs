@@ -25,14 +25,12 @@ pub(super) fn mounts(config: &ContainerConfig, host: &HostConfig) -> Result<Vec<
         check_target(target).map_err(ValidationError::text)?;
         let read_only = options.split(',').rfind(|option| matches!(*option, "ro" | "rw")) == Some("ro");
         // The target stays as written, because it is also the key of the options in the spec.
+        let kind = MountKind::Tmpfs {
+            options: tmpfs_options(options)?,
+        };
         all.push(Mount {
             read_only,
-            ..Mount::new(
-                MountKind::Tmpfs {
-                    options: tmpfs_options(options)?,
-                },
-                target,
-            )
+            ..Mount::new(kind, target)
         });
     }
     let named = all
@@ -51,20 +49,23 @@ pub(super) fn mounts(config: &ContainerConfig, host: &HostConfig) -> Result<Vec<
 
 /// Returns the targets of the bind mounts that name the default propagation.
 pub(super) fn private_binds(host: &HostConfig) -> Vec<String> {
-    let binds = host
-        .binds
-        .iter()
-        .flatten()
-        .filter_map(|text| bind_parts(text))
-        .map(|(_, target, mode)| (target, mode));
-    let mounts = host
-        .mounts
-        .iter()
-        .filter_map(|mount| Some((&*mount.target, &*mount.bind_options.as_ref()?.propagation)));
-    let private = binds
-        .chain(mounts)
-        .filter(|(_, mode)| mode.split(',').any(|word| word == "rprivate"));
-    private.map(|(target, _)| clean_path(target)).collect()
+    let names_rprivate = |options: &str| options.split(',').any(|word| word == "rprivate");
+    let mut targets = Vec::new();
+    for text in host.binds.iter().flatten() {
+        if let Some((_, target, options)) = bind_parts(text)
+            && names_rprivate(options)
+        {
+            targets.push(clean_path(target));
+        }
+    }
+    for mount in &host.mounts {
+        if let Some(options) = &mount.bind_options
+            && names_rprivate(&options.propagation)
+        {
+            targets.push(clean_path(&mount.target));
+        }
+    }
+    targets
 }
 
 /// Returns the mounts of images, without their IDs. As in Docker, they are always read-only.
@@ -257,6 +258,19 @@ fn propagation(name: &str) -> Option<MountPropagation> {
     })
 }
 
+/// Parses a number of bytes with an optional suffix `k`, `m` or `g`.
+fn tmpfs_size(text: &str) -> Option<u64> {
+    let text = text.to_ascii_lowercase();
+    let unit = match text.chars().last() {
+        Some('k') => 1 << 10,
+        Some('m') => 1 << 20,
+        Some('g') => 1 << 30,
+        _ => 1,
+    };
+    let number: u64 = text.trim_end_matches(['k', 'm', 'g']).parse().ok()?;
+    number.checked_mul(unit)
+}
+
 /// Validates options such as `size=64m,mode=1777`. The runtime also gets the text, and applies what the result omits.
 fn tmpfs_options(text: &str) -> Result<TmpfsOptions, ValidationError> {
     const FIELD: &str = "HostConfig.Tmpfs";
@@ -275,21 +289,7 @@ fn tmpfs_options(text: &str) -> Result<TmpfsOptions, ValidationError> {
             Some(("uid" | "gid" | "nr_inodes", number)) if number.parse::<u32>().is_ok() => {}
             Some(("mode", mode)) => options.mode = Some(u32::from_str_radix(mode, 8).map_err(|_| invalid())?),
             Some(("size", size)) if size.strip_suffix('%').is_some_and(|share| share.parse::<u16>().is_ok()) => {}
-            Some(("size", size)) => {
-                let lower = size.to_ascii_lowercase();
-                let shift = match lower.chars().last() {
-                    Some('k') => 10,
-                    Some('m') => 20,
-                    Some('g') => 30,
-                    _ => 0,
-                };
-                let digits = lower.trim_end_matches(['k', 'm', 'g']);
-                let bytes = digits
-                    .parse::<u64>()
-                    .ok()
-                    .and_then(|number| number.checked_mul(1 << shift));
-                options.size_bytes = bytes.ok_or_else(invalid)?;
-            }
+            Some(("size", size)) => options.size_bytes = tmpfs_size(size).ok_or_else(invalid)?,
             _ => return Err(invalid()),
         }
     }

@@ -52,21 +52,7 @@ pub fn resource_spec(host: &HostConfig) -> Result<ContainerSpec, ValidationError
 }
 
 fn resources(host: &HostConfig) -> Result<Resources, ValidationError> {
-    let swap_bytes = match (host.memory_swap, host.memory) {
-        (0, _) => None,
-        (..0, _) => Some(-1),
-        (_, 0) => {
-            let message = "You should always set the Memory limit when using Memoryswap limit, see usage";
-            return Err(ValidationError::text(message));
-        }
-        (swap, memory) if swap < memory => {
-            return Err(ValidationError::text(format!(
-                "Minimum memoryswap limit should be larger than memory limit, see usage: MemorySwap ({swap}) includes \
-                 Memory ({memory})"
-            )));
-        }
-        (swap, memory) => Some(swap.saturating_sub(memory)),
-    };
+    let swap_bytes = swap_bytes(host.memory_swap, host.memory)?;
     let pids = host.pids_limit.unwrap_or_default().max(0);
     Ok(Resources {
         limits: ResourceLimits {
@@ -82,6 +68,27 @@ fn resources(host: &HostConfig) -> Result<Resources, ValidationError> {
         memory_swappiness: host.memory_swappiness.filter(|swappiness| *swappiness != -1),
         ..Resources::default()
     })
+}
+
+/// Converts `MemorySwap`, which includes the memory limit, to the swap alone. -1 means unlimited.
+fn swap_bytes(swap: i64, memory: i64) -> Result<Option<i64>, ValidationError> {
+    if swap == 0 {
+        return Ok(None);
+    }
+    if swap < 0 {
+        return Ok(Some(-1));
+    }
+    if memory == 0 {
+        let message = "You should always set the Memory limit when using Memoryswap limit, see usage";
+        return Err(ValidationError::text(message));
+    }
+    if swap < memory {
+        return Err(ValidationError::text(format!(
+            "Minimum memoryswap limit should be larger than memory limit, see usage: MemorySwap ({swap}) includes \
+             Memory ({memory})"
+        )));
+    }
+    Ok(Some(swap.saturating_sub(memory)))
 }
 
 fn cpu_options(host: &HostConfig) -> Result<CpuOptions, ValidationError> {
@@ -246,6 +253,7 @@ fn replace_if_set<T: Clone + Default + PartialEq>(current: &mut T, new: &T) {
     }
 }
 
+/// Returns Docker's message if the update conflicts with a setting that the container already has.
 fn conflict(current: &HostConfig, update: &HostConfig, auto_remove: bool) -> Option<&'static str> {
     Some(if update.nano_cpus > 0 && current.cpu_period > 0 {
         "Conflicting options: Nano CPUs cannot be updated as CPU Period has already been set"

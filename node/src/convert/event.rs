@@ -4,7 +4,6 @@
 //! As for containers, an object's labels are included in the attributes, so that clients can filter by them.
 
 use std::fmt::{Debug, Display};
-use std::sync::Arc;
 
 use shoal_api::types::{EventActor, EventMessage, StringMap};
 use shoal_manager::{Change, ChangeSet, Difference, MemberStatus};
@@ -26,43 +25,45 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
     if set.resynced {
         return Vec::new();
     }
-    let event = |change: &Change| match change {
+    let mut events = Vec::new();
+    for change in &set.changes {
+        let Some(mut event) = change_event(change, now) else {
+            continue;
+        };
+        // An object's label with this key must not pass for the author.
+        event.actor.attributes.remove(AUTHOR);
+        if let Ok(index) = set.authors.binary_search_by_key(&change.key(), |(key, _)| *key) {
+            let (_, author) = &set.authors[index];
+            event.actor.attributes.insert(AUTHOR.to_owned(), author.clone());
+        }
+        events.push(event);
+    }
+    events
+}
+
+/// Returns `None` if the change is not reported.
+fn change_event(change: &Change, now: Timestamp) -> Option<EventMessage> {
+    match change {
         Change::Node(difference) => {
             let update = difference.before.as_ref().zip(difference.after.as_ref());
             // A change to the node's standalone container attachments is not a node event.
             let is_reportable = update.is_none_or(|(before, after)| before.attachments == after.attachments);
-            is_reportable.then(|| event("node", difference, now, (node_info, |_, _| ()), node_change))
+            is_reportable.then(|| event("node", difference, now))
         }
-        Change::Service(difference) => Some(event(
-            "service",
-            difference,
-            now,
-            (service_info, |_, _| ()),
-            service_change,
-        )),
-        Change::Network(difference) => Some(event(
-            "network",
-            difference,
-            now,
-            (network_info, |_, _| ()),
-            |_, _, _| (),
-        )),
+        Change::Service(difference) => Some(event("service", difference, now)),
+        Change::Network(difference) => Some(event("network", difference, now)),
         Change::Task(difference) => {
             let update = difference.before.as_ref().zip(difference.after.as_ref());
             let is_reportable = update.is_none_or(|(before, after)| reported_state(before) != reported_state(after));
-            is_reportable.then(|| event(TASK_EVENT, difference, now, (task_info, task_context), task_change))
+            is_reportable.then(|| event(TASK_EVENT, difference, now))
         }
         Change::SecretOrConfig(difference) => {
             let object = difference.after.as_deref().or(difference.before.as_deref())?;
-            Some(event(
-                object.kind.as_str(),
-                difference,
-                now,
-                (secret_or_config_info, |_, _| ()),
-                |_, _, _| (),
-            ))
+            Some(event(object.kind.as_str(), difference, now))
         }
-        Change::Volume(difference) => Some(event("volume", difference, now, (volume_info, |_, _| ()), |_, _, _| ())),
+        Change::Volume(difference) => Some(event("volume", difference, now)),
+        Change::BackupRecord(difference) => backups_ended_event(difference, now).or_else(|| backup_event(difference)),
+        Change::VolumeRecord(difference) => left_behind_event(difference, now),
         Change::StackRevision(_)
         | Change::RevisionEntry(_)
         | Change::Certificate(_)
@@ -72,55 +73,35 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
         | Change::Silence(_)
         | Change::FloatingAddress(_)
         | Change::User(_)
-        | Change::StackPolicy(_) => None,
-        Change::BackupRecord(difference) => backups_ended_event(difference, now).or_else(|| backup_event(difference)),
-        Change::VolumeRecord(difference) => left_behind_event(difference, now),
-        Change::Cluster(_) | Change::Move(_) => None,
-    };
-    let with_author = |change: &Change| {
-        let mut event = event(change)?;
-        // A label must not pass for it.
-        event.actor.attributes.remove(AUTHOR);
-        if let Ok(index) = set.authors.binary_search_by_key(&change.key(), |(key, _)| *key) {
-            event
-                .actor
-                .attributes
-                .insert(AUTHOR.to_owned(), set.authors[index].1.clone());
-        }
-        Some(event)
-    };
-    set.changes.iter().filter_map(with_author).collect()
+        | Change::StackPolicy(_)
+        | Change::Cluster(_)
+        | Change::Move(_) => None,
+    }
 }
 
 /// Returns the event for a manager whose leadership or reachability from this node changed. Neither is recorded in the
 /// Raft log.
 #[must_use]
 pub fn manager_event(node: &Node, statuses: [&MemberStatus; 2], now: Timestamp) -> EventMessage {
-    let node = Some(Arc::new(Node {
-        meta: Meta {
-            updated_at: now,
-            ..node.meta
-        },
-        ..node.clone()
-    }));
-    let change = |attributes: &mut Attributes, _: &Node, _: &Node| {
-        attributes.change("leader", statuses.map(|status| Some(status.is_leader)), lowercase_name);
-        attributes.change(
-            "reachability",
-            statuses.map(|status| Some(status.reachability)),
-            lowercase_name,
-        );
-    };
-    event(
-        "node",
-        &Difference {
-            before: node.clone(),
-            after: node,
-        },
-        now,
-        (node_info, |_, _| ()),
-        change,
-    )
+    let mut attributes = Attributes::of(node);
+    attributes.change("leader", statuses.map(|status| Some(status.is_leader)), lowercase_name);
+    attributes.change(
+        "reachability",
+        statuses.map(|status| Some(status.reachability)),
+        lowercase_name,
+    );
+    message("node", "update", attributes.into_actor(node.id.to_string()), now)
+}
+
+/// An object of the swarm whose creation, updates and removal are events.
+trait EventObject {
+    fn info(&self) -> ObjectInfo<'_>;
+
+    /// Adds the attributes that every event of the object has, besides its name and labels.
+    fn add_context(&self, _attributes: &mut Attributes) {}
+
+    /// Adds the attributes that describe an update.
+    fn add_changes(_attributes: &mut Attributes, _before: &Self, _after: &Self) {}
 }
 
 /// The fields common to all events of an object.
@@ -135,6 +116,19 @@ struct ObjectInfo<'a> {
 struct Attributes(StringMap);
 
 impl Attributes {
+    /// Returns the attributes that every event of the object has.
+    fn of(object: &impl EventObject) -> Self {
+        let info = object.info();
+        let mut attributes = Self(info.labels.clone().into_iter().collect());
+        attributes.set("name", info.name);
+        object.add_context(&mut attributes);
+        attributes
+    }
+
+    fn into_actor(self, id: String) -> EventActor {
+        EventActor { id, attributes: self.0 }
+    }
+
     fn set(&mut self, key: &str, value: impl Display) {
         self.0.insert(key.to_owned(), value.to_string());
     }
@@ -152,39 +146,24 @@ impl Attributes {
     }
 }
 
-fn event<T>(
-    kind: &str,
-    difference: &Difference<T>,
-    now: Timestamp,
-    (info, add_context): (impl Fn(&T) -> ObjectInfo<'_>, impl Fn(&mut Attributes, &T)),
-    change: impl Fn(&mut Attributes, &T, &T),
-) -> EventMessage {
+/// Returns the event for an object's creation, update or removal. `now` is the time of a removal.
+fn event<T: EventObject>(kind: &str, difference: &Difference<T>, now: Timestamp) -> EventMessage {
     let before = difference.before.as_deref();
     let after = difference.after.as_deref();
     let Some(object) = after.or(before) else {
         return EventMessage::default();
     };
-    let ObjectInfo { id, name, labels, meta } = info(object);
-    let mut attributes = Attributes(labels.clone().into_iter().collect());
-    attributes.set("name", name);
-    add_context(&mut attributes, object);
+    let ObjectInfo { id, meta, .. } = object.info();
+    let mut attributes = Attributes::of(object);
     let (action, time) = match (before, after) {
         (None, _) => ("create", meta.created_at),
         (_, None) => ("remove", now),
         (Some(before), Some(after)) => {
-            change(&mut attributes, before, after);
+            T::add_changes(&mut attributes, before, after);
             ("update", meta.updated_at)
         }
     };
-    message(
-        kind,
-        action,
-        EventActor {
-            id,
-            attributes: attributes.0,
-        },
-        time,
-    )
+    message(kind, action, attributes.into_actor(id), time)
 }
 
 fn message(kind: &str, action: &str, actor: EventActor, time: Timestamp) -> EventMessage {
@@ -214,10 +193,7 @@ fn backups_ended_event(difference: &Difference<BackupRecord>, now: Timestamp) ->
     Some(message(
         "volume",
         "unprotected",
-        EventActor {
-            id: before.subject(),
-            attributes: attributes.0,
-        },
+        attributes.into_actor(before.subject()),
         now,
     ))
 }
@@ -237,10 +213,7 @@ fn backup_event(difference: &Difference<BackupRecord>) -> Option<EventMessage> {
     Some(message(
         "volume",
         &activity.to_string(),
-        EventActor {
-            id: after.subject(),
-            attributes: attributes.0,
-        },
+        attributes.into_actor(after.subject()),
         outcome.at,
     ))
 }
@@ -253,14 +226,12 @@ fn left_behind_event(difference: &Difference<VolumeRecord>, now: Timestamp) -> O
     let (action, record) = match (before, after) {
         (None, Some(record)) => ("left_behind", record),
         (Some(record), None) => {
-            attributes.set(
-                "outcome",
-                if difference.after.is_some() {
-                    "current"
-                } else {
-                    "dropped"
-                },
-            );
+            let outcome = if difference.after.is_some() {
+                "current"
+            } else {
+                "dropped"
+            };
+            attributes.set("outcome", outcome);
             ("resolved", record)
         }
         (None, None) | (Some(_), Some(_)) => return None,
@@ -277,40 +248,39 @@ fn left_behind_event(difference: &Difference<VolumeRecord>, now: Timestamp) -> O
     Some(message(
         "volume",
         action,
-        EventActor {
-            id: record.name.clone(),
-            attributes: attributes.0,
-        },
+        attributes.into_actor(record.name.clone()),
         time,
     ))
 }
 
-fn node_info(node: &Node) -> ObjectInfo<'_> {
-    let name = if node.spec.name.is_empty() {
-        &node.description.hostname
-    } else {
-        &node.spec.name
-    };
-    ObjectInfo {
-        id: node.id.to_string(),
-        name: name.clone(),
-        labels: &node.spec.labels,
-        meta: node.meta,
+impl EventObject for Node {
+    fn info(&self) -> ObjectInfo<'_> {
+        let name = if self.spec.name.is_empty() {
+            &self.description.hostname
+        } else {
+            &self.spec.name
+        };
+        ObjectInfo {
+            id: self.id.to_string(),
+            name: name.clone(),
+            labels: &self.spec.labels,
+            meta: self.meta,
+        }
     }
-}
 
-fn node_change(attributes: &mut Attributes, before: &Node, after: &Node) {
-    attributes.change(
-        "availability",
-        [before.spec.availability, after.spec.availability].map(Some),
-        lowercase_name,
-    );
-    attributes.change("role", [before.role, after.role].map(Some), lowercase_name);
-    attributes.change(
-        "state",
-        [before.status.state, after.status.state].map(Some),
-        lowercase_name,
-    );
+    fn add_changes(attributes: &mut Attributes, before: &Self, after: &Self) {
+        attributes.change(
+            "availability",
+            [before.spec.availability, after.spec.availability].map(Some),
+            lowercase_name,
+        );
+        attributes.change("role", [before.role, after.role].map(Some), lowercase_name);
+        attributes.change(
+            "state",
+            [before.status.state, after.status.state].map(Some),
+            lowercase_name,
+        );
+    }
 }
 
 /// Formats a value as its variant name in lower case, which is Docker's name for it.
@@ -318,37 +288,38 @@ fn lowercase_name(value: impl Debug) -> String {
     format!("{value:?}").to_ascii_lowercase()
 }
 
-fn service_info(service: &Service) -> ObjectInfo<'_> {
-    let name = service.spec.name.clone();
-    ObjectInfo {
-        id: service.id.to_string(),
-        name,
-        labels: &service.spec.labels,
-        meta: service.meta,
+impl EventObject for Service {
+    fn info(&self) -> ObjectInfo<'_> {
+        ObjectInfo {
+            id: self.id.to_string(),
+            name: self.spec.name.clone(),
+            labels: &self.spec.labels,
+            meta: self.meta,
+        }
     }
-}
 
-fn service_change(attributes: &mut Attributes, before: &Service, after: &Service) {
-    let image = |service: &Service| Some(service.spec.task.container.image.clone());
-    attributes.change("image", [image(before), image(after)], |image| image);
-    let replicas = |service: &Service| service.mode().replicas();
-    attributes.change("replicas", [replicas(before), replicas(after)], |replicas| {
-        replicas.to_string()
-    });
-    let state = |service: &Service| service.update_status.as_ref().map(|status| status.state);
-    attributes.change("updatestate", [state(before), state(after)], |state| {
-        update_state_name(state).to_owned()
-    });
-    let stages = [before, after].map(|service| service.canary.as_ref().map(|canary| canary.stage));
-    attributes.change("canary", stages, |stage| stage.as_str().to_owned());
-    if let Some(status) = &after.update_status
-        && stages[0] != stages[1]
-    {
-        attributes.set(REASON, &status.message);
-    } else if let Some(scale) = &after.scale
-        && replicas(before) != replicas(after)
-    {
-        attributes.set(REASON, &scale.reason);
+    fn add_changes(attributes: &mut Attributes, before: &Self, after: &Self) {
+        let image = |service: &Service| Some(service.spec.task.container.image.clone());
+        attributes.change("image", [image(before), image(after)], |image| image);
+        let replicas = |service: &Service| service.mode().replicas();
+        attributes.change("replicas", [replicas(before), replicas(after)], |replicas| {
+            replicas.to_string()
+        });
+        let state = |service: &Service| service.update_status.as_ref().map(|status| status.state);
+        attributes.change("updatestate", [state(before), state(after)], |state| {
+            update_state_name(state).to_owned()
+        });
+        let stages = [before, after].map(|service| service.canary.as_ref().map(|canary| canary.stage));
+        attributes.change("canary", stages, |stage| stage.as_str().to_owned());
+        if let Some(status) = &after.update_status
+            && stages[0] != stages[1]
+        {
+            attributes.set(REASON, &status.message);
+        } else if let Some(scale) = &after.scale
+            && replicas(before) != replicas(after)
+        {
+            attributes.set(REASON, &scale.reason);
+        }
     }
 }
 
@@ -365,67 +336,73 @@ pub fn update_state_name(state: UpdateState) -> &'static str {
     }
 }
 
-fn network_info(network: &Network) -> ObjectInfo<'_> {
-    let name = network.spec.name.clone();
-    ObjectInfo {
-        id: network.id.to_string(),
-        name,
-        labels: &network.spec.labels,
-        meta: network.meta,
+impl EventObject for Network {
+    fn info(&self) -> ObjectInfo<'_> {
+        ObjectInfo {
+            id: self.id.to_string(),
+            name: self.spec.name.clone(),
+            labels: &self.spec.labels,
+            meta: self.meta,
+        }
     }
 }
 
-fn volume_info(volume: &Volume) -> ObjectInfo<'_> {
-    ObjectInfo {
-        id: volume.id.to_string(),
-        name: volume.spec.name.clone(),
-        labels: &volume.spec.labels,
-        meta: volume.meta,
+impl EventObject for Volume {
+    fn info(&self) -> ObjectInfo<'_> {
+        ObjectInfo {
+            id: self.id.to_string(),
+            name: self.spec.name.clone(),
+            labels: &self.spec.labels,
+            meta: self.meta,
+        }
     }
 }
 
-fn secret_or_config_info(object: &SecretOrConfig) -> ObjectInfo<'_> {
-    let name = object.spec.name.clone();
-    ObjectInfo {
-        id: object.id.to_string(),
-        name,
-        labels: &object.spec.labels,
-        meta: object.meta,
+impl EventObject for SecretOrConfig {
+    fn info(&self) -> ObjectInfo<'_> {
+        ObjectInfo {
+            id: self.id.to_string(),
+            name: self.spec.name.clone(),
+            labels: &self.spec.labels,
+            meta: self.meta,
+        }
     }
 }
 
-fn task_info(task: &Task) -> ObjectInfo<'_> {
-    ObjectInfo {
-        id: task.id.to_string(),
-        name: task.name(),
-        labels: &task.service_labels,
-        meta: task.meta,
+impl EventObject for Task {
+    fn info(&self) -> ObjectInfo<'_> {
+        ObjectInfo {
+            id: self.id.to_string(),
+            name: self.name(),
+            labels: &self.service_labels,
+            meta: self.meta,
+        }
     }
-}
 
-/// Adds the task's state, service and node, so that `service` and `node` filters match it.
-fn task_context(attributes: &mut Attributes, task: &Task) {
-    attributes.set("service", &task.service_name);
-    attributes.set("service.id", task.service);
-    attributes.set("state", lowercase_name(task.status.state));
-    if let Some(node) = task.node {
-        attributes.set("node.id", node);
+    /// Adds the task's state, service and node, so that `service` and `node` filters match it.
+    fn add_context(&self, attributes: &mut Attributes) {
+        attributes.set("service", &self.service_name);
+        attributes.set("service.id", self.service);
+        attributes.set("state", lowercase_name(self.status.state));
+        if let Some(node) = self.node {
+            attributes.set("node.id", node);
+        }
     }
-}
 
-fn task_change(attributes: &mut Attributes, before: &Task, after: &Task) {
-    attributes.change(
-        "state",
-        [before.status.state, after.status.state].map(Some),
-        lowercase_name,
-    );
-    attributes.change(
-        "desiredstate",
-        [before.desired, after.desired].map(Some),
-        lowercase_name,
-    );
-    if !after.status.error.is_empty() {
-        attributes.set("error", &after.status.error);
+    fn add_changes(attributes: &mut Attributes, before: &Self, after: &Self) {
+        attributes.change(
+            "state",
+            [before.status.state, after.status.state].map(Some),
+            lowercase_name,
+        );
+        attributes.change(
+            "desiredstate",
+            [before.desired, after.desired].map(Some),
+            lowercase_name,
+        );
+        if !after.status.error.is_empty() {
+            attributes.set("error", &after.status.error);
+        }
     }
 }
 

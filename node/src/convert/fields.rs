@@ -103,7 +103,7 @@ fn rows(schema: Schema) -> Vec<(String, Handling)> {
     let below = |prefix: String, schema| {
         rows(schema)
             .into_iter()
-            .map(move |(path, one)| (prefix.clone() + &path, one))
+            .map(move |(path, handling)| (prefix.clone() + &path, handling))
     };
     let expand = |&(name, handling): &(&str, Handling)| match handling {
         Handling::Object(schema) => below(format!("{name}."), schema).collect(),
@@ -116,11 +116,17 @@ fn rows(schema: Schema) -> Vec<(String, Handling)> {
 /// Removes every occurrence of the field at `path`.
 fn remove(document: &mut Value, path: &str) {
     match (document, path.split_once('.')) {
-        (Value::Array(elements), _) => elements.iter_mut().for_each(|element| remove(element, path)),
+        (Value::Array(elements), _) => {
+            for element in elements {
+                remove(element, path);
+            }
+        }
         (Value::Object(members), None) => drop(members.remove(path)),
         (Value::Object(members), Some((name, rest))) => {
             let matching = members.iter_mut().filter(|(key, _)| name == "*" || *key == name);
-            matching.for_each(|(_, member)| remove(member, rest));
+            for (_, member) in matching {
+                remove(member, rest);
+            }
         }
         _ => {}
     }
@@ -548,6 +554,20 @@ fn inspect_shows_the_mounts_of_a_container_from_format_version_1() {
     assert_eq!(recreated.mounts, spec.mounts);
 }
 
+/// A field, with the dotted path of the object that contains it.
+struct ManualRow<'a> {
+    parent: &'a str,
+    name: &'a str,
+    handling: Handling,
+}
+
+impl<'a> ManualRow<'a> {
+    fn new(path: &'a str, handling: Handling) -> Self {
+        let (parent, name) = path.rsplit_once('.').unwrap_or(("", path));
+        Self { parent, name, handling }
+    }
+}
+
 /// Builds a Markdown table of the rows that are not simply applied. Adjacent rows with the same handling share a line.
 fn manual_table(schema: Schema) -> String {
     let quoted = |names: &[&str]| {
@@ -560,11 +580,11 @@ fn manual_table(schema: Schema) -> String {
     let rows = rows(schema);
     let rows: Vec<_> = rows
         .iter()
-        .map(|(path, one)| (path.rsplit_once('.').unwrap_or(("", path)), *one))
+        .map(|(path, handling)| ManualRow::new(path, *handling))
         .collect();
     let mut table = "| In | Fields | Handling |\n|---|---|---|\n".to_owned();
-    for group in rows.chunk_by(|((left, _), one), ((right, _), other)| (left, one) == (right, other)) {
-        let ((parent, _), handling) = group[0];
+    for group in rows.chunk_by(|row, next| row.parent == next.parent && row.handling == next.handling) {
+        let ManualRow { parent, handling, .. } = group[0];
         let handling = match handling {
             Handling::Refused => "Refused".to_owned(),
             Handling::AppliedOnly(values) | Handling::RefusedExcept(values) => format!("Only {}", quoted(values)),
@@ -576,7 +596,7 @@ fn manual_table(schema: Schema) -> String {
         } else {
             quoted(&[parent])
         };
-        let names: Vec<&str> = group.iter().map(|((_, name), _)| *name).collect();
+        let names: Vec<&str> = group.iter().map(|row| row.name).collect();
         table.push_str(&format!("| {parent} | {} | {handling} |\n", quoted(&names)));
     }
     table

@@ -9,14 +9,14 @@ use super::validation::ValidationError;
 pub(super) fn reserved_generic(list: Vec<types::GenericResource>) -> Result<Resources, ValidationError> {
     const FIELD: &str = "TaskTemplate.Resources.Reservations.GenericResources";
     let mut reserved = Resources::default();
-    for one in list {
-        if let Some(types::DiscreteGenericResource { kind, value }) = one.discrete_resource_spec {
+    for resource in list {
+        if let Some(types::DiscreteGenericResource { kind, value }) = resource.discrete_resource_spec {
             let count = u64::try_from(value)
                 .map_err(|_| ValidationError::new(FIELD, format!("{kind}={value}"), "it cannot be negative"))?;
             let total = reserved.generic.entry(kind).or_default();
             *total = total.saturating_add(count);
         }
-        if let Some(types::NamedGenericResource { kind, value }) = one.named_resource_spec {
+        if let Some(types::NamedGenericResource { kind, value }) = resource.named_resource_spec {
             reserved.named_generic.entry(kind).or_default().insert(value);
         }
     }

@@ -57,7 +57,11 @@ impl Visitor<'_> {
     /// Visits one part and returns it. `default` is the value that means the same as omitting it.
     fn part<'p, T: PartialEq>(&mut self, name: &str, part: &'p mut Option<T>, default: T) -> Option<&'p mut T> {
         match self {
-            Self::Record(names) => names.extend(part.is_some().then(|| name.to_owned())),
+            Self::Record(names) => {
+                if part.is_some() {
+                    names.insert(name.to_owned());
+                }
+            }
             Self::Restore(names, _) if names.contains(name) => return Some(part.get_or_insert(default)),
             Self::Restore(_, Defaults::Omit) if part.as_ref() == Some(&default) => *part = None,
             Self::Restore(..) => {}
@@ -80,15 +84,12 @@ impl Visitor<'_> {
             ("UpdateConfig", &mut spec.update_config),
             ("RollbackConfig", &mut spec.rollback_config),
         ] {
-            if let Some(config) = self.part(
-                name,
-                config,
-                types::UpdateConfig {
-                    parallelism,
-                    monitor,
-                    ..Default::default()
-                },
-            ) {
+            let default = types::UpdateConfig {
+                parallelism,
+                monitor,
+                ..Default::default()
+            };
+            if let Some(config) = self.part(name, config, default) {
                 self.field(&format!("{name}.Monitor"), &mut config.monitor, monitor);
             }
         }
@@ -122,20 +123,15 @@ impl Visitor<'_> {
     fn container(&mut self, container: &mut types::ContainerSpec) {
         self.part("DNSConfig", &mut container.dns_config, Default::default());
         if let Some(privileges) = self.part("Privileges", &mut container.privileges, Default::default()) {
-            let mode = || "default".to_owned();
-            self.part(
-                "Seccomp",
-                &mut privileges.seccomp,
-                types::SeccompOpts {
-                    mode: mode(),
-                    ..Default::default()
-                },
-            );
-            self.part(
-                "AppArmor",
-                &mut privileges.app_armor,
-                types::AppArmorOpts { mode: mode() },
-            );
+            let seccomp = types::SeccompOpts {
+                mode: "default".to_owned(),
+                ..Default::default()
+            };
+            self.part("Seccomp", &mut privileges.seccomp, seccomp);
+            let app_armor = types::AppArmorOpts {
+                mode: "default".to_owned(),
+            };
+            self.part("AppArmor", &mut privileges.app_armor, app_armor);
             // Shoal applies no SELinux labels, so only this record keeps the request to disable them.
             if let Some(context) = self.part("SELinuxContext", &mut privileges.selinux_context, Default::default()) {
                 self.field("SELinuxContext.Disable", &mut context.disable, true);

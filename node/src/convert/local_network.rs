@@ -85,18 +85,21 @@ pub fn local_network_resource(view: LocalNetworkView, with_containers: bool) -> 
         gateway: gateway.map(|gateway| gateway.to_string()).unwrap_or_default(),
         auxiliary_addresses: reserved(subnet),
     };
-    let chosen = record
+    let mut config: Vec<_> = record
         .subnets()
-        .map(|part| ipam_entry(part.subnet, part.range, Some(part.gateway)));
-    // A config-only network has only the subnets that its spec names.
-    let named = record
-        .spec
-        .specified_subnets()
-        .into_iter()
-        .filter(|_| record.spec.config_only);
-    let config: Vec<_> = chosen
-        .chain(named.map(|part| ipam_entry(part.subnet, part.range, part.gateway)))
+        .map(|part| ipam_entry(part.subnet, part.range, Some(part.gateway)))
         .collect();
+    // A config-only network has only the subnets that its spec names.
+    if record.spec.config_only {
+        for part in record.spec.specified_subnets() {
+            config.push(ipam_entry(part.subnet, part.range, part.gateway));
+        }
+    }
+    let driver = if record.spec.config_only {
+        "null"
+    } else {
+        record.spec.driver.name()
+    };
     let has = |ipv4: bool| record.spec.has_family(ipv4);
     let enable_ipv4 = has(true);
     let enable_ipv6 = has(false);
@@ -106,12 +109,7 @@ pub fn local_network_resource(view: LocalNetworkView, with_containers: bool) -> 
         id: record.id.to_string(),
         created: timestamp(record.created_at),
         scope: "local".to_owned(),
-        driver: if record.spec.config_only {
-            "null"
-        } else {
-            record.spec.driver.name()
-        }
-        .to_owned(),
+        driver: driver.to_owned(),
         enable_ipv4,
         enable_ipv6,
         ipam: api_ipam(config, record.spec.ipam_options),

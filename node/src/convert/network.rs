@@ -9,7 +9,7 @@ use shoal_proto::model::{
     PerHost, TaskEndpoint,
 };
 
-use super::validation::{ValidationError, meta, timestamp};
+use super::validation::{ValidationError, meta, non_empty, timestamp};
 
 /// Converts a create request for a swarm network.
 ///
@@ -91,21 +91,14 @@ pub(super) fn ipam_config(config: types::IpamConfig) -> Result<IpamConfig, Valid
         text.parse::<Cidr>()
             .map_err(|_| ValidationError::new(field, text, "expected a subnet such as 10.0.9.0/24"))
     };
-    let gateway = if config.gateway.is_empty() {
-        None
-    } else {
-        Some(config.gateway)
-    };
-    let range = if config.ip_range.is_empty() {
-        None
-    } else {
-        Some(config.ip_range)
-    };
+    let gateway = non_empty(config.gateway);
+    let range = non_empty(config.ip_range);
     if config.subnet.is_empty() {
-        let alone = range
-            .map(|range| ("range", range))
-            .or_else(|| gateway.map(|gateway| ("gateway", gateway)));
-        let (what, value) = alone.unwrap_or_default();
+        let (what, value) = match (range, gateway) {
+            (Some(range), _) => ("range", range),
+            (None, Some(gateway)) => ("gateway", gateway),
+            (None, None) => ("", String::new()),
+        };
         return Err(ValidationError::new(
             "IPAM.Config.Subnet",
             "",
@@ -170,13 +163,14 @@ pub(super) fn api_ipam(config: Vec<types::IpamConfig>, options: types::StringMap
 }
 
 fn api_options(network: &Network) -> types::StringMap {
-    let vni = network.vni.map(|vni| {
-        (
+    let mut options = network.spec.driver_options.clone();
+    if let Some(vni) = network.vni {
+        options.insert(
             "com.docker.network.driver.overlay.vxlanid_list".to_owned(),
             vni.to_string(),
-        )
-    });
-    network.spec.driver_options.clone().into_iter().chain(vni).collect()
+        );
+    }
+    options
 }
 
 fn api_ipam_config(network: &Network, subnet: Cidr) -> types::IpamConfig {

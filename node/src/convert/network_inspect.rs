@@ -60,34 +60,31 @@ pub fn assigned_network(id: NetworkId, network: &NetworkAssignment) -> types::Ne
 #[must_use]
 pub fn network_containers(id: NetworkId, containers: &[ContainerView]) -> BTreeMap<String, types::EndpointResource> {
     let network = id.to_string();
-    let running = containers.iter().filter(|view| view.state.is_running());
-    let attached = running.filter_map(|view| {
-        let interface = view
-            .record
-            .network
-            .interfaces
-            .iter()
-            .find(|interface| interface.network == network)?;
-        Some((view, interface))
-    });
-    let address_in = attached.map(|(view, interface): (&ContainerView, &ContainerInterface)| {
-        let address_in = |ipv4: bool| {
-            interface
-                .address_in(ipv4)
-                .map(|address| address.to_string())
-                .unwrap_or_default()
-        };
-        let endpoint = types::EndpointResource {
-            name: view.record.name.clone(),
-            // A container has one endpoint per network, which uses the container's ID.
-            endpoint_id: view.record.id.clone(),
-            mac_address: interface.mac().to_string(),
-            ipv4_address: address_in(true),
-            ipv6_address: address_in(false),
-        };
-        (view.record.id.clone(), endpoint)
-    });
-    address_in.collect()
+    let mut endpoints = BTreeMap::new();
+    for view in containers.iter().filter(|view| view.state.is_running()) {
+        let interfaces = &view.record.network.interfaces;
+        if let Some(interface) = interfaces.iter().find(|interface| interface.network == network) {
+            endpoints.insert(view.record.id.clone(), endpoint_resource(view, interface));
+        }
+    }
+    endpoints
+}
+
+fn endpoint_resource(view: &ContainerView, interface: &ContainerInterface) -> types::EndpointResource {
+    let address_in = |ipv4: bool| {
+        interface
+            .address_in(ipv4)
+            .map(|address| address.to_string())
+            .unwrap_or_default()
+    };
+    types::EndpointResource {
+        name: view.record.name.clone(),
+        // A container has one endpoint per network, which uses the container's ID.
+        endpoint_id: view.record.id.clone(),
+        mac_address: interface.mac().to_string(),
+        ipv4_address: address_in(true),
+        ipv6_address: address_in(false),
+    }
 }
 
 /// Returns the nodes that participate in a network, including this one if it does.
@@ -97,11 +94,17 @@ pub fn network_peers(id: NetworkId, own: (NodeId, IpAddr), assignments: &Assignm
         name: node.to_string(),
         ip: address.to_string(),
     };
-    let own = assignments.networks.contains_key(&id).then(|| peer(own.0, own.1));
-    let others = assignments.peers.iter().filter(|((network, _), _)| *network == id);
-    own.into_iter()
-        .chain(others.map(|((_, node), endpoints)| peer(*node, endpoints.host)))
-        .collect()
+    let mut peers = Vec::new();
+    if assignments.networks.contains_key(&id) {
+        let (node, address) = own;
+        peers.push(peer(node, address));
+    }
+    for ((network, node), endpoints) in assignments.peers.iter() {
+        if network == id {
+            peers.push(peer(*node, endpoints.host));
+        }
+    }
+    peers
 }
 
 /// Returns the services on a network, with their starting and running tasks.
@@ -113,7 +116,8 @@ pub fn network_services(
     nodes: &[NodeView],
 ) -> BTreeMap<String, types::NetworkService> {
     let hosts: BTreeMap<NodeId, &Node> = nodes.iter().map(|view| (view.node.id, &view.node)).collect();
-    let entries = services.iter().filter(|view| is_on(view, network, tasks)).map(|view| {
+    let mut by_name = BTreeMap::new();
+    for view in services.iter().filter(|view| is_on(view, network, tasks)) {
         let service = &view.service;
         let vip = service
             .endpoint
@@ -126,7 +130,7 @@ pub fn network_services(
             .ports
             .iter()
             .filter(|port| port.mode == PublishMode::Ingress);
-        let entries = types::NetworkService {
+        let entry = types::NetworkService {
             vip: vip.map(|vip| vip.address.address.to_string()).unwrap_or_default(),
             ports: ports
                 .map(|port| format!("Target: {}, Publish: {}", port.target_port, port.published_port))
@@ -136,20 +140,21 @@ pub fn network_services(
                 .filter_map(|task| network_task(view, task, network.id, &hosts))
                 .collect(),
         };
-        (service.spec.name.clone(), entries)
-    });
+        by_name.insert(service.spec.name.clone(), entry);
+    }
     let standalone_endpoints: Vec<_> = nodes
         .iter()
         .flat_map(|view| standalone_containers(&view.node, network.id))
         .collect();
     // As in Docker, standalone containers are listed under a service with an empty name.
-    let unnamed = types::NetworkService {
-        tasks: standalone_endpoints,
-        ..types::NetworkService::default()
-    };
-    entries
-        .chain((!unnamed.tasks.is_empty()).then(|| (String::new(), unnamed)))
-        .collect()
+    if !standalone_endpoints.is_empty() {
+        let unnamed = types::NetworkService {
+            tasks: standalone_endpoints,
+            ..types::NetworkService::default()
+        };
+        by_name.insert(String::new(), unnamed);
+    }
+    by_name
 }
 
 /// Returns a node's standalone containers that have an address on the network.
@@ -206,8 +211,10 @@ fn network_task(
     network: NetworkId,
     hosts: &BTreeMap<NodeId, &Node>,
 ) -> Option<types::NetworkServiceTask> {
-    let is_started = matches!(task.status.state, TaskState::Starting | TaskState::Running);
-    let address = attachment(task, network).filter(|_| is_started)?;
+    if !matches!(task.status.state, TaskState::Starting | TaskState::Running) {
+        return None;
+    }
+    let address = attachment(task, network)?;
     let host = &hosts.get(&task.node?)?.status;
     let state = EndpointState::for_task(task, Some(&view.service), host.state != NodeState::Down)
         .as_str()

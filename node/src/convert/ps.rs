@@ -64,9 +64,10 @@ fn columns(arguments: &str) -> Result<Vec<&'static Column>, ValidationError> {
             continue;
         }
         let letters = word.strip_prefix('-').unwrap_or(word);
-        let (flags, list) = letters
-            .split_once('o')
-            .map_or((letters, None), |(flags, list)| (flags, Some(list)));
+        let (flags, list) = match letters.split_once('o') {
+            Some((flags, list)) => (flags, Some(list)),
+            None => (letters, None),
+        };
         // Apart from `u`, these select processes or the width, and the list is always complete.
         if !flags.chars().all(|flag| "Aaefuwx".contains(flag)) {
             return Err(invalid(arguments));

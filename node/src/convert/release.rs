@@ -68,35 +68,8 @@ pub fn api_revision(view: RevisionView, with_changes: bool) -> types::Revision {
         warnings,
         homes,
     } = view;
-    let ran_job = |entry: &RevisionEntry| {
-        let is_job = entry
-            .after
-            .as_ref()
-            .is_some_and(|spec| spec.mode.is_job() && !spec.labels.contains_key(SCHEDULE));
-        (is_job && entry.is_applied()) || (!entry.hooks.is_empty() && entry.stage != EntryStage::Waiting)
-    };
-    let service = |(entry, status): (RevisionEntry, String)| types::RevisionService {
-        action: match (&entry.before, &entry.after) {
-            (_, None) => "remove",
-            (None, _) => "create",
-            _ => "update",
-        }
-        .to_owned(),
-        applied: entry.is_applied(),
-        kept: entry.is_kept,
-        status,
-        depends_on: entry
-            .after
-            .as_ref()
-            .and_then(|spec| spec.labels.get(DEPENDS_ON).cloned())
-            .unwrap_or_default(),
-        pre_start: entry.hooks.iter().map(|hook| hook.args.join(" ")).collect(),
-        changes: match &entry.after {
-            Some(after) if with_changes => changes(entry.before.as_deref(), after, &networks),
-            _ => Vec::new(),
-        },
-        name: entry.name,
-    };
+    let is_rollback = matches!(revision.origin, RevisionOrigin::Rollback(_));
+    let service = |(entry, status)| api_entry(entry, status, with_changes, &networks);
     types::Revision {
         stack: revision.stack,
         number: revision.number,
@@ -122,12 +95,50 @@ pub fn api_revision(view: RevisionView, with_changes: bool) -> types::Revision {
             task_id: failure.task.map(|task| task.to_string()).unwrap_or_default(),
             reason: failure.reason,
         }),
-        job_ran: !matches!(revision.origin, RevisionOrigin::Rollback(_))
-            && entries.iter().any(|(entry, _)| ran_job(entry)),
+        job_ran: !is_rollback && entries.iter().any(|(entry, _)| has_run_job(entry)),
         services: entries.into_iter().map(service).collect(),
         actions,
         warnings,
         homes: homes.into_iter().map(api_home).collect(),
+    }
+}
+
+/// Returns whether the release has started this service as an unscheduled job, or has started its hooks.
+fn has_run_job(entry: &RevisionEntry) -> bool {
+    let is_job = entry
+        .after
+        .as_ref()
+        .is_some_and(|spec| spec.mode.is_job() && !spec.labels.contains_key(SCHEDULE));
+    let has_started_job = is_job && entry.is_applied();
+    let has_started_hooks = !entry.hooks.is_empty() && entry.stage != EntryStage::Waiting;
+    has_started_job || has_started_hooks
+}
+
+/// Converts one service's part of a revision. `networks` has the names of networks by ID.
+fn api_entry(
+    entry: RevisionEntry,
+    status: String,
+    with_changes: bool,
+    networks: &BTreeMap<String, String>,
+) -> types::RevisionService {
+    let action = match (&entry.before, &entry.after) {
+        (_, None) => "remove",
+        (None, Some(_)) => "create",
+        (Some(_), Some(_)) => "update",
+    };
+    let depends_on = entry.after.as_ref().and_then(|spec| spec.labels.get(DEPENDS_ON));
+    types::RevisionService {
+        action: action.to_owned(),
+        applied: entry.is_applied(),
+        kept: entry.is_kept,
+        status,
+        depends_on: depends_on.cloned().unwrap_or_default(),
+        pre_start: entry.hooks.iter().map(|hook| hook.args.join(" ")).collect(),
+        changes: match &entry.after {
+            Some(after) if with_changes => changes(entry.before.as_deref(), after, networks),
+            _ => Vec::new(),
+        },
+        name: entry.name,
     }
 }
 
@@ -147,7 +158,10 @@ pub fn api_home(view: HomeView) -> types::Home {
 fn changes(before: Option<&ServiceSpec>, after: &ServiceSpec, networks: &BTreeMap<String, String>) -> Vec<FieldChange> {
     let old = fields(before.cloned().unwrap_or_default(), networks);
     let new = fields(after.clone(), networks);
-    let names: BTreeSet<&String> = new.keys().chain(before.iter().flat_map(|_| old.keys())).collect();
+    let mut names: BTreeSet<&String> = new.keys().collect();
+    if before.is_some() {
+        names.extend(old.keys());
+    }
     let change = |field: &String| {
         // The options of log and volume drivers hold tokens and passwords.
         let is_hidden = field.starts_with("Env.") || field.contains(".Options.") || field == CREDENTIALS;
@@ -196,6 +210,7 @@ pub(crate) fn changed_fields<T: serde::Serialize>(before: &T, after: &T) -> Vec<
 
 const CREDENTIALS: &str = "RegistryAuth";
 
+/// Returns the values of a spec as text, by the names that users see in a list of changes.
 fn fields(mut spec: ServiceSpec, networks: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut fields = BTreeMap::new();
     spec.name.clear();
@@ -207,17 +222,12 @@ fn fields(mut spec: ServiceSpec, networks: &BTreeMap<String, String>) -> BTreeMa
             variable,
         );
     }
-    fields.extend(
-        std::mem::take(&mut container.labels)
-            .into_iter()
-            .map(|(key, value)| (format!("ContainerLabels.{key}"), value)),
-    );
-    fields.extend(
-        container
-            .pull_credentials
-            .take()
-            .map(|credentials| (CREDENTIALS.to_owned(), credentials.registry_auth.0)),
-    );
+    for (key, value) in std::mem::take(&mut container.labels) {
+        fields.insert(format!("ContainerLabels.{key}"), value);
+    }
+    if let Some(credentials) = container.pull_credentials.take() {
+        fields.insert(CREDENTIALS.to_owned(), credentials.registry_auth.0);
+    }
     for attachment in &mut spec.task.networks {
         if let Some(name) = networks.get(&attachment.target) {
             attachment.target.clone_from(name);
@@ -250,26 +260,8 @@ fn flatten(path: &str, value: Value, fields: &mut BTreeMap<String, String>) {
             return;
         }
         Value::Array(elements) if elements.iter().all(Value::is_object) => {
-            for (index, mut element) in elements.into_iter().enumerate() {
-                let name = ["Target", "SecretName", "ConfigName"]
-                    .iter()
-                    .find_map(|key| element.get_mut(key).map(Value::take));
-                let mut path = format!(
-                    "{path}[{}]",
-                    name.as_ref().and_then(Value::as_str).unwrap_or(&index.to_string())
-                );
-                if fields
-                    .range(path.clone()..)
-                    .next()
-                    .is_some_and(|(known, _)| known.starts_with(&path))
-                {
-                    path = format!("{path}[{index}]");
-                }
-                let count = fields.len();
-                flatten(&path, element, fields);
-                if fields.len() == count {
-                    fields.insert(path, "{}".to_owned());
-                }
+            for (index, element) in elements.into_iter().enumerate() {
+                flatten_element(path, index, element, fields);
             }
             return;
         }
@@ -281,4 +273,27 @@ fn flatten(path: &str, value: Value, fields: &mut BTreeMap<String, String>) {
         other => other.to_string(),
     };
     fields.insert(path.to_owned(), text);
+}
+
+/// Flattens an object in a list, such as a mount. It is named by its target or its name, so that it keeps its name when
+/// the list changes. The index stands in for a missing name, and is added to one that is taken.
+fn flatten_element(list_path: &str, index: usize, mut element: Value, fields: &mut BTreeMap<String, String>) {
+    let name_key = ["Target", "SecretName", "ConfigName"]
+        .into_iter()
+        .find(|key| element.get(key).is_some());
+    let name = name_key.map(|key| element[key].take());
+    let mut path = match name.as_ref().and_then(Value::as_str) {
+        Some(name) => format!("{list_path}[{name}]"),
+        None => format!("{list_path}[{index}]"),
+    };
+    let next_field = fields.range(path.clone()..).next();
+    let is_taken = next_field.is_some_and(|(known, _)| known.starts_with(&path));
+    if is_taken {
+        path = format!("{path}[{index}]");
+    }
+    let count = fields.len();
+    flatten(&path, element, fields);
+    if fields.len() == count {
+        fields.insert(path, "{}".to_owned());
+    }
 }

@@ -25,10 +25,10 @@ use crate::labels::ignored_route_defaults;
 const ROUTE_ERRORS_MIN: u64 = 3;
 
 pub(crate) fn floating_status(status: FloatingStatus) -> types::FloatingStatus {
-    let node = |it: FloatingNode| types::FloatingNode {
-        id: it.id.to_string(),
-        name: it.name,
-        addr: it.address.to_string(),
+    let node = |node: FloatingNode| types::FloatingNode {
+        id: node.id.to_string(),
+        name: node.name,
+        addr: node.address.to_string(),
     };
     let address = |view: FloatingAddressView| types::FloatingAddress {
         address: view.address.to_string(),
@@ -36,9 +36,9 @@ pub(crate) fn floating_status(status: FloatingStatus) -> types::FloatingStatus {
         previous: view.previous.map(node),
         fault: view.fault.unwrap_or_default(),
     };
-    let runs = |it: FloatingCommandStatus| types::FloatingCommand {
-        current: it.is_current,
-        error: it.error.unwrap_or_default(),
+    let runs = |run: FloatingCommandStatus| types::FloatingCommand {
+        current: run.is_current,
+        error: run.error.unwrap_or_default(),
     };
     types::FloatingStatus {
         addresses: status.addresses.into_iter().map(address).collect(),
@@ -49,7 +49,8 @@ pub(crate) fn floating_status(status: FloatingStatus) -> types::FloatingStatus {
     }
 }
 
-/// With a host, it lists only the route that would get a request for that host and path.
+/// Lists the routes that `rights` may see. With a host, it lists only the route that would get a request for that host
+/// and path.
 pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &str) -> RouteList {
     let [http_port, https_port] = settings(tables).ports();
     let mut list = RouteList {
@@ -75,17 +76,13 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
         }
         let name = &service.spec.name;
         let backends = route_backends(tables, service.id, Side::Stable);
-        needs_new_nodes |=
-            !spec.suits_older_nodes() || spec.routes.iter().any(|it| tables.host_pause(&it.host).is_some());
-        for group in spec
-            .groups
-            .iter()
-            .filter(|group| selected.is_none_or(|route| group.routes.contains(route)))
-        {
-            if let Some(auth) = group
-                .middleware
-                .as_ref()
-                .and_then(|middleware| middleware.forward_auth.as_ref())
+        let has_paused_host = spec.routes.iter().any(|route| tables.host_pause(&route.host).is_some());
+        needs_new_nodes |= !spec.suits_older_nodes() || has_paused_host;
+        for group in &spec.groups {
+            let is_listed = selected.is_none_or(|route| group.routes.contains(route));
+            if is_listed
+                && let Some(middleware) = &group.middleware
+                && let Some(auth) = &middleware.forward_auth
                 && let Err(problem) = sign_in_service(tables, &service.spec, auth)
             {
                 list.warnings
@@ -112,10 +109,8 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
                 problem: String::new(),
             });
         }
-        for (id, backend) in backends
-            .into_iter()
-            .chain(route_backends(tables, service.id, Side::Canary))
-        {
+        let canaries = route_backends(tables, service.id, Side::Canary);
+        for (id, backend) in backends.into_iter().chain(canaries) {
             let hostname = tables
                 .node(backend.node)
                 .map(|node| node.description.hostname.clone())
@@ -130,17 +125,14 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
             });
         }
     }
-    if needs_new_nodes {
-        list.warnings
-            .extend(check_serving_nodes(tables, "newer route options or a pause").err());
+    if needs_new_nodes && let Err(problem) = check_serving_nodes(tables, "newer route options or a pause") {
+        list.warnings.push(problem);
     }
-    list.warnings.extend(
-        tables
-            .cluster()
-            .into_iter()
-            .flat_map(|cluster| ignored_route_defaults(cluster)),
-    );
+    if let Some(cluster) = tables.cluster() {
+        list.warnings.extend(ignored_route_defaults(cluster));
+    }
     list.routes.sort_by(|a, b| (&a.host, &a.url).cmp(&(&b.host, &b.url)));
+    // Shorter names come first, so that `web.2` precedes `web.10`.
     list.tasks
         .sort_by(|a, b| (&a.service, a.name.len(), &a.name).cmp(&(&b.service, b.name.len(), &b.name)));
     list
@@ -161,7 +153,7 @@ fn matching_route<'a>(tables: &'a Tables, host: &str, path: &str) -> Option<&'a 
     let wildcard = Route::wildcard_of(&host).unwrap_or_default();
     let host = [host.as_str(), &wildcard, Route::CATCH_ALL]
         .into_iter()
-        .find(|it| tables.host_services(it).next().is_some())?;
+        .find(|candidate| tables.host_services(candidate).next().is_some())?;
     let path = normalize_path(path);
     let routes = tables.routed_services().flat_map(|(_, spec)| &spec.routes);
     routes
@@ -196,74 +188,73 @@ impl Certificates<'_> {
 
 pub(crate) fn node_traffic(reply: Reply) -> NodeTraffic {
     let mut all = NodeTraffic::new();
-    for it in reply.routes.into_iter().chain(reply.tasks) {
-        all.entry(it.service).or_default().insert(
-            it.name,
-            RouteTraffic {
-                responses: it.responses,
-                latencies: it.latencies,
-                total_microseconds: it.total_micros,
-                recent_requests: it.recent_requests,
-                recent_errors: it.recent_errors,
-            },
-        );
+    for counters in reply.routes.into_iter().chain(reply.tasks) {
+        let traffic = RouteTraffic {
+            responses: counters.responses,
+            latencies: counters.latencies,
+            total_microseconds: counters.total_micros,
+            recent_requests: counters.recent_requests,
+            recent_errors: counters.recent_errors,
+        };
+        all.entry(counters.service).or_default().insert(counters.name, traffic);
     }
     all
 }
 
+/// Adds one node's traffic to that of the routes and tasks.
 pub(crate) fn add_traffic(list: &mut RouteList, node: &NodeTraffic) {
-    let routes = list
-        .routes
-        .iter_mut()
-        .map(|route| (&route.service, &route.url, &mut route.traffic));
-    let tasks = list
-        .tasks
-        .iter_mut()
-        .map(|task| (&task.service, &task.name, &mut task.traffic));
-    for (service, name, sum) in routes.chain(tasks) {
-        let Some(part) = node.get(service).and_then(|names| names.get(name)) else {
-            continue;
-        };
-        let sum = sum.get_or_insert_default();
-        let counts = sum
-            .responses
-            .iter_mut()
-            .zip(part.responses)
-            .chain(sum.latencies.iter_mut().zip(part.latencies));
-        let totals = [
-            (&mut sum.total_microseconds, part.total_microseconds),
-            (&mut sum.recent_requests, part.recent_requests),
-            (&mut sum.recent_errors, part.recent_errors),
-        ];
-        for (sum, part) in counts.chain(totals) {
-            *sum = sum.saturating_add(part);
+    let traffic_of = |service: &String, name: &String| node.get(service)?.get(name);
+    for route in &mut list.routes {
+        if let Some(part) = traffic_of(&route.service, &route.url) {
+            add_counters(route.traffic.get_or_insert_default(), part);
+        }
+    }
+    for task in &mut list.tasks {
+        if let Some(part) = traffic_of(&task.service, &task.name) {
+            add_counters(task.traffic.get_or_insert_default(), part);
         }
     }
 }
 
+fn add_counters(sum: &mut RouteTraffic, part: &RouteTraffic) {
+    for (total, count) in sum.responses.iter_mut().zip(part.responses) {
+        *total = total.saturating_add(count);
+    }
+    for (total, count) in sum.latencies.iter_mut().zip(part.latencies) {
+        *total = total.saturating_add(count);
+    }
+    sum.total_microseconds = sum.total_microseconds.saturating_add(part.total_microseconds);
+    sum.recent_requests = sum.recent_requests.saturating_add(part.recent_requests);
+    sum.recent_errors = sum.recent_errors.saturating_add(part.recent_errors);
+}
+
 /// Marks the routes and tasks of which at least half of the recent requests have failed.
 pub(crate) fn judge_traffic(list: &mut RouteList) {
-    let routes = list
-        .routes
-        .iter_mut()
-        .map(|route| (&route.traffic, &mut route.problem, ROUTE_ERRORS_MIN));
-    let tasks = list.tasks.iter_mut().map(|task| (&task.traffic, &mut task.problem, 1));
-    for (traffic, problem, errors_min) in routes.chain(tasks) {
-        let Some(RouteTraffic {
-            recent_requests,
-            recent_errors,
-            ..
-        }) = *traffic
-        else {
-            continue;
-        };
-        if recent_errors >= errors_min && recent_errors >= recent_requests.div_ceil(2) {
-            *problem = format!(
-                "{recent_errors} of its last {} failed",
-                counted(recent_requests, "request")
-            );
+    for route in &mut list.routes {
+        if let Some(problem) = traffic_problem(route.traffic.as_ref(), ROUTE_ERRORS_MIN) {
+            route.problem = problem;
         }
     }
+    for task in &mut list.tasks {
+        if let Some(problem) = traffic_problem(task.traffic.as_ref(), 1) {
+            task.problem = problem;
+        }
+    }
+}
+
+fn traffic_problem(traffic: Option<&RouteTraffic>, errors_min: u64) -> Option<String> {
+    let RouteTraffic {
+        recent_requests,
+        recent_errors,
+        ..
+    } = *traffic?;
+    if recent_errors < errors_min || recent_errors < recent_requests.div_ceil(2) {
+        return None;
+    }
+    Some(format!(
+        "{recent_errors} of its last {} failed",
+        counted(recent_requests, "request")
+    ))
 }
 
 pub(crate) fn access_log_entry(entry: LogEntry) -> AccessLogEntry {

@@ -103,52 +103,65 @@ pub(super) fn references(
     secrets: Vec<types::SecretReference>,
     configs: Vec<types::ConfigReference>,
 ) -> Result<Vec<SecretOrConfigRef>, ValidationError> {
-    let secrets = secrets.into_iter().map(|it| {
-        let field = "TaskTemplate.ContainerSpec.Secrets";
-        let Some(file) = it.file else {
-            return Err(ValidationError::new(
-                &format!("{field}.File"),
-                it.secret_name,
-                "a secret reference needs a file name",
-            ));
-        };
-        let target = SecretOrConfigTarget::File(file_target(field, &file)?);
-        reference(
-            SecretOrConfigKind::Secret,
-            (format!("{field}.SecretID"), &it.secret_id),
-            it.secret_name,
-            target,
-        )
-    });
-    let configs = configs.into_iter().map(|it| {
-        let field = "TaskTemplate.ContainerSpec.Configs";
-        let target = match (it.file, it.runtime) {
-            (Some(file), None) => SecretOrConfigTarget::File(file_target(field, &file)?),
-            (None, Some(_)) => SecretOrConfigTarget::Runtime,
-            _ => {
-                let remedy = "expected exactly one of File and Runtime";
-                return Err(ValidationError::new(&format!("{field}.File"), it.config_name, remedy));
-            }
-        };
-        reference(
-            SecretOrConfigKind::Config,
-            (format!("{field}.ConfigID"), &it.config_id),
-            it.config_name,
-            target,
-        )
-    });
+    let secrets = secrets.into_iter().map(secret_reference);
+    let configs = configs.into_iter().map(config_reference);
     secrets.chain(configs).collect()
+}
+
+fn secret_reference(secret: types::SecretReference) -> Result<SecretOrConfigRef, ValidationError> {
+    const FIELD: &str = "TaskTemplate.ContainerSpec.Secrets";
+    let Some(file) = secret.file else {
+        return Err(ValidationError::new(
+            &format!("{FIELD}.File"),
+            secret.secret_name,
+            "a secret reference needs a file name",
+        ));
+    };
+    let target = SecretOrConfigTarget::File(file_target(FIELD, &file)?);
+    let id_field = format!("{FIELD}.SecretID");
+    reference(
+        SecretOrConfigKind::Secret,
+        &id_field,
+        &secret.secret_id,
+        secret.secret_name,
+        target,
+    )
+}
+
+fn config_reference(config: types::ConfigReference) -> Result<SecretOrConfigRef, ValidationError> {
+    const FIELD: &str = "TaskTemplate.ContainerSpec.Configs";
+    let target = match (config.file, config.runtime) {
+        (Some(file), None) => SecretOrConfigTarget::File(file_target(FIELD, &file)?),
+        (None, Some(_)) => SecretOrConfigTarget::Runtime,
+        _ => {
+            let remedy = "expected exactly one of File and Runtime";
+            return Err(ValidationError::new(
+                &format!("{FIELD}.File"),
+                config.config_name,
+                remedy,
+            ));
+        }
+    };
+    let id_field = format!("{FIELD}.ConfigID");
+    reference(
+        SecretOrConfigKind::Config,
+        &id_field,
+        &config.config_id,
+        config.config_name,
+        target,
+    )
 }
 
 fn reference(
     kind: SecretOrConfigKind,
-    (field, id): (String, &str),
+    id_field: &str,
+    id: &str,
     name: String,
     target: SecretOrConfigTarget,
 ) -> Result<SecretOrConfigRef, ValidationError> {
     let id = id
         .parse()
-        .map_err(|_| ValidationError::new(&field, id, format!("expected the ID of {kind} '{name}'")))?;
+        .map_err(|_| ValidationError::new(id_field, id, format!("expected the ID of {kind} '{name}'")))?;
     Ok(SecretOrConfigRef { kind, id, name, target })
 }
 
@@ -177,17 +190,17 @@ pub(super) fn api_references(
 ) -> (Vec<types::SecretReference>, Vec<types::ConfigReference>) {
     let (secrets, configs): (Vec<_>, Vec<_>) = references
         .into_iter()
-        .partition(|it| it.kind == SecretOrConfigKind::Secret);
-    let secrets = secrets.into_iter().map(|it| types::SecretReference {
-        file: api_file_target(it.target),
-        secret_id: it.id.to_string(),
-        secret_name: it.name,
+        .partition(|reference| reference.kind == SecretOrConfigKind::Secret);
+    let secrets = secrets.into_iter().map(|reference| types::SecretReference {
+        file: api_file_target(reference.target),
+        secret_id: reference.id.to_string(),
+        secret_name: reference.name,
     });
-    let configs = configs.into_iter().map(|it| types::ConfigReference {
-        runtime: (it.target == SecretOrConfigTarget::Runtime).then(types::Empty::default),
-        file: api_file_target(it.target),
-        config_id: it.id.to_string(),
-        config_name: it.name,
+    let configs = configs.into_iter().map(|reference| types::ConfigReference {
+        runtime: (reference.target == SecretOrConfigTarget::Runtime).then(types::Empty::default),
+        file: api_file_target(reference.target),
+        config_id: reference.id.to_string(),
+        config_name: reference.name,
     });
     (secrets.collect(), configs.collect())
 }

@@ -31,9 +31,11 @@ pub fn service_spec_lenient(mut spec: types::ServiceSpec) -> (ServiceSpec, Optio
     let mut errors = ErrorCollector::default();
     // `types::ServiceSpec` has every field of the schema. Checking here also covers `plan` and `simulate`.
     match serde_json::to_value(&spec) {
-        Ok(document) => fields::refusals(fields::SERVICE_SPEC, &document)
-            .iter()
-            .for_each(|field| errors.add(field)),
+        Ok(document) => {
+            for refusal in fields::refusals(fields::SERVICE_SPEC, &document) {
+                errors.add(&refusal);
+            }
+        }
         Err(error) => errors.add(&error),
     }
     let given_parts = given_parts(&mut spec);
@@ -260,11 +262,7 @@ pub fn add_mesh_address(service: &mut types::Service, networks: &BTreeMap<Networ
         && endpoint.virtual_ips.is_empty()
         && let Some(ingress) = networks.values().find(|network| network.spec.ingress)
     {
-        let addr = Cidr {
-            address,
-            prefix: if address.is_ipv4() { 32 } else { 128 },
-        }
-        .to_string();
+        let addr = Cidr::host(address).to_string();
         endpoint.virtual_ips.push(types::EndpointVirtualIp {
             network_id: ingress.id.to_string(),
             addr,

@@ -17,10 +17,12 @@ use crate::host::HostFacts;
 /// # Errors
 /// Fails if a duration, network or service is invalid.
 pub fn simulation_config(request: types::SimulationRequest) -> Result<StackSimConfig, ValidationError> {
-    let loss = match (request.kill, request.kill_by) {
-        (0, label) if label.is_empty() => None,
-        (count, label) if label.is_empty() => Some(Loss::Nodes(usize::try_from(count).unwrap_or(usize::MAX))),
-        (_, label) => Some(Loss::Domain(label)),
+    let loss = if !request.kill_by.is_empty() {
+        Some(Loss::Domain(request.kill_by))
+    } else if request.kill != 0 {
+        Some(Loss::Nodes(usize::try_from(request.kill).unwrap_or(usize::MAX)))
+    } else {
+        None
     };
     Ok(StackSimConfig {
         seed: request.seed,

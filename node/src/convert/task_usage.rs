@@ -16,14 +16,13 @@ pub fn label<'a>(record: &'a ContainerRecord, key: &str) -> &'a str {
 }
 
 #[must_use]
-pub fn task_stats(
-    ContainerUsage {
+pub fn task_stats(usage: &ContainerUsage) -> TaskStats {
+    let ContainerUsage {
         record,
         cgroup,
         network,
         ..
-    }: &ContainerUsage,
-) -> TaskStats {
+    } = usage;
     let (network_received, network_sent) = network.as_ref().map_or((0, 0), NetworkUsage::bytes);
     let name = label(record, TASK_NAME_LABEL);
     TaskStats {

@@ -22,14 +22,16 @@ pub fn container_stats(record: &ContainerRecord, sample: Option<StatsSample>, me
     let stats = sample.stats;
     // Counters that the kernel does not provide are reported as zero.
     let or_zero = Option::unwrap_or_default;
-    let blocks = [("read", stats.bytes_read), ("write", stats.bytes_written)];
-    let blocks = blocks.into_iter().filter_map(|(op, value)| {
-        Some(BlkioEntry {
-            op: op.to_owned(),
-            value: value?,
-            ..BlkioEntry::default()
-        })
-    });
+    let mut block_io = Vec::new();
+    for (op, bytes) in [("read", stats.bytes_read), ("write", stats.bytes_written)] {
+        if let Some(value) = bytes {
+            block_io.push(BlkioEntry {
+                op: op.to_owned(),
+                value,
+                ..BlkioEntry::default()
+            });
+        }
+    }
     // An older keeper reports no other memory counter.
     let inactive = stats
         .memory_inactive_file
@@ -62,7 +64,7 @@ pub fn container_stats(record: &ContainerRecord, sample: Option<StatsSample>, me
             limit: or_zero(stats.pids_limit),
         },
         blkio_stats: BlkioStats {
-            io_service_bytes_recursive: blocks.collect(),
+            io_service_bytes_recursive: block_io,
         },
         networks: interfaces(sample.interfaces),
         ..named

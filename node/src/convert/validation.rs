@@ -39,22 +39,32 @@ pub(super) struct ErrorCollector(Vec<String>);
 
 impl ErrorCollector {
     pub(super) fn add(&mut self, error: &impl ToString) {
-        self.take::<()>(Err(ValidationError(vec![error.to_string()])));
+        self.record(ValidationError::text(error.to_string()));
     }
 
     /// Returns the value, or records the error and returns a default.
     pub(super) fn take<T: Default>(&mut self, part: Result<T, ValidationError>) -> T {
-        self.all([part]).pop().unwrap_or_default()
+        part.unwrap_or_else(|error| {
+            self.record(error);
+            T::default()
+        })
     }
 
     /// Returns the valid values and records the errors of the others.
     pub(super) fn all<T>(&mut self, parts: impl IntoIterator<Item = Result<T, ValidationError>>) -> Vec<T> {
-        let valid = parts
-            .into_iter()
-            .filter_map(|part| part.map_err(|error| self.0.extend(error.0)).ok())
-            .collect();
-        self.0.truncate(VALIDATION_ERRORS_MAX);
+        let mut valid = Vec::new();
+        for part in parts {
+            match part {
+                Ok(value) => valid.push(value),
+                Err(error) => self.record(error),
+            }
+        }
         valid
+    }
+
+    fn record(&mut self, error: ValidationError) {
+        self.0.extend(error.0);
+        self.0.truncate(VALIDATION_ERRORS_MAX);
     }
 
     /// Returns `value` if no errors were recorded.
