@@ -29,10 +29,10 @@ thread_local! {
 /// Releases this thread's empty pages and the process's free ones, at most once per interval. Runtimes call it when a
 /// thread runs out of work.
 pub(crate) fn release_unused_memory() {
-    if RELEASED_AT
+    let is_due = RELEASED_AT
         .get()
-        .is_none_or(|at| at.elapsed() >= MEMORY_RELEASE_INTERVAL)
-    {
+        .is_none_or(|at| at.elapsed() >= MEMORY_RELEASE_INTERVAL);
+    if is_due {
         mi_collect(true);
         RELEASED_AT.set(Some(Instant::now()));
     }
@@ -63,14 +63,19 @@ pub(crate) fn disable_huge_pages() -> io::Result<()> {
     }
 }
 
+/// Returns the address of a new allocation, which identifies the allocator's arena.
 fn heap_address() -> usize {
-    ptr::from_ref(&*std::hint::black_box(Box::new(0_u8))).addr()
+    let allocation = std::hint::black_box(Box::new(0_u8));
+    ptr::from_ref(&*allocation).addr()
 }
 
 /// Parses the address range at the start of a line of `/proc/self/maps`.
 fn mapping(line: &str) -> Option<Range<usize>> {
-    let (start, end) = line.split_once(' ')?.0.split_once('-')?;
-    Some(usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?)
+    let (range, _) = line.split_once(' ')?;
+    let (start, end) = range.split_once('-')?;
+    let start = usize::from_str_radix(start, 16).ok()?;
+    let end = usize::from_str_radix(end, 16).ok()?;
+    Some(start..end)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+/// The binary search in a file stops when its range is this small.
 const SEARCH_PRECISION_BYTES: u64 = 4096;
 
 /// A pair of history files. Records are appended to the current one.
@@ -83,7 +84,8 @@ impl History {
                 let line_start = middle + reader.skip_until(b'\n')? as u64;
                 let mut lines = reader.split(b'\n').map_while(Result::ok);
                 let record = lines.find_map(|line| serde_json::from_slice(&line).ok());
-                if line_start < range.end && record.is_some_and(|record| !is_wanted(&record)) {
+                let is_too_early = record.is_some_and(|record| !is_wanted(&record));
+                if line_start < range.end && is_too_early {
                     range.start = line_start;
                 } else {
                     range.end = middle;
@@ -106,8 +108,9 @@ impl History {
             lines.filter_map(move |line| {
                 let record = serde_json::from_slice(&line);
                 if let Err(error) = &record
-                    && !std::mem::replace(&mut warned, true)
+                    && !warned
                 {
+                    warned = true;
                     tracing::warn!(path = %path.display(), %error, "a history has lines that cannot be parsed");
                 }
                 record.ok()

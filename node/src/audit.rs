@@ -48,7 +48,7 @@ pub(crate) struct AuditFiles {
     open: HashMap<&'static str, Archive>,
     /// Why the last entry was not written.
     pub(crate) failure: Option<String>,
-    /// When each caller has its whole burst again.
+    /// When each caller's token bucket is full again. Each request moves that time one interval ahead.
     rested_at: HashMap<String, Instant>,
 }
 
@@ -78,10 +78,11 @@ impl AuditFiles {
         let rested_at = self.rested_at.entry(key).or_insert(now);
         let next = now.max(*rested_at) + interval;
         let wait = (next - now).saturating_sub(interval * burst);
-        (wait <= PACE_WAIT_MAX).then(|| {
-            *rested_at = next;
-            wait
-        })
+        if wait > PACE_WAIT_MAX {
+            return None;
+        }
+        *rested_at = next;
+        Some(wait)
     }
 
     /// Writes an entry. Returns it if the other managers should get a copy.
@@ -151,18 +152,21 @@ fn file_for(caller: &Caller, entry: &AuditEntry) -> &'static str {
     }
 }
 
+/// Cuts the object, the detail and the list of fields to [`AUDIT_TEXT_BYTES`] each.
 fn shorten(entry: &mut AuditEntry) {
-    for text in [&mut entry.object, &mut entry.detail]
-        .into_iter()
-        .filter(|text| text.len() > AUDIT_TEXT_BYTES)
-    {
-        text.replace_range(text.floor_char_boundary(AUDIT_TEXT_BYTES).., "[...]");
+    for text in [&mut entry.object, &mut entry.detail] {
+        if text.len() > AUDIT_TEXT_BYTES {
+            text.replace_range(text.floor_char_boundary(AUDIT_TEXT_BYTES).., "[...]");
+        }
     }
     let count = entry.fields.len();
     let mut room = AUDIT_TEXT_BYTES;
-    entry
-        .fields
-        .retain(|field| room.checked_sub(field.len() + 1).map(|rest| room = rest).is_some());
+    for field in std::mem::take(&mut entry.fields) {
+        if let Some(rest) = room.checked_sub(field.len() + 1) {
+            room = rest;
+            entry.fields.push(field);
+        }
+    }
     if entry.fields.len() < count {
         entry.fields.push(format!("({} more)", count - entry.fields.len()));
     }

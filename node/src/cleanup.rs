@@ -96,11 +96,12 @@ fn own_mounts(mounts: Vec<MountEntry>, data_root: &Path, exec_root: &Path) -> Ve
     let is_below =
         |mount: &Path, directory: PathBuf| mount.parent().is_some_and(|parent| parent.starts_with(directory));
     let is_own = |mount: &PathBuf| {
-        EXEC_ROOT_DIRECTORIES
+        let is_in_exec_root = EXEC_ROOT_DIRECTORIES
             .iter()
-            .any(|name| mount.starts_with(exec_root.join(name)))
-            || is_below(mount, data_root.join("container"))
-            || (is_below(mount, data_root.join("volumes")) && mount.ends_with("_data"))
+            .any(|name| mount.starts_with(exec_root.join(name)));
+        let is_of_container = is_below(mount, data_root.join("container"));
+        let is_of_volume = is_below(mount, data_root.join("volumes")) && mount.ends_with("_data");
+        is_in_exec_root || is_of_container || is_of_volume
     };
     mounts.into_iter().map(|mount| mount.point).filter(is_own).collect()
 }

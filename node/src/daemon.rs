@@ -176,6 +176,7 @@ struct Api {
     notifier: Notifier,
 }
 
+/// Starts the components, serves until a signal stops the daemon, and then stops them in order.
 async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Reloader<'_>) -> Result<(), DaemonError> {
     let Api {
         listeners,
@@ -219,15 +220,12 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     };
     let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id.into(), components));
     let stopping = CancellationToken::new();
-    let itself = Arc::new(Caller::host("(shoal)"));
-    let images = shoal_spawn::spawn(
-        stopping
-            .clone()
-            .run_until_cancelled_owned(itself.clone().scope(Arc::clone(&backend).watch_images())),
-    );
-    let volumes =
-        Arc::clone(&backend).control_volumes(CsiPlugins::new(settings.csi_plugins.clone(), worker.plugins().clone()));
-    let volumes = shoal_spawn::spawn(stopping.clone().run_until_cancelled_owned(itself.scope(volumes)));
+    let own_caller = Arc::new(Caller::host("(shoal)"));
+    let image_watch = own_caller.clone().scope(Arc::clone(&backend).watch_images());
+    let images = shoal_spawn::spawn(stopping.clone().run_until_cancelled_owned(image_watch));
+    let csi_plugins = CsiPlugins::new(settings.csi_plugins.clone(), worker.plugins().clone());
+    let volume_control = own_caller.scope(Arc::clone(&backend).control_volumes(csi_plugins));
+    let volumes = shoal_spawn::spawn(stopping.clone().run_until_cancelled_owned(volume_control));
     let image_store = worker.images().clone();
     shoal_manager::set_outgoing_proxy(move |url| image_store.proxy_for(url));
     let clients = serve_clients(
@@ -239,28 +237,16 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     );
     let api = requests.spawn(boxed(clients));
     requests.spawn(boxed(serve_nodes(Arc::clone(&backend), stopping.clone())));
-    requests.spawn(boxed(
-        stopping
-            .clone()
-            .run_until_cancelled_owned(serve_users(Arc::clone(&backend))),
-    ));
-    requests.spawn(boxed(
-        stopping
-            .clone()
-            .run_until_cancelled_owned(routes::maintain_certificates(swarm.clone())),
-    ));
-    requests.spawn(boxed(
-        stopping
-            .clone()
-            .run_until_cancelled_owned(send_notifications(swarm.clone())),
-    ));
+    spawn_until_stopping(&requests, &stopping, serve_users(Arc::clone(&backend)));
+    spawn_until_stopping(&requests, &stopping, routes::maintain_certificates(swarm.clone()));
+    spawn_until_stopping(&requests, &stopping, send_notifications(swarm.clone()));
     let metrics = metrics::serve(
         Arc::clone(&settings),
         swarm.clone(),
         worker.clone(),
         backend.image_checks(),
     );
-    requests.spawn(boxed(stopping.clone().run_until_cancelled_owned(metrics)));
+    spawn_until_stopping(&requests, &stopping, metrics);
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "shoald started");
     while let SignalAction::Reload = signals.next().await {
         reloader.reload(&worker);
@@ -289,6 +275,15 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     Ok(())
 }
 
+/// Runs `work` in the background until `stopping` is cancelled.
+fn spawn_until_stopping(
+    runtime: &tokio::runtime::Handle,
+    stopping: &CancellationToken,
+    work: impl Future<Output = ()> + Send + 'static,
+) {
+    runtime.spawn(boxed(stopping.clone().run_until_cancelled_owned(work)));
+}
+
 /// Serves the API once the node has loaded its swarm state. Early clients wait, so that none is told that the node is
 /// not in a swarm while it is rejoining one. The daemon is ready from then on, even if the swarm is locked or has no
 /// quorum, because the commands that fix both need the API.
@@ -307,13 +302,8 @@ async fn serve_clients(
 }
 
 fn worker_config(settings: &Settings, description: NodeDescription) -> WorkerConfig {
-    let plugins = Plugins::new(
-        settings
-            .plugin_dir
-            .as_deref()
-            .map(Directories::only)
-            .unwrap_or_default(),
-    );
+    let directories = settings.plugin_dir.as_deref().map(Directories::only);
+    let plugins = Plugins::new(directories.unwrap_or_default());
     let defaults = WorkerConfig::new(&settings.data_root, &settings.exec_root, runtime_binary());
     WorkerConfig {
         description,

@@ -53,10 +53,17 @@ pub fn remove(settings: &Settings) -> io::Result<()> {
 }
 
 fn update_link(link: &Path, hosts: &[ListenAddress], has_docker: bool) -> io::Result<()> {
-    match (serves(hosts, link), serves(hosts, &link.with_file_name(LINK_TARGET))) {
-        (false, false) => Ok(()),
-        (false, true) if !has_docker => create_link(link),
-        _ => remove_link(link),
+    if serves(hosts, link) {
+        // The daemon binds its own socket there.
+        return remove_link(link);
+    }
+    if !serves(hosts, &link.with_file_name(LINK_TARGET)) {
+        return Ok(());
+    }
+    if has_docker {
+        remove_link(link)
+    } else {
+        create_link(link)
     }
 }
 

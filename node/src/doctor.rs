@@ -32,12 +32,10 @@ const FREE_SPACE: &str = "'shoal system df -v' on that host shows what uses the 
 /// Runs `shoald doctor`, which prints the checks as JSON for `shoal doctor`.
 #[must_use]
 pub fn doctor(settings: &Settings) -> ExitCode {
-    match serde_json::to_writer(
-        std::io::stdout(),
-        &DoctorReport {
-            checks: host_checks(settings),
-        },
-    ) {
+    let report = DoctorReport {
+        checks: host_checks(settings),
+    };
+    match serde_json::to_writer(std::io::stdout(), &report) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("shoald: failed to print the report: {error}");
@@ -49,21 +47,12 @@ pub fn doctor(settings: &Settings) -> ExitCode {
 /// Checks this host. Blocks for up to a few seconds.
 pub(crate) fn host_checks(settings: &Settings) -> Vec<DoctorCheck> {
     let release = kernel_release();
-    let mut checks = vec![match kernel_problem(&release) {
+    let kernel = match kernel_problem(&release) {
         Some(message) => error("kernel", message, "upgrade the kernel"),
         None => ok("kernel", format!("Linux {release}")),
-    }];
-    checks.extend(shoal_runtime::host::diagnose().into_iter().map(|finding| DoctorCheck {
-        name: finding.subject.to_owned(),
-        kind: None,
-        status: match finding.severity {
-            Severity::Ok => DoctorStatus::Ok,
-            Severity::Warning => DoctorStatus::Warning,
-            Severity::Error => DoctorStatus::Error,
-        },
-        message: finding.detail,
-        fix: finding.fix.unwrap_or_default(),
-    }));
+    };
+    let mut checks = vec![kernel];
+    checks.extend(runtime_checks());
     checks.push(clock());
     checks.extend(disks(&settings.data_root));
     checks.push(DoctorCheck {
@@ -90,6 +79,20 @@ pub(crate) fn host_checks(settings: &Settings) -> Vec<DoctorCheck> {
     checks
 }
 
+fn runtime_checks() -> impl Iterator<Item = DoctorCheck> {
+    shoal_runtime::host::diagnose().into_iter().map(|finding| DoctorCheck {
+        name: finding.subject.to_owned(),
+        kind: None,
+        status: match finding.severity {
+            Severity::Ok => DoctorStatus::Ok,
+            Severity::Warning => DoctorStatus::Warning,
+            Severity::Error => DoctorStatus::Error,
+        },
+        message: finding.detail,
+        fix: finding.fix.unwrap_or_default(),
+    })
+}
+
 /// Fails if the running kernel is too old for the daemon.
 pub(crate) fn check_kernel() -> Result<(), String> {
     kernel_problem(&kernel_release()).map_or(Ok(()), |problem| Err(format!("{problem}: upgrade the kernel")))
@@ -110,13 +113,18 @@ fn kernel_problem(release: &str) -> Option<String> {
     version_problem(release, "Shoal", MIN_KERNEL)
 }
 
-fn version_problem(release: &str, what: &str, (major, minor): (u32, u32)) -> Option<String> {
-    let mut numbers = release
-        .split(|letter: char| !letter.is_ascii_digit())
-        .map(str::parse::<u32>);
-    let version = (numbers.next()?.ok()?, numbers.next()?.ok()?);
-    (version < (major, minor))
-        .then(|| format!("this host runs Linux {release}, but {what} needs {major}.{minor} or later"))
+/// Returns a message if `release` is older than the `minimum` major and minor version that `what` needs.
+fn version_problem(release: &str, what: &str, minimum: (u32, u32)) -> Option<String> {
+    let mut numbers = release.split(|letter: char| !letter.is_ascii_digit());
+    let running_major: u32 = numbers.next()?.parse().ok()?;
+    let running_minor: u32 = numbers.next()?.parse().ok()?;
+    if (running_major, running_minor) >= minimum {
+        return None;
+    }
+    let (major, minor) = minimum;
+    Some(format!(
+        "this host runs Linux {release}, but {what} needs {major}.{minor} or later"
+    ))
 }
 
 fn network(check: HostCheck) -> DoctorCheck {
@@ -205,15 +213,17 @@ fn logs(default: &LogDriver) -> DoctorCheck {
 }
 
 fn ports() -> DoctorCheck {
-    let in_use = |&(protocol, port): &(PortProtocol, u16)| {
+    let mut taken = Vec::new();
+    for &(protocol, port) in SWARM_PORTS {
         let address = (Ipv4Addr::UNSPECIFIED, port);
         let (name, failure) = match protocol {
             Udp => ("UDP", UdpSocket::bind(address).err()),
             _ => ("TCP", TcpListener::bind(address).err()),
         };
-        (failure?.kind() == ErrorKind::AddrInUse).then(|| format!("{name} {port}"))
-    };
-    let taken: Vec<String> = SWARM_PORTS.iter().filter_map(in_use).collect();
+        if failure.is_some_and(|failure| failure.kind() == ErrorKind::AddrInUse) {
+            taken.push(format!("{name} {port}"));
+        }
+    }
     if taken.is_empty() {
         return ok("ports", "the swarm's default ports are free");
     }

@@ -2,7 +2,7 @@
 //!
 //! [`SwarmEvents`] follows whichever manager this node is currently running. It appends events to files and broadcasts
 //! them. Every manager applies the same Raft log and so produces the same events, except for those about leadership and
-//! reachability. A worker has none. `files` stores them.
+//! reachability. A worker has none. The `files` module stores the events.
 //!
 //! Invariant: no log entry is published twice, even though a restarted manager replays the most recent entries.
 
@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use shoal_api::types::EventMessage;
-use shoal_manager::{LocalStatus, ManagerHandle};
+use shoal_manager::{LocalStatus, ManagerHandle, MemberStatus};
 use shoal_proto::model::{Role, STACK_LABEL};
 use shoal_spawn::spawn_blocking;
 use tokio::sync::broadcast;
@@ -75,14 +75,12 @@ impl SwarmEvents {
             durable: data_root.join("swarm/events"),
             volatile: exec_root.join("events"),
         };
-        (
-            Self {
-                bus: bus.clone(),
-                swarm,
-                roots,
-            },
-            bus,
-        )
+        let actor = Self {
+            bus: bus.clone(),
+            swarm,
+            roots,
+        };
+        (actor, bus)
     }
 
     /// Publishes events until the swarm actor stops.
@@ -100,7 +98,8 @@ impl SwarmEvents {
             }
             let has_changed = |next: &Arc<SwarmView>| {
                 !is_same_manager(view.manager.as_ref(), next.manager.as_ref())
-                    || (next.membership, next.role) != (view.membership, view.role)
+                    || next.membership != view.membership
+                    || next.role != view.role
             };
             if views.wait_for(has_changed).await.is_err() {
                 return;
@@ -132,7 +131,8 @@ impl SwarmEvents {
                     Err(RecvError::Closed) => return,
                 },
                 Some(next) = manager.wait_for_status(|next| *next != status) => {
-                    self.publish(None, manager_events(manager, [&status, &next]).await).await;
+                    let events = manager_events(manager, &status, &next).await;
+                    self.publish(None, events).await;
                     status = next;
                 }
                 changed = views.changed() => {
@@ -223,12 +223,11 @@ impl EventBus {
                 last_time: 0,
             },
         };
-        let records = journal.files.last_records();
-        for record in records
-            .inspect_err(|error| tracing::error!(%error, "failed to read past events"))
-            .iter()
-            .flatten()
-        {
+        let records = journal.files.last_records().unwrap_or_else(|error| {
+            tracing::error!(%error, "failed to read past events");
+            Vec::new()
+        });
+        for record in records {
             journal.last_index = journal.last_index.max(record.index);
             journal.last_time = journal.last_time.max(record.event.time_nano);
         }
@@ -249,9 +248,9 @@ impl EventBus {
                 return;
             }
             journal.last_index = index.unwrap_or(journal.last_index);
-            events
-                .iter_mut()
-                .for_each(|event| journal.last_time = stamp(event, journal.last_time, now().0));
+            for event in &mut events {
+                journal.last_time = stamp(event, journal.last_time, now().0);
+            }
             if let Err(error) = journal.files.append(journal.last_index, &events) {
                 tracing::warn!(%error, "failed to store swarm events");
             }
@@ -271,11 +270,12 @@ impl SwarmEventFeed {
     /// Fails if the history cannot be read.
     pub fn since(self, since_nanos: i64) -> io::Result<(Vec<EventMessage>, broadcast::Receiver<Box<EventMessage>>)> {
         let records = files::records_since(self.past, |record| record.event.time_nano >= since_nanos)?;
-        let events = records.into_iter().map(|record| record.event);
-        Ok((
-            events.filter(|event| event.time_nano >= since_nanos).collect(),
-            self.live,
-        ))
+        let past = records
+            .into_iter()
+            .map(|record| record.event)
+            .filter(|event| event.time_nano >= since_nanos)
+            .collect();
+        Ok((past, self.live))
     }
 }
 
@@ -289,16 +289,15 @@ fn stamp(event: &mut EventMessage, last: i64, now: i64) -> i64 {
 }
 
 /// Returns events for the managers whose leadership or reachability changed.
-async fn manager_events(manager: &ManagerHandle, [before, after]: [&LocalStatus; 2]) -> Vec<EventMessage> {
+async fn manager_events(manager: &ManagerHandle, before: &LocalStatus, after: &LocalStatus) -> Vec<EventMessage> {
     let mut events = Vec::new();
     for current in &after.members {
-        if let Some(previous) = before
-            .members
-            .iter()
-            .find(|previous| previous.member.node == current.member.node)
-            && (previous.is_leader, previous.reachability) != (current.is_leader, current.reachability)
-            && let Some(node) = manager.known_node(current.member.node).await
-        {
+        let is_same_node = |previous: &&MemberStatus| previous.member.node == current.member.node;
+        let Some(previous) = before.members.iter().find(is_same_node) else {
+            continue;
+        };
+        let has_changed = previous.is_leader != current.is_leader || previous.reachability != current.reachability;
+        if has_changed && let Some(node) = manager.known_node(current.member.node).await {
             events.push(manager_event(&node, [previous, current], now()));
         }
     }
@@ -324,9 +323,9 @@ async fn add_stack_labels(manager: &ManagerHandle, events: &mut [EventMessage]) 
     }
 }
 
-fn is_same_manager(one: Option<&ManagerHandle>, other: Option<&ManagerHandle>) -> bool {
-    match (one, other) {
-        (Some(one), Some(other)) => one.is_same(other),
+fn is_same_manager(left: Option<&ManagerHandle>, right: Option<&ManagerHandle>) -> bool {
+    match (left, right) {
+        (Some(left), Some(right)) => left.is_same(right),
         (None, None) => true,
         _ => false,
     }

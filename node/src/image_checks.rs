@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use shoal_proto::model::{Service, ServiceId, Version};
 
-/// Clones share the same state.
+/// The last lookup of each service's image. Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ImageChecks(Arc<Mutex<BTreeMap<ServiceId, Check>>>);
 
@@ -20,7 +20,7 @@ struct Check {
 }
 
 impl ImageChecks {
-    /// Also forgets the services that are no longer checked.
+    /// Records a lookup that has just ended. Also forgets the services that are no longer checked.
     pub(crate) fn record(&self, service: &Service, interval: Duration, failure: Option<String>) {
         let mut checks = self.lock();
         checks.retain(|_, check| {
@@ -37,6 +37,7 @@ impl ImageChecks {
         );
     }
 
+    /// Returns whether this version of the service was looked up within its interval.
     pub(crate) fn is_current(&self, service: &Service) -> bool {
         self.lock()
             .get(&service.id)

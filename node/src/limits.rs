@@ -54,7 +54,7 @@ pub const KEY_AGES: std::ops::RangeInclusive<Duration> = Duration::from_secs(10)
 /// ten thousand events, which fit in the last pair.
 pub const EVENT_FILE_BYTES: [u64; 3] = [8 << 20, 8 << 20, 4 << 20];
 
-/// The same under the exec root, which is in memory.
+/// The sizes of those files under the exec root, which is in memory.
 pub const EVENT_FILE_BYTES_VOLATILE: [u64; 3] = [2 << 20, 2 << 20, 4 << 20];
 
 /// A service's task events per day that are kept with those of other services: about fifty replaced tasks. A week of
@@ -197,7 +197,7 @@ pub(crate) const IMAGE_CHECK_RETENTION: Duration = Duration::from_secs(3600);
 /// The requests in one response of the access log. The nodes share it equally.
 pub(crate) const ACCESS_LOG_ENTRIES_MAX: usize = 100_000;
 
-/// One node's part of them, which must fit into a response between nodes.
+/// The most requests that one node returns, which must fit into a response between nodes.
 pub(crate) const ACCESS_LOG_NODE_ENTRIES_MAX: usize = 10_000;
 
 /// A search of the access log ends when it has counted this many more requests than it returns.
@@ -241,6 +241,7 @@ pub(crate) const PACE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The most callers whose pace is tracked. Further anonymous ones fail.
 pub(crate) const PACED_CALLERS_MAX: usize = 10_000;
 
+/// How long a manager waits for the nodes' audit entries.
 pub(crate) const NODE_AUDIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The audit entries that wait to be copied to the other managers. They fit in one message between nodes.
@@ -270,6 +271,7 @@ pub(crate) const USER_PORT_RETRY: Duration = Duration::from_secs(2);
 pub(crate) const USER_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 pub(crate) const USER_CERTIFICATE_LIFETIME_MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
 
+/// The lifetime of the certificate that a sign-in with an OIDC token yields.
 pub(crate) const OIDC_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(15 * 60);
 
 /// How long a worker waits for a manager before it also asks the next one.

@@ -103,13 +103,15 @@ impl Activation {
                 if settings.api.has_explicit_group {
                     host.set_socket_access(access.group)?;
                 }
-                host.adopt(self.0.swap_remove(index).1.socket, access)?
+                let (_, activated) = self.0.swap_remove(index);
+                host.adopt(activated.socket, access)?
             } else {
                 sockets.own.push(host.clone());
                 match held_socket(settings, host) {
-                    Some(socket) => host
-                        .set_socket_access(access.group)
-                        .and_then(|()| host.adopt(socket, access))?,
+                    Some(socket) => {
+                        host.set_socket_access(access.group)?;
+                        host.adopt(socket, access)?
+                    }
                     None => host.bind(access).await?,
                 }
             };
@@ -128,7 +130,7 @@ impl Activation {
     }
 }
 
-/// Any user of a container may connect. The directory keeps the host's users out.
+/// Opens the read-only socket for tasks. Any user of a container may connect. The directory keeps the host's users out.
 async fn listen_for_tasks(settings: &Settings, sockets: &mut ApiSockets) -> Result<(), Box<dyn std::error::Error>> {
     let path = shoal_worker::task_socket(&settings.exec_root);
     fs::DirBuilder::new()
@@ -152,9 +154,11 @@ async fn listen_for_tasks(settings: &Settings, sockets: &mut ApiSockets) -> Resu
 
 /// Removes the files of a stopped daemon's own sockets, except those that containers mount.
 pub(crate) fn remove_socket_files(settings: &Settings, own: &[ListenAddress]) {
-    own.iter()
-        .filter(|host| held_socket(settings, host).is_none())
-        .for_each(ListenAddress::remove_socket_file);
+    for host in own {
+        if held_socket(settings, host).is_none() {
+            host.remove_socket_file();
+        }
+    }
 }
 
 fn held_socket(settings: &Settings, host: &ListenAddress) -> Option<OwnedFd> {

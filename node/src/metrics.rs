@@ -97,8 +97,23 @@ struct Sources {
     history: History,
     image_checks: ImageChecks,
     snapshot: Recent<LeaderSnapshot>,
-    stored: Recent<(LeftBehindSeries, RouteSeries, BackupSeries)>,
+    stored: Recent<StoredSeries>,
     node_loss: Mutex<NodeLossCache>,
+}
+
+/// The series that come from the leader's snapshot.
+struct LeaderSeries {
+    services: ServiceSeries,
+    nodes: SwarmNodeSeries,
+    problems: ProblemSeries,
+}
+
+/// The series that come from a manager's store. Only the leader serves them.
+#[derive(Clone)]
+struct StoredSeries {
+    left_behind: LeftBehindSeries,
+    routes: RouteSeries,
+    backups: BackupSeries,
 }
 
 #[boxed_async]
@@ -115,11 +130,21 @@ impl server::Source for Sources {
         let mut registry = Registry::default();
         // Read last, because leadership may have changed during the wait.
         registry.register_collector(Box::new(self.local_node(ports, disks).await));
-        if let Some((services, nodes, problems)) = leader {
+        if let Some(LeaderSeries {
+            services,
+            nodes,
+            problems,
+        }) = leader
+        {
             registry.register_collector(Box::new(problems));
             registry.register_collector(Box::new(services));
             registry.register_collector(Box::new(nodes));
-            if let Some((left_behind, routes, backups)) = stored.map(Arc::unwrap_or_clone) {
+            if let Some(StoredSeries {
+                left_behind,
+                routes,
+                backups,
+            }) = stored.map(Arc::unwrap_or_clone)
+            {
                 registry.register_collector(Box::new(left_behind));
                 registry.register_collector(Box::new(routes));
                 registry.register_collector(Box::new(backups));
@@ -135,7 +160,7 @@ impl server::Source for Sources {
 
 impl Sources {
     /// Returns the swarm-wide series if this node is the leader.
-    async fn leader(&self) -> Option<(ServiceSeries, SwarmNodeSeries, ProblemSeries)> {
+    async fn leader(&self) -> Option<LeaderSeries> {
         let manager = self.swarm.view().manager.clone();
         let take = async { manager.as_ref()?.leader_snapshot().await };
         let snapshot = timeout(SOURCE_TIMEOUT, self.snapshot.get(Instant::now(), take))
@@ -155,8 +180,13 @@ impl Sources {
             &node_loss,
             &self.image_checks,
         );
-        let nodes = SwarmNodeSeries::new(snapshot.nodes().cloned(), snapshot.voters(), node_loss);
-        Some((services, nodes, ProblemSeries(snapshot.problems.clone())))
+        let (voters, reachable) = snapshot.voters();
+        let nodes = SwarmNodeSeries::new(snapshot.nodes().cloned(), voters, reachable, node_loss);
+        Some(LeaderSeries {
+            services,
+            nodes,
+            problems: ProblemSeries(snapshot.problems.clone()),
+        })
     }
 
     async fn proxy(&self) -> Option<ProxySeries> {
@@ -164,24 +194,20 @@ impl Sources {
         if !proxy.is_wanted() {
             return None;
         }
-        Some(ProxySeries(
-            timeout(SOURCE_TIMEOUT, proxy.query(ProxyRequest::Stats))
-                .await
-                .ok()
-                .and_then(Result::ok),
-        ))
+        let reply = timeout(SOURCE_TIMEOUT, proxy.query(ProxyRequest::Stats)).await;
+        Some(ProxySeries(reply.ok().and_then(Result::ok)))
     }
 
-    async fn stored(&self) -> Option<Arc<(LeftBehindSeries, RouteSeries, BackupSeries)>> {
+    async fn stored(&self) -> Option<Arc<StoredSeries>> {
         let manager = self.swarm.view().manager.clone()?;
         let take = async {
             let tables = manager.tables().await?;
-            let left_behind = LeftBehindSeries::new(tables.volume_records().map(|record| &**record));
-            Some((
-                left_behind,
-                RouteSeries(convert::route_list(&tables, &Rights::of(UserRole::Viewer, WHOLE_SWARM), "", "").routes),
-                BackupSeries::new(&tables, crate::swarm::now()),
-            ))
+            let sees_all = Rights::of(UserRole::Viewer, WHOLE_SWARM);
+            Some(StoredSeries {
+                left_behind: LeftBehindSeries::new(tables.volume_records().map(|record| &**record)),
+                routes: RouteSeries(convert::route_list(&tables, &sees_all, "", "").routes),
+                backups: BackupSeries::new(&tables, crate::swarm::now()),
+            })
         };
         timeout(SOURCE_TIMEOUT, self.stored.get(Instant::now(), take))
             .await
@@ -214,13 +240,18 @@ impl Sources {
         let files = self.certificates.clone();
         let expiry = spawn_blocking(move || files.expiry().ok()).await.ok().flatten();
         let view = self.swarm.view();
-        let raft = view.manager.as_ref().map(RaftSample::read);
+        let raft = match &view.manager {
+            Some(manager) => Some(RaftSample::read(manager)),
+            // The manager is locked or has stopped.
+            None if view.role == Role::Manager => Some(RaftSample::default()),
+            None => None,
+        };
         LocalNodeSeries {
             hostname: self.worker.refresh_hostname(),
             id: view.node.map(|id| id.to_string()).unwrap_or_default(),
             expiry,
             disks,
-            raft: raft.or_else(|| (view.role == Role::Manager).then(RaftSample::default)),
+            raft,
             ports,
         }
     }

@@ -35,9 +35,8 @@ impl Pidfile {
     /// Fails if the file names a running daemon or cannot be written.
     pub fn create(path: &Path) -> Result<Self, PidfileError> {
         let own_pid = std::process::id();
-        if let Some(pid) = fs::read_to_string(path)
-            .ok()
-            .and_then(|text| text.trim().parse::<i32>().ok())
+        let recorded = fs::read_to_string(path).unwrap_or_default();
+        if let Ok(pid) = recorded.trim().parse::<i32>()
             && u32::try_from(pid).is_ok_and(|pid| pid != own_pid)
             && runs_shoald(pid)
         {

@@ -130,9 +130,10 @@ impl Settings {
 
     fn build(values: &Values, config_file: PathBuf) -> Result<Self, SettingsError> {
         let path = |name: &str, default: &str| PathBuf::from(values.text(name).unwrap_or(default));
-        let log_level = match (values.flag("debug")?, values.text("log-level")) {
-            (true, _) => "debug".to_owned(),
-            (false, level) => parse_log_level(level.unwrap_or("info"))?,
+        let log_level = if values.flag("debug")? {
+            "debug".to_owned()
+        } else {
+            parse_log_level(values.text("log-level").unwrap_or("info"))?
         };
         let mut warnings = warnings(values)?;
         Ok(Self {
@@ -168,13 +169,14 @@ impl Settings {
     }
 }
 
+/// Returns warnings about the flags that have no effect. An unsupported storage driver is an error.
 fn warnings(values: &Values) -> Result<Vec<String>, SettingsError> {
     let mut warnings = Vec::new();
-    for flag in FLAGS
-        .iter()
-        .filter(|flag| flag.support == Support::Accepted && values.is_set(flag.long))
-    {
-        if flag.long == "feature" && values.all("feature").iter().all(|feature| feature.starts_with("cdi=")) {
+    let has_only_supported_features = values.all("feature").iter().all(|feature| feature.starts_with("cdi="));
+    for flag in FLAGS {
+        let is_ignored = flag.support == Support::Accepted && values.is_set(flag.long);
+        let is_supported_feature = flag.long == "feature" && has_only_supported_features;
+        if !is_ignored || is_supported_feature {
             continue;
         }
         warnings.push(format!(
@@ -187,9 +189,8 @@ fn warnings(values: &Values) -> Result<Vec<String>, SettingsError> {
             "--bridge {name} has no effect: Shoal creates its own bridge, and supports only --bridge none"
         ));
     }
-    if let Some(format) = values
-        .text("log-format")
-        .filter(|format| !matches!(*format, "text" | "json"))
+    if let Some(format) = values.text("log-format")
+        && !matches!(format, "text" | "json")
     {
         warnings.push(format!(
             "unknown --log-format '{format}': expected text or json; using text"

@@ -41,10 +41,10 @@ impl AccessBackend for Access {
         let caller = match credential {
             Credential::Unix(uid) => Caller::host(format!("uid:{uid}")),
             Credential::Tcp(None) => Caller::host("tcp:"),
-            Credential::Tcp(Some(der)) => Caller::host(format!(
-                "tls:{}",
-                Holder::of(&der).map(|it| it.name).unwrap_or_default()
-            )),
+            Credential::Tcp(Some(der)) => {
+                let name = Holder::of(&der).map(|holder| holder.name).unwrap_or_default();
+                Caller::host(format!("tls:{name}"))
+            }
             Credential::Task(pid) => Caller::task(&pid.and_then(|pid| self.task_of_process(pid)).unwrap_or_default()),
             Credential::User(der) => {
                 let refused = |reason| Identity {
@@ -78,11 +78,8 @@ impl AccessBackend for Access {
         })?;
         Caller::note(|entry| entry.object = task.name());
         let confinement = authorize_task(&tables, &caller.name, &caller.rights, right, task).map_err(to_api_error)?;
-        if task
-            .node
-            .and_then(|node| tables.node(node))
-            .is_some_and(|node| node.description.format_version < FormatVersion::V10)
-        {
+        let node = task.node.and_then(|node| tables.node(node));
+        if node.is_some_and(|node| node.description.format_version < FormatVersion::V10) {
             return Err(ApiError::unavailable(
                 "the task's node is too old to limit a user's rights: upgrade it",
             ));
@@ -146,12 +143,14 @@ impl AccessBackend for Access {
 
     fn manager(&self) -> Option<Arc<dyn RemoteNode>> {
         let view = self.nodes.swarm.view();
-        (view.manager.is_none() && view.node.is_some()).then(|| {
-            Arc::new(AnyManager {
-                peers: self.nodes.peers.clone(),
-                addresses: view.managers.clone(),
-            }) as _
-        })
+        let is_worker = view.node.is_some() && view.manager.is_none();
+        if !is_worker {
+            return None;
+        }
+        Some(Arc::new(AnyManager {
+            peers: self.nodes.peers.clone(),
+            addresses: view.managers.clone(),
+        }))
     }
 }
 
@@ -166,16 +165,18 @@ impl Access {
         }
     }
 
-    /// Only for the audit log, because every client of the read-only socket has the same rights.
+    /// Returns the name of the task's container in which a process runs. The name is only for the audit log, because
+    /// every client of the read-only socket has the same rights.
     fn task_of_process(&self, pid: i32) -> Option<String> {
-        let own = fs::read_link(format!("/proc/{pid}/ns/pid")).ok()?;
-        let is_own = |state| matches!(state, RunState::Running { pid, .. } if fs::read_link(format!("/proc/{pid}/ns/pid")).is_ok_and(|it| it == own));
+        let pid_namespace = |pid: i32| fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
+        let wanted = pid_namespace(pid)?;
+        let has_process = |state: &RunState| matches!(state, RunState::Running { pid, .. } if pid_namespace(*pid).as_ref() == Some(&wanted));
         let view = self
             .worker
             .containers()
             .list()
             .into_iter()
-            .find(|view| !label(&view.record, API).is_empty() && is_own(view.state.clone()))?;
+            .find(|view| !label(&view.record, API).is_empty() && has_process(&view.state))?;
         Some(view.record.name.clone())
     }
 
@@ -186,9 +187,14 @@ impl Access {
             .and_then(Holder::of)
             .ok_or("the client has no certificate: import a user's context, or run shoal login --oidc")?;
         let mut is_current = self.is_current.subscribe();
-        let manager = self.nodes.swarm.view().manager.clone().filter(|_| *is_current.borrow());
-        let manager =
-            manager.ok_or("this manager has no leader, so it cannot check users: use another, or its Unix socket")?;
+        let manager = match self.nodes.swarm.view().manager.clone() {
+            Some(manager) if *is_current.borrow() => manager,
+            Some(_) | None => {
+                return Err(
+                    "this manager has no leader, so it cannot check users: use another, or its Unix socket".to_owned(),
+                );
+            }
+        };
         let find = move || {
             let manager = manager.clone();
             async move { manager.tables().await?.user_with(key?).cloned() }
@@ -206,10 +212,12 @@ impl Access {
             rights: user.rights.clone(),
         };
         let changed = async move {
-            while is_current.changed().await.is_ok()
-                && *is_current.borrow()
-                && find().await.is_some_and(|now| now.rights == user.rights)
-            {}
+            while is_current.changed().await.is_ok() && *is_current.borrow() {
+                let has_same_rights = find().await.is_some_and(|stored| stored.rights == user.rights);
+                if !has_same_rights {
+                    break;
+                }
+            }
         };
         Ok(Identity {
             caller,

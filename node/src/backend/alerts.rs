@@ -147,7 +147,8 @@ impl AlertBackend for Alerts {
         let added = channels
             .pop()
             .ok_or_else(|| ApiError::system("the leader returned no channel"))?;
-        // The name enters the audit log only after the leader has checked it, because it could be a misplaced secret URL.
+        // The name enters the audit log only after the leader has checked it, because it could be a misplaced secret
+        // URL.
         Caller::note(|entry| entry.object.clone_from(&added.spec.name));
         Ok(Channel {
             signing_secret,

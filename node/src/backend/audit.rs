@@ -60,10 +60,13 @@ impl Audit {
                 match result {
                     Ok(mut own) => {
                         if node.manager.is_none() {
-                            own.entries.iter_mut().for_each(|entry| entry.node.clone_from(&name));
+                            for entry in &mut own.entries {
+                                entry.node.clone_from(&name);
+                            }
                         }
-                        let known: BTreeSet<_> = log.entries.iter().map(|it| (it.time, &it.node)).collect();
-                        own.entries.retain(|it| !known.contains(&(it.time, &it.node)));
+                        // An entry can arrive both as the original and as a manager's copy.
+                        let known: BTreeSet<_> = log.entries.iter().map(|entry| (entry.time, &entry.node)).collect();
+                        own.entries.retain(|entry| !known.contains(&(entry.time, &entry.node)));
                         log.truncated |= own.truncated;
                         merge(&mut log, own.entries, query.limit);
                     }
@@ -121,11 +124,12 @@ impl AuditBackend for Audit {
     }
 
     fn check_writable(&self) -> Result<(), ApiError> {
-        self.files().failure.as_ref().map_or(Ok(()), |error| {
-            Err(ApiError::unavailable(format!(
+        match &self.files().failure {
+            Some(error) => Err(ApiError::unavailable(format!(
                 "this manager failed to write its audit log ({error}): try again, or use another manager"
-            )))
-        })
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn record(&self, caller: &Caller, entry: AuditEntry) {
@@ -172,14 +176,13 @@ impl AuditBackend for Audit {
 
     async fn swarm_entries(&self, query: AuditQuery, encoded: &str) -> Result<AuditLog, ApiError> {
         let Ok(control) = self.nodes.swarm.control() else {
-            let note = self
-                .nodes
-                .swarm
-                .view()
-                .node
-                .map(|_| "this node shows only its own entries: ask a manager".to_owned());
+            let mut errors = Vec::new();
+            let is_in_swarm = self.nodes.swarm.view().node.is_some();
+            if is_in_swarm {
+                errors.push("this node shows only its own entries: ask a manager".to_owned());
+            }
             return Ok(AuditLog {
-                errors: Vec::from_iter(note),
+                errors,
                 ..self.node_entries(query).await?
             });
         };

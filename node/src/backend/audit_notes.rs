@@ -23,14 +23,15 @@ pub(super) async fn note(manager: &ManagerHandle, request: &Request) {
         && let Some((object, fields)) = describe(&tables, request)
     {
         Caller::note(|entry| {
-            // A prune removes several.
+            // A prune removes several objects in one API request, so the name is appended.
             entry.object = format!("{} {object}", entry.object).trim_start().to_owned();
             entry.fields.extend(fields);
         });
     }
 }
 
-/// Returns `None` if the request's own reference says as much.
+/// Returns the object's name and the changed fields. Returns `None` if the object is not found by its ID: the request's
+/// own reference is then already a name, or as good as one.
 fn describe(tables: &Tables, request: &Request) -> Option<(String, Vec<String>)> {
     let mut fields = Vec::new();
     let name = match request {
@@ -55,7 +56,9 @@ fn describe(tables: &Tables, request: &Request) -> Option<(String, Vec<String>)>
                 ..spec.clone()
             });
             fields = changed_fields(&old, &new);
-            fields.extend((!spec.data.is_empty() && spec.data != stored.data).then(|| "data".to_owned()));
+            if !spec.data.is_empty() && spec.data != stored.data {
+                fields.push("data".to_owned());
+            }
             &stored.name
         }
         Request::RemoveNode { reference, .. } => &tables.node(reference.parse().ok()?)?.description.hostname,

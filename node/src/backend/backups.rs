@@ -1,5 +1,5 @@
-//! API backend for the backups and standby copies of services' volumes. It also gives the worker this manager's state to
-//! back up.
+//! API backend for the backups and standby copies of services' volumes. It also gives the worker this manager's state
+//! to back up.
 //!
 //! A subject is what is backed up: a service, or the swarm's state. Its home is the node that holds its data.
 

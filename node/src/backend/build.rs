@@ -133,7 +133,14 @@ fn build_request(query: &BuildQuery, container: ContainerSpec) -> Result<BuildRe
         Some(image) => NamedContext::Image(image.to_owned()),
         None => NamedContext::Session(source.clone()),
     };
-    let has_traces = query.client == BuildClient::BuildKit && !query.session.is_empty();
+    let is_buildkit = query.client == BuildClient::BuildKit && !query.session.is_empty();
+    let cache = if query.no_cache {
+        CacheMode::Ignore
+    } else if query.cache_from.is_empty() || is_buildkit {
+        CacheMode::Use
+    } else {
+        CacheMode::ImagesOnly
+    };
     Ok(BuildRequest {
         dockerfile_name: query.dockerfile.clone(),
         target: Some(query.target.clone()).filter(|target| !target.is_empty()),
@@ -142,11 +149,7 @@ fn build_request(query: &BuildQuery, container: ContainerSpec) -> Result<BuildRe
         platform: parse_platform(&query.platform)?,
         pull: query.pull,
         squash: query.squash,
-        cache: match (query.no_cache, query.cache_from.is_empty() || has_traces) {
-            (true, _) => CacheMode::Ignore,
-            (false, true) => CacheMode::Use,
-            (false, false) => CacheMode::ImagesOnly,
-        },
+        cache,
         cache_from: query.cache_from.clone(),
         contexts: query
             .contexts
@@ -187,15 +190,13 @@ async fn read_sources(
         context.restore_ignore_file();
     }
     Builder::check(&request)?;
-    Ok((
-        request,
-        RequestSession {
-            builder: builder.clone(),
-            context: Arc::new(context),
-            services,
-            credentials: query.credentials,
-        },
-    ))
+    let session = RequestSession {
+        builder: builder.clone(),
+        context: Arc::new(context),
+        services,
+        credentials: query.credentials,
+    };
+    Ok((request, session))
 }
 
 /// Unlike text, traces are also sent for a quiet build: the client decides whether to show them.
@@ -219,6 +220,7 @@ fn report_messages(report: Report, quiet: bool) -> Vec<ProgressMessage> {
     }
 }
 
+/// Returns the text progress of a build, which runs for as long as the stream is polled.
 fn run(
     builder: Builder,
     request: BuildRequest,
@@ -231,9 +233,8 @@ fn run(
     // Sending cannot fail, because the receiver and this future are dropped together.
     let work = async move {
         let build = async {
-            builder
-                .export(builder.build(request, Arc::new(session), events).await?, tags.clone())
-                .await
+            let built = builder.build(request, Arc::new(session), events).await?;
+            builder.export(built, tags.clone()).await
         };
         let relay = async {
             while let Some(event) = received.recv().await {

@@ -44,20 +44,12 @@ impl Lifecycle {
         spec.networks = networks;
         self.resolve_links(&mut spec)?;
         for mount in &mut spec.image_mounts {
-            mount.image_id = self
-                .worker
-                .images()
-                .inspect(&mount.source)
-                .map_err(|error| image_error(&error))?
-                .id
-                .to_string();
+            let image = self.worker.images().inspect(&mount.source);
+            mount.image_id = image.map_err(|error| image_error(&error))?.id.to_string();
         }
-        warnings.extend(
-            resource_warnings(&spec)
-                .into_iter()
-                .chain(platform_warning)
-                .chain(label_warnings),
-        );
+        warnings.extend(resource_warnings(&spec));
+        warnings.extend(platform_warning);
+        warnings.extend(label_warnings);
         let id = self.worker.containers().create(spec).await.map_err(container_error)?;
         Ok(ContainerCreateResponse { id, warnings })
     }
@@ -102,10 +94,8 @@ impl Lifecycle {
         let mut configs: Vec<EndpointConfig> = Vec::new();
         let default_settings = EndpointSettings::default();
         // Clients repeat the network mode's network in the endpoint list, along with its settings.
-        for name in [mode]
-            .into_iter()
-            .chain(endpoints.keys().map(String::as_str).filter(|name| *name != mode))
-        {
+        let other_names = endpoints.keys().map(String::as_str).filter(|name| *name != mode);
+        for name in std::iter::once(mode).chain(other_names) {
             let network = self
                 .networks
                 .attachment_network(if name == "default" { "bridge" } else { name })
@@ -114,22 +104,26 @@ impl Lifecycle {
             let spec = convert::standalone_endpoint_spec(network, endpoints.get(name).unwrap_or(&default_settings))
                 .map_err(bad_request)?;
             match configs.iter_mut().find(|known| known.network == network) {
-                Some(known) => {
-                    known.aliases.extend(spec.aliases);
-                    known.address = known.address.or(spec.address);
-                    known.address6 = known.address6.or(spec.address6);
-                    known.mac = known.mac.or(spec.mac);
-                    known.link_local.extend(spec.link_local);
-                    known.options.extend(spec.options);
-                    known.links.extend(spec.links);
-                    if known.gateway_priority == 0 {
-                        known.gateway_priority = spec.gateway_priority;
-                    }
-                }
+                Some(known) => merge_endpoint(known, spec),
                 None => configs.push(spec),
             }
         }
         Ok(configs)
+    }
+}
+
+/// Adds the settings that were given under another name of the same network. In a conflict, `known` keeps its
+/// addresses and its gateway priority.
+fn merge_endpoint(known: &mut EndpointConfig, repeated: EndpointConfig) {
+    known.aliases.extend(repeated.aliases);
+    known.address = known.address.or(repeated.address);
+    known.address6 = known.address6.or(repeated.address6);
+    known.mac = known.mac.or(repeated.mac);
+    known.link_local.extend(repeated.link_local);
+    known.options.extend(repeated.options);
+    known.links.extend(repeated.links);
+    if known.gateway_priority == 0 {
+        known.gateway_priority = repeated.gateway_priority;
     }
 }
 
@@ -145,10 +139,13 @@ fn not_found_is_invalid(error: ApiError) -> ApiError {
 /// Checks that the image matches the requested platform. A mismatch returns 404, so that the client pulls the image for
 /// that platform and retries. If no platform is requested, an image that this host cannot run causes a warning.
 fn check_platform(name: &str, image: Option<&ImageRecord>, requested: &str) -> Result<Option<String>, ApiError> {
-    let requested = (!requested.is_empty()).then(|| requested.parse::<Platform>());
-    let requested = requested
-        .transpose()
-        .map_err(|error| ApiError::invalid_parameter(error.to_string()))?;
+    let requested = match requested {
+        "" => None,
+        text => Some(
+            text.parse::<Platform>()
+                .map_err(|error| ApiError::invalid_parameter(error.to_string()))?,
+        ),
+    };
     let Some(actual) = image.map(|image| &image.platform) else {
         return Ok(None);
     };
@@ -157,18 +154,17 @@ fn check_platform(name: &str, image: Option<&ImageRecord>, requested: &str) -> R
         (host.architecture.as_str(), actual.architecture.as_str()),
         ("amd64", "386") | ("arm64", "arm")
     );
+    let may_run_here = host.rank(actual).is_some() || is_32_bit_variant || actual.architecture.is_empty();
     match requested {
         Some(requested) if requested.rank(actual).is_none() => Err(ApiError::not_found(format!(
             "image with reference {name} was found but its platform ({actual}) does not match the specified platform \
              ({requested})"
         ))
         .with_code(ErrorCode::NoSuchImage)),
-        None if host.rank(actual).is_none() && !is_32_bit_variant && !actual.architecture.is_empty() => {
-            Ok(Some(format!(
-                "The requested image's platform ({actual}) does not match the detected host platform ({host}) and no \
+        None if !may_run_here => Ok(Some(format!(
+            "The requested image's platform ({actual}) does not match the detected host platform ({host}) and no \
              specific platform was requested"
-            )))
-        }
+        ))),
         _ => Ok(None),
     }
 }

@@ -67,7 +67,8 @@ pub(super) struct ControlClient {
 }
 
 impl ControlClient {
-    /// For cleaning up after a caller who may have lost their rights.
+    /// Returns a client without limits in the caller's name, for cleaning up after a caller who may have lost their
+    /// rights.
     pub(super) fn with_all_rights(self) -> Self {
         Self {
             caller: Arc::new(Caller::host(&self.caller.name)),
@@ -88,6 +89,7 @@ impl ControlClient {
         &self.manager
     }
 
+    /// Notes the request for the audit log, checks that the swarm's nodes support it, and sends it.
     async fn call(&self, request: ControlRequest) -> Result<ControlReply, ApiError> {
         super::audit_notes::note(&self.manager, &request).await;
         if needs_version_check(&request) {
@@ -113,17 +115,16 @@ impl ControlClient {
                 return Err(ApiError::forbidden(Right::View.refusal(&self.caller.name, "the swarm")));
             }
         };
-        self.manager
-            .call_as(
-                Some(&Actor {
-                    name: self.caller.name.clone(),
-                    kind,
-                }),
-                request,
-            )
+        let actor = Actor {
+            name: self.caller.name.clone(),
+            kind,
+        };
+        let (reply, _index) = self
+            .manager
+            .call_as(Some(&actor), request)
             .await
-            .map(|(reply, _index)| reply)
-            .map_err(to_api_error)
+            .map_err(to_api_error)?;
+        Ok(reply)
     }
 
     pub(super) async fn execute(&self, request: ControlRequest) -> Result<(), ApiError> {
@@ -153,10 +154,12 @@ impl ControlClient {
         call!(self, request, ControlReply::Service(service) => *service)
     }
 
+    /// Returns the new service's ID and any warnings.
     pub(super) async fn create_service(&self, request: ControlRequest) -> Result<(String, Vec<String>), ApiError> {
         call!(self, request, ControlReply::ServiceCreated { service, warnings } => (service.to_string(), warnings))
     }
 
+    /// Returns any warnings.
     pub(super) async fn remove_service(&self, reference: &str) -> Result<Vec<String>, ApiError> {
         let request = ControlRequest::RemoveService {
             reference: reference.to_owned(),

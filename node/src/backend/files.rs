@@ -72,20 +72,16 @@ impl FilesBackend for Files {
     }
 
     async fn container_changes(&self, id: &str) -> Result<Vec<FilesystemChange>, ApiError> {
-        let changes = self
-            .worker
-            .containers()
-            .files()
-            .changes(id)
-            .await
-            .map_err(container_error)?
-            .into_iter();
+        let files = self.worker.containers().files();
+        let changes = files.changes(id).await.map_err(container_error)?;
+        // These are the numbers of Docker's API.
         let kind = |change| match change {
             Change::Modified => 0,
             Change::Added => 1,
             Change::Deleted => 2,
         };
         Ok(changes
+            .into_iter()
             .map(|(path, change)| FilesystemChange {
                 path: path.display().to_string(),
                 kind: kind(change),
@@ -94,32 +90,19 @@ impl FilesBackend for Files {
     }
 
     async fn export_container(&self, id: &str) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
-        Ok(self
-            .worker
-            .containers()
-            .files()
-            .export(id)
-            .await
-            .map_err(container_error)?
-            .map_err(container_error)
-            .boxed())
+        let files = self.worker.containers().files();
+        let archive = files.export(id).await.map_err(container_error)?;
+        Ok(archive.map_err(container_error).boxed())
     }
 
     async fn commit_container(&self, request: CommitRequest) -> Result<String, ApiError> {
         let engine = self.worker.containers();
         let name = new_name(&request.repository, &request.tag)?;
         let record = engine.inspect(&request.container).map_err(container_error)?.record;
-        let parent = self
-            .worker
-            .images()
-            .inspect(&record.image_id)
-            .map_err(|error| image_error(&error))?
-            .id
-            .clone();
-        let (base, mut config) = self
-            .worker
-            .images()
-            .open_image(&parent)
+        let images = self.worker.images();
+        let parent = images.inspect(&record.image_id).map_err(|error| image_error(&error))?;
+        let (base, mut config) = images
+            .open_image(&parent.id)
             .await
             .map_err(|error| image_error(&error))?;
         config.config = convert::commit_config(&record.config, request.config).map_err(invalid)?;
@@ -136,12 +119,8 @@ impl FilesBackend for Files {
             name,
             pause: request.pause,
         };
-        Ok(engine
-            .files()
-            .commit(&record.id, options)
-            .await
-            .map_err(container_error)?
-            .to_string())
+        let image = engine.files().commit(&record.id, options).await;
+        Ok(image.map_err(container_error)?.to_string())
     }
 }
 

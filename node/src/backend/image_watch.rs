@@ -79,8 +79,12 @@ impl ImageWatch {
 
     /// Reports why a service gets no new images. Each manager queries the registry itself, at most once per interval.
     pub(super) async fn note(&self, service: &Service) -> Option<String> {
-        watch_interval(&service.spec).ok()??;
+        let is_watched = matches!(watch_interval(&service.spec), Ok(Some(_)));
+        if !is_watched {
+            return None;
+        }
         if !self.checks.is_current(service) {
+            // The lookup records its result in `checks`.
             drop(self.look_up_tag(service).await);
         }
         let failure = self.checks.failure(service.id)?;
@@ -123,11 +127,8 @@ impl ImageWatch {
         if *image == container.image {
             return Ok(());
         }
-        if service
-            .update_status
-            .as_ref()
-            .is_some_and(|status| status.abandoned_image == *image)
-        {
+        let last_update = service.update_status.as_ref();
+        if last_update.is_some_and(|status| status.abandoned_image == *image) {
             tracing::debug!(service = spec.name, image, "skipping an image that was rolled back");
             return Ok(());
         }

@@ -291,15 +291,14 @@ fn relay_progress(
     let relay = async move {
         let forward = async {
             while let Some(update) = updates.recv().await {
-                for message in [Some(progress_message(&update)), push_result(&update)]
-                    .into_iter()
-                    .flatten()
-                {
-                    drop(out.send(Ok(message)).await);
+                drop(out.send(Ok(progress_message(&update))).await);
+                if let Some(result) = push_result(&update) {
+                    drop(out.send(Ok(result)).await);
                 }
             }
         };
-        let last = match tokio::join!(work, forward).0 {
+        let (outcome, ()) = tokio::join!(work, forward);
+        let last = match outcome {
             Ok(messages) => messages.into_iter().map(Ok).collect(),
             // After status 401, Docker's client asks for a user name, even without a terminal.
             Err(error @ ImageError::Unauthorized { .. }) => vec![Err(ApiError::system(chain(&error)))],
@@ -348,8 +347,12 @@ fn check_unambiguous(name: &Reference) -> Result<(), ApiError> {
 }
 
 pub(super) fn parse_platform(text: &str) -> Result<Option<image::Platform>, ApiError> {
-    let parsed = (!text.is_empty()).then(|| text.parse::<image::Platform>()).transpose();
-    parsed.map_err(|error| ApiError::invalid_parameter(chain(&error)))
+    if text.is_empty() {
+        return Ok(None);
+    }
+    text.parse::<image::Platform>()
+        .map(Some)
+        .map_err(|error| ApiError::invalid_parameter(chain(&error)))
 }
 
 pub(super) fn parse(text: &str) -> Result<Reference, ApiError> {
@@ -566,6 +569,7 @@ fn platform(platform: image::Platform) -> types::OciPlatform {
     }
 }
 
+/// Converts a size or a count to the API's signed type.
 pub(super) fn bytes(count: u64) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }

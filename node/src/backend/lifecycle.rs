@@ -121,18 +121,14 @@ impl LifecycleBackend for Lifecycle {
     }
 
     async fn remove_container(&self, id: &str, query: ContainerRemoveQuery) -> Result<(), ApiError> {
-        if query.force
-            && self
-                .worker
-                .containers()
-                .remove_unreadable(id)
-                .await
-                .map_err(container_error)?
-        {
-            return Ok(());
+        let engine = self.worker.containers();
+        if query.force {
+            let was_unreadable = engine.remove_unreadable(id).await.map_err(container_error)?;
+            if was_unreadable {
+                return Ok(());
+            }
         }
-        self.worker
-            .containers()
+        engine
             .remove(id, query.force, query.volumes)
             .await
             .map_err(container_error)
@@ -202,11 +198,8 @@ impl LifecycleBackend for Lifecycle {
             Some(own) => own,
             None => self.networks.attachment_network(network).await?,
         };
-        match self
-            .engine_for(&request.container)?
-            .disconnect(&request.container, network)
-            .await
-        {
+        let engine = self.engine_for(&request.container)?;
+        match engine.disconnect(&request.container, network).await {
             Err(ContainerError::NotFound(_)) if request.force => Ok(()),
             outcome => outcome.map_err(container_error),
         }

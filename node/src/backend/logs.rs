@@ -24,23 +24,13 @@ pub(super) async fn logs_of_service(
     match control.service(reference).await {
         Ok(ServiceView { service, .. }) => {
             require_logs(&service.spec.name, &service.spec.labels)?;
-            collect_logs(
-                control,
-                LogTarget::Service(service.id),
-                service.id,
-                &service.spec.task,
-                log_options(&query, &service.spec.name),
-            )
-            .await
+            let target = LogTarget::Service(service.id);
+            let options = log_options(&query, &service.spec.name);
+            collect_logs(control, target, service.id, &service.spec.task, options).await
         }
         Err(error) => {
-            logs_of_removed(
-                control,
-                LogTarget::Service(ServiceId::from_random(0)),
-                log_options(&query, reference),
-                error,
-            )
-            .await
+            let target = LogTarget::Service(unknown_service());
+            logs_of_removed(control, target, log_options(&query, reference), error).await
         }
     }
 }
@@ -61,6 +51,11 @@ pub(super) async fn logs_of_task(
     }
 }
 
+/// Returns the placeholder for the ID of a service that the store no longer has.
+fn unknown_service() -> ServiceId {
+    ServiceId::from_random(0)
+}
+
 /// Searches the nodes' archives. Fails with the error of the lookup if they have no line either.
 async fn logs_of_removed(
     control: &ControlClient,
@@ -76,15 +71,15 @@ async fn logs_of_removed(
         ..options
     };
     let spec = TaskSpec::default();
-    let collect = |options| collect_logs(control, target, ServiceId::from_random(0), &spec, options);
+    let collect = |options| collect_logs(control, target, unknown_service(), &spec, options);
     // Any line shows that the target existed, even if none matches.
     let tail = if options.grep.is_some() { None } else { options.tail };
-    let mut feed = collect(LogOptions {
+    let unfiltered = LogOptions {
         grep: None,
         tail,
         ..options.clone()
-    })
-    .await?;
+    };
+    let mut feed = collect(unfiltered).await?;
     // Warnings about nodes may come first.
     let mut first = Vec::new();
     while let Some(record) = feed.records.try_next().await? {
@@ -125,7 +120,7 @@ async fn collect_logs(
     };
     let has_tail = options.tail.is_some_and(|lines| lines > 0);
     let pattern = log_pattern(options.grep.as_deref())?;
-    let filter = pattern.map(|pattern| Filter {
+    let filter = pattern.map(|pattern| GrepFallback {
         pattern,
         has_tail,
         warned: BTreeSet::new(),
@@ -134,6 +129,7 @@ async fn collect_logs(
     let batches = unfold((lines, filter), |(mut lines, filter)| async move {
         match (lines.recv().await?, filter) {
             (Ok(set), Some(mut filter)) => {
+                // Matching is too slow for an async thread. The filter moves to the blocking task and back.
                 let (set, filter) = spawn_blocking(move || (filter.apply(set), filter)).await.ok()?;
                 Some((Ok(set), (lines, Some(filter))))
             }
@@ -163,14 +159,14 @@ pub(super) fn log_pattern(grep: Option<&str>) -> Result<Option<LogPattern>, ApiE
 }
 
 /// Applies the pattern for the nodes before format version 14, which send all lines.
-struct Filter {
+struct GrepFallback {
     pattern: LogPattern,
     /// Such a node then sends only its last lines, so earlier matches are missing.
     has_tail: bool,
     warned: BTreeSet<NodeId>,
 }
 
-impl Filter {
+impl GrepFallback {
     fn apply(&mut self, lines: Vec<LogLine>) -> Vec<LogLine> {
         let mut kept = Vec::new();
         for line in lines {
@@ -192,10 +188,11 @@ impl Filter {
     }
 }
 
-/// The nodes search their archives by a service's name, which several stacks may have had in turn.
+/// Returns whether `rights` cover the stack that wrote an archived line. The nodes search their archives by a service's
+/// name, which several stacks may have had in turn.
 fn may_read(tables: &Tables, rights: &Rights, line: &LogLine) -> bool {
     let detail = |name: &str| line.details.get(name).map(String::as_str);
-    // A task that was found by its service's ID has been checked with that.
+    // A task that was found by its service's ID was authorized together with that service.
     let Some(task_name) = detail(convert::TASK_NAME_LABEL) else {
         return true;
     };
@@ -214,10 +211,8 @@ fn may_read(tables: &Tables, rights: &Rights, line: &LogLine) -> bool {
 
 fn require_logs(service: &str, labels: &Labels) -> Result<(), ApiError> {
     let caller = Caller::current();
-    if caller
-        .rights
-        .has(Right::Logs, labels.get(STACK_LABEL).map(String::as_str))
-    {
+    let stack = labels.get(STACK_LABEL).map(String::as_str);
+    if caller.rights.has(Right::Logs, stack) {
         Ok(())
     } else {
         caller.require(Right::Logs, &format!("service {service}"))
@@ -288,7 +283,7 @@ mod tests {
         let other = line(LogStream::Stdout, "ok\n");
         let warning = line(LogStream::Warning, "a node is down\n");
         let lines = vec![matching.clone(), other.clone(), warning.clone(), other];
-        let mut filter = Filter {
+        let mut filter = GrepFallback {
             pattern: LogPattern::new("err").unwrap(),
             has_tail: false,
             warned: BTreeSet::new(),

@@ -595,8 +595,8 @@ mod tests {
             let filters = Filters::parse(text).unwrap();
             let chosen: Vec<&str> = all
                 .iter()
-                .filter(|one| matches_filters(one, &filters))
-                .map(|one| one.name.as_str())
+                .filter(|network| matches_filters(network, &filters))
+                .map(|network| network.name.as_str())
                 .collect();
             assert_eq!(chosen, expected, "{text}");
         }

@@ -30,12 +30,14 @@ pub(super) type Refusal = Option<String>;
 pub(crate) async fn serve_nodes(daemon: Arc<Daemon>, stop: CancellationToken) {
     // The handlers outlive the daemon, so they must not hold the backend.
     let (queue, of_managers) = mpsc::channel(FORWARDED_STREAMS_MAX);
-    daemon.nodes.peers.serve(SERVICE, Arc::new(Enqueue(queue, None)));
+    let callers = Callers::Managers;
+    daemon.nodes.peers.serve(SERVICE, Arc::new(Enqueue { queue, callers }));
     let (queue, of_workers) = mpsc::channel(FORWARDED_STREAMS_MAX);
+    let callers = Callers::NodesWithSocket(daemon.nodes.swarm.watch());
     daemon
         .nodes
         .peers
-        .serve(DISCOVERY, Arc::new(Enqueue(queue, Some(daemon.nodes.swarm.watch()))));
+        .serve(DISCOVERY, Arc::new(Enqueue { queue, callers }));
     tokio::join!(
         serve_all(|| PeerServer::new(daemon.api(), stop.clone()), of_managers, &stop),
         serve_all(
@@ -46,6 +48,7 @@ pub(crate) async fn serve_nodes(daemon: Arc<Daemon>, stop: CancellationToken) {
     );
 }
 
+/// Serves the accepted streams, up to a limit at a time. The server is created when the first one arrives.
 async fn serve_all(
     create: impl FnOnce() -> PeerServer,
     mut accepted: mpsc::Receiver<Stream>,
@@ -53,7 +56,7 @@ async fn serve_all(
 ) {
     let server = std::cell::LazyCell::new(create);
     let mut streams = JoinSet::new();
-    while let Some(Some(mut stream)) = stop.run_until_cancelled(accepted.recv()).await {
+    while let Some(mut stream) = stop.run_until_cancelled(accepted.recv()).await.flatten() {
         while streams.try_join_next().is_some() {}
         if streams.len() < FORWARDED_STREAMS_MAX {
             streams.spawn(boxed(serve(server.clone(), stream)));
@@ -80,7 +83,17 @@ async fn refuse(stream: &mut Stream, reason: &str) {
 }
 
 /// Passes streams to [`serve_nodes`]. Other callers are refused first, so that they cannot fill the queue.
-struct Enqueue(mpsc::Sender<Stream>, Option<watch::Receiver<Arc<SwarmView>>>);
+struct Enqueue {
+    queue: mpsc::Sender<Stream>,
+    callers: Callers,
+}
+
+/// Who may use a service.
+enum Callers {
+    Managers,
+    /// Nodes that run a task with the read-only socket, according to this manager's store.
+    NodesWithSocket(watch::Receiver<Arc<SwarmView>>),
+}
 
 async fn require_socket(view: &watch::Receiver<Arc<SwarmView>>, node: NodeId) -> Result<(), &'static str> {
     let manager = view.borrow().manager.clone().ok_or("it is not a manager")?;
@@ -98,13 +111,13 @@ async fn require_socket(view: &watch::Receiver<Arc<SwarmView>>, node: NodeId) ->
 #[shoal_boxed_async::boxed_async]
 impl Handler for Enqueue {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
-        let checked = match &self.1 {
-            Some(view) => require_socket(view, caller.node()).await,
-            None => caller.require_manager().await,
+        let checked = match &self.callers {
+            Callers::NodesWithSocket(view) => require_socket(view, caller.node()).await,
+            Callers::Managers => caller.require_manager().await,
         };
         match checked {
             Ok(()) => {
-                let _stopped = self.0.send(stream).await;
+                let _stopped = self.queue.send(stream).await;
             }
             Err(reason) => refuse(&mut stream, reason).await,
         }

@@ -39,7 +39,8 @@ impl PluginBackend for Plugins {
     }
 
     async fn plugin_privileges(&self, remote: &str, auth: AuthConfig) -> Result<Vec<PluginPrivilege>, ApiError> {
-        Ok(config::privileges(&self.resolve_plugin(&parse(remote)?, auth).await?.1))
+        let (_, config) = self.resolve_plugin(&parse(remote)?, auth).await?;
+        Ok(config::privileges(&config))
     }
 
     async fn pull_plugin(&self, request: PluginPullRequest) -> Result<(String, Messages), ApiError> {
@@ -48,10 +49,8 @@ impl PluginBackend for Plugins {
             let plugin = self.managed.find_for_upgrade(&request.name)?;
             (plugin.name().to_owned(), Some(plugin.id().to_owned()))
         } else if request.name.is_empty() {
-            (
-                self.new_plugin_name(&format!("{}:{}", remote.name(), remote.tag().unwrap_or("latest")))?,
-                None,
-            )
+            let tagged = format!("{}:{}", remote.name(), remote.tag().unwrap_or("latest"));
+            (self.new_plugin_name(&tagged)?, None)
         } else {
             (self.new_plugin_name(&request.name)?, None)
         };
@@ -90,9 +89,9 @@ impl PluginBackend for Plugins {
             let content = upload.finish(serde_json::json!(config).to_string().as_bytes())?;
             plugins.add(&name, &name, config, content)
         });
-        created
-            .await
-            .map(|plugin| self.publish_plugin_event("create", plugin.id(), plugin.name()))
+        let plugin = created.await?;
+        self.publish_plugin_event("create", plugin.id(), plugin.name());
+        Ok(())
     }
 
     async fn push_plugin(&self, name: &str, auth: AuthConfig) -> Result<Messages, ApiError> {
@@ -116,20 +115,27 @@ impl PluginBackend for Plugins {
     async fn enable_plugin(&self, name: &str, timeout: Option<Duration>) -> Result<(), ApiError> {
         let name = name.to_owned();
         let timeout = timeout.unwrap_or(PLUGIN_START_TIMEOUT);
-        let enabled = self.change_plugins(move |plugins| plugins.enable(&name, timeout)).await;
-        enabled.map(|plugin| self.publish_plugin_event("enable", plugin.id(), plugin.name()))
+        let plugin = self
+            .change_plugins(move |plugins| plugins.enable(&name, timeout))
+            .await?;
+        self.publish_plugin_event("enable", plugin.id(), plugin.name());
+        Ok(())
     }
 
     async fn disable_plugin(&self, name: &str, force: bool) -> Result<(), ApiError> {
         let name = name.to_owned();
-        let disabled = self.change_plugins(move |plugins| plugins.disable(&name, force)).await;
-        disabled.map(|plugin| self.publish_plugin_event("disable", plugin.id(), plugin.name()))
+        let plugin = self
+            .change_plugins(move |plugins| plugins.disable(&name, force))
+            .await?;
+        self.publish_plugin_event("disable", plugin.id(), plugin.name());
+        Ok(())
     }
 
     async fn remove_plugin(&self, name: &str, force: bool) -> Result<(), ApiError> {
         let name = name.to_owned();
-        let removed = self.change_plugins(move |plugins| plugins.remove(&name, force)).await;
-        removed.map(|plugin| self.publish_plugin_event("remove", plugin.id(), plugin.name()))
+        let plugin = self.change_plugins(move |plugins| plugins.remove(&name, force)).await?;
+        self.publish_plugin_event("remove", plugin.id(), plugin.name());
+        Ok(())
     }
 }
 
@@ -265,18 +271,14 @@ pub(super) async fn check_log_plugin(
     wanted: Option<&LogDriver>,
     current: Option<&LogDriver>,
 ) -> Result<(), ApiError> {
-    let is_new = |driver: &&LogDriver| driver.is_plugin() && current.is_none_or(|it| it.name != driver.name);
+    let is_new = |driver: &&LogDriver| driver.is_plugin() && current.is_none_or(|current| current.name != driver.name);
     let Some(LogDriver { name, .. }) = wanted.filter(is_new) else {
         return Ok(());
     };
+    let nodes = control.nodes().await?;
+    let is_reported = nodes.iter().any(|view| view.node.description.has_plugin("Log", name));
     // This node may have a plugin that it has not reported yet.
-    if control
-        .nodes()
-        .await?
-        .iter()
-        .any(|view| view.node.description.has_plugin("Log", name))
-        || worker.plugins().get(name, Capability::Log).await.is_ok()
-    {
+    if is_reported || worker.plugins().get(name, Capability::Log).await.is_ok() {
         return Ok(());
     }
     Err(ApiError::invalid_parameter(format!(

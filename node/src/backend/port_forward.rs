@@ -21,13 +21,9 @@ pub(super) async fn connect(engine: &Engine, container: &str, port: u16) -> Resu
         return Err(container_error(ContainerError::NotRunning(view.record.id.clone())));
     };
     let mut addresses: Vec<IpAddr> = vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-    addresses.extend(
-        view.record
-            .network
-            .interfaces
-            .iter()
-            .map(|interface| interface.address.address),
-    );
+    for interface in &view.record.network.interfaces {
+        addresses.push(interface.address.address);
+    }
     let connected = timeout(PORT_CONNECT_TIMEOUT, connect_in_namespace(pid, addresses, port)).await;
     connected
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))

@@ -193,6 +193,27 @@ impl ReleaseBackend for Releases {
     }
 }
 
+/// Describes a release in the request's audit entry.
+fn note_release(revision: &Revision, options: &ReleaseOptions) {
+    Caller::note(|entry| {
+        entry.detail = if options.dry_run {
+            "dry run".to_owned()
+        } else {
+            format!("revision {}", revision.number)
+        };
+        for service in &revision.services {
+            if service.action == "update" {
+                for change in &service.changes {
+                    entry.fields.push(format!("{}.{}", service.name, change.field));
+                }
+            } else {
+                entry.fields.push(format!("{} ({})", service.name, service.action));
+            }
+        }
+        entry.fields.extend_from_slice(&revision.actions);
+    });
+}
+
 impl Releases {
     async fn submit_release(
         &self,
@@ -227,25 +248,7 @@ impl Releases {
             .collect();
         let mut revision = convert::api_revision(view, true);
         revision.warnings.extend(weakened);
-        Caller::note(|entry| {
-            entry.detail = if options.dry_run {
-                "dry run".to_owned()
-            } else {
-                format!("revision {}", revision.number)
-            };
-            for service in &revision.services {
-                match service.action.as_str() {
-                    "update" => entry.fields.extend(
-                        service
-                            .changes
-                            .iter()
-                            .map(|change| format!("{}.{}", service.name, change.field)),
-                    ),
-                    action => entry.fields.push(format!("{} ({action})", service.name)),
-                }
-            }
-            entry.fields.extend_from_slice(&revision.actions);
-        });
+        note_release(&revision, options);
         Ok(revision)
     }
 
@@ -279,14 +282,12 @@ impl Releases {
         // The leader looks the IDs up.
         let unknown = SecretOrConfigId::from_random(0).to_string();
         let container = spec.task_template.container_spec.get_or_insert_default();
-        container
-            .secrets
-            .iter_mut()
-            .for_each(|secret| secret.secret_id.clone_from(&unknown));
-        container
-            .configs
-            .iter_mut()
-            .for_each(|config| config.config_id.clone_from(&unknown));
+        for secret in &mut container.secrets {
+            secret.secret_id.clone_from(&unknown);
+        }
+        for config in &mut container.configs {
+            config.config_id.clone_from(&unknown);
+        }
         if let Some(current) = current {
             convert::keep_bindings(&mut spec, &current.endpoint);
         }

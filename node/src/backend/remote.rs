@@ -57,36 +57,25 @@ impl RemoteBackend for Remote {
             return Ok(None);
         };
         let peer = PeerNode::new(&self.nodes.peers, node);
-        if node.status.state != NodeState::Down {
-            let sees_spec = Caller::current()
-                .rights
-                .has(Right::Logs, task.service_labels.get(STACK_LABEL).map(String::as_str));
-            let named_task = (sees_spec && matches!(wanted, Reference::Name(_))).then(|| {
-                let networks = task
-                    .attachments
-                    .iter()
-                    .filter_map(|attachment| tables.network(attachment.network));
-                let networks = networks.map(|network| (network.id, Network::clone(network))).collect();
-                let volumes: Vec<_> = tables.task_volumes(task).map(|volume| Volume::clone(volume)).collect();
-                let volumes = convert::task_volumes(task, &volumes);
-                types::Task {
-                    volumes,
-                    ..convert::task(Task::clone(task), &networks)
+        if node.status.state == NodeState::Down {
+            return Err(match wanted {
+                // The name is also the task's, and `docker inspect` goes on to tasks only after a 404.
+                Reference::Name(_) => {
+                    ApiError::no_such_container(&format!("{reference}: its node {} is down", peer.name))
+                }
+                Reference::IdPrefix => {
+                    ApiError::unavailable(format!("container {reference} is on node {}, which is down", peer.name))
                 }
             });
-            return Ok(Some(RemoteContainer {
-                id: container_id(task.id),
-                node: Arc::new(peer),
-                named_task,
-            }));
         }
-        Err(match wanted {
-            // The name is also the task's, and `docker inspect` goes on to tasks only after a 404.
-            Reference::Name(_) => ApiError::no_such_container(&format!("{reference}: its node {} is down", peer.name)),
-            Reference::IdPrefix => {
-                ApiError::unavailable(format!("container {reference} is on node {}, which is down", peer.name))
-            }
-        })
+        let stack = task.service_labels.get(STACK_LABEL).map(String::as_str);
+        let sees_spec = Caller::current().rights.has(Right::Logs, stack);
+        let is_named = matches!(wanted, Reference::Name(_));
+        Ok(Some(RemoteContainer {
+            id: container_id(task.id),
+            node: Arc::new(peer),
+            named_task: (sees_spec && is_named).then(|| api_task(&tables, task)),
+        }))
     }
 
     fn is_task_container(&self, id: &str) -> bool {
@@ -101,6 +90,22 @@ impl RemoteBackend for Remote {
     }
 }
 
+/// Converts a task, with the networks and volumes that this manager's store has for it.
+fn api_task(tables: &Tables, task: &Task) -> types::Task {
+    let networks = task
+        .attachments
+        .iter()
+        .filter_map(|attachment| tables.network(attachment.network))
+        .map(|network| (network.id, Network::clone(network)))
+        .collect();
+    let volumes: Vec<_> = tables.task_volumes(task).map(|volume| Volume::clone(volume)).collect();
+    types::Task {
+        volumes: convert::task_volumes(task, &volumes),
+        ..convert::task(task.clone(), &networks)
+    }
+}
+
+/// Finds the task whose container has this name, or an ID with this prefix.
 pub(super) fn task_of_container<'a>(tables: &'a Tables, reference: &str) -> Option<&'a Arc<Task>> {
     match Reference::parse(reference)? {
         Reference::Name(id) => tables.task(id).filter(|task| task.name() == reference),
@@ -126,13 +131,8 @@ impl RemoteNode for AnyManager {
         for (delay, address) in (0..).map(|index| NEXT_MANAGER_DELAY * index).zip(&self.addresses) {
             attempts.push(async move {
                 tokio::time::sleep(delay).await;
-                await_consent(
-                    self.peers
-                        .connect_to_manager(address, DISCOVERY)
-                        .await
-                        .map_err(|error| error.to_string())?,
-                )
-                .await
+                let connected = self.peers.connect_to_manager(address, DISCOVERY).await;
+                await_consent(connected.map_err(|error| error.to_string())?).await
             });
         }
         let mut cause = "none is known".to_owned();
@@ -234,7 +234,8 @@ impl Reference {
     }
 }
 
-/// The ID that the worker reported only saves hashing most tasks: it is not trusted, and a follower may lack it.
+/// The container's ID is a hash of the task's. The ID that the worker reported only rules tasks out without hashing: it
+/// is not trusted, and a follower may lack it.
 fn has_container_prefix(task: &Task, prefix: &str) -> bool {
     task.node.is_some()
         && task
@@ -287,12 +288,11 @@ impl PeerNode {
     }
 }
 
+/// Reads the other node's first message, which says whether it serves this stream.
 async fn await_consent(mut stream: Stream) -> Result<PausableStream, String> {
     let response = timeout(AUTHORIZATION_TIMEOUT, stream.receive::<Refusal>()).await;
-    match response
-        .map_err(|_| "it did not respond in time")?
-        .map_err(|error| error.to_string())?
-    {
+    let response = response.map_err(|_| "it did not respond in time")?;
+    match response.map_err(|error| error.to_string())? {
         Some(reason) => Err(format!("it refused the request: {}", reason.escape_debug())),
         None => PausableStream::opened(stream).map_err(|error| error.to_string()),
     }

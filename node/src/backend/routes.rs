@@ -36,11 +36,11 @@ impl RouteBackend for Routes {
         if asks_nodes {
             let path = |_| "/shoal/node/traffic".to_owned();
             let local = |_| self.node_traffic();
-            for (node, result) in self
+            let answers = self
                 .nodes
                 .ask(serving_nodes(&tables), &path, &local, NODE_STATS_TIMEOUT)
-                .await
-            {
+                .await;
+            for (node, result) in answers {
                 list.nodes.push(proxy_node(node, result.as_ref().err()));
                 convert::add_traffic(&mut list, &result.unwrap_or_default());
             }
@@ -80,12 +80,8 @@ impl RouteBackend for Routes {
         let mut hosts = BTreeSet::new();
         for (service, spec) in tables.routed_services() {
             if caller.rights.has(Right::Operate, service.spec.stack()) {
-                hosts.extend(
-                    spec.routes
-                        .iter()
-                        .filter(|route| route.is_tls)
-                        .map(|route| route.host.as_str()),
-                );
+                let tls_routes = spec.routes.iter().filter(|route| route.is_tls);
+                hosts.extend(tls_routes.map(|route| route.host.as_str()));
             }
         }
         if !host.is_empty() {
@@ -143,7 +139,7 @@ impl RouteBackend for Routes {
             // An older node ignores the selection, so its requests are selected here.
             let can_select = tables
                 .node(node)
-                .is_some_and(|it| it.description.format_version >= FormatVersion::V16);
+                .is_some_and(|node| node.description.format_version >= FormatVersion::V16);
             NodeLogRequest {
                 filter: filter.clone(),
                 after: after.get(&node.to_string()).copied().unwrap_or_default(),
@@ -165,7 +161,9 @@ impl RouteBackend for Routes {
             if let Ok(mut log) = result {
                 log.entries
                     .retain(|entry| selector.matches(entry) && access_log::may_see(entry, &tables, &caller));
-                log.missed += log.entries.drain(..log.entries.len().saturating_sub(tail)).len() as u64;
+                let excess = log.entries.len().saturating_sub(tail);
+                log.entries.drain(..excess);
+                log.missed += excess as u64;
                 log.selected = true;
                 node.log = Some(log);
             }
@@ -175,12 +173,8 @@ impl RouteBackend for Routes {
     }
 
     async fn node_traffic(&self) -> Result<NodeTraffic, ApiError> {
-        Ok(convert::node_traffic(
-            self.proxy
-                .query(ProxyRequest::Stats)
-                .await
-                .map_err(ApiError::unavailable)?,
-        ))
+        let stats = self.proxy.query(ProxyRequest::Stats).await;
+        Ok(convert::node_traffic(stats.map_err(ApiError::unavailable)?))
     }
 
     async fn node_access_log(&self, request: NodeLogRequest) -> Result<AccessLog, ApiError> {

@@ -42,7 +42,7 @@ impl SecretBackend for Secrets {
 
     async fn update_secret(&self, id: &str, version: u64, spec: SecretSpec) -> Result<(), ApiError> {
         let spec = convert::secret_spec(spec).map_err(bad_request)?;
-        self.update_secret_or_config(SecretOrConfigKind::Secret, (id, version), spec)
+        self.update_secret_or_config(SecretOrConfigKind::Secret, id, version, spec)
             .await
     }
 
@@ -76,7 +76,7 @@ impl SecretBackend for Secrets {
 
     async fn update_config(&self, id: &str, version: u64, spec: ConfigSpec) -> Result<(), ApiError> {
         let spec = convert::config_spec(spec).map_err(bad_request)?;
-        self.update_secret_or_config(SecretOrConfigKind::Config, (id, version), spec)
+        self.update_secret_or_config(SecretOrConfigKind::Config, id, version, spec)
             .await
     }
 
@@ -115,7 +115,8 @@ impl Secrets {
     async fn update_secret_or_config(
         &self,
         kind: SecretOrConfigKind,
-        (id, version): (&str, u64),
+        id: &str,
+        version: u64,
         spec: SecretOrConfigSpec,
     ) -> Result<(), ApiError> {
         let reference = id.to_owned();
@@ -146,9 +147,13 @@ impl Secrets {
 /// match.
 fn matches(object: &SecretOrConfig, filters: &Filters) -> bool {
     let name = &object.spec.name;
-    let is_named = match (filters.contains("name"), filters.contains("names")) {
-        (true, true) => filters.matches_prefix("name", name) || filters.matches_exact("names", name),
-        _ => filters.matches_prefix("name", name) && filters.matches_exact("names", name),
+    let matches_prefix = filters.matches_prefix("name", name);
+    let matches_exactly = filters.matches_exact("names", name);
+    let is_named = if filters.contains("name") && filters.contains("names") {
+        matches_prefix || matches_exactly
+    } else {
+        // An absent filter matches everything.
+        matches_prefix && matches_exactly
     };
     let labels = object.spec.labels.clone().into_iter().collect();
     is_named && filters.matches_prefix("id", &object.id.to_string()) && filters.matches_labels("label", &labels)

@@ -115,13 +115,13 @@ impl ServiceBackend for Services {
             .as_deref()
             .map(labels::service_warnings)
             .unwrap_or_default();
-        let image = current.spec.task.container.image.clone();
-        let force_update = current.spec.task.force_update;
+
         convert::keep_bindings(&mut spec, &current.spec.endpoint);
         // Convert a rollback's spec leniently, because an earlier release may have accepted values that this one
         // rejects.
         let mut spec = if query.rollback {
-            convert::service_spec_lenient(spec).0
+            let (spec, _problems) = convert::service_spec_lenient(spec);
+            spec
         } else {
             let spec = self.convert_service_spec(spec).await?;
             check_log_plugin(
@@ -141,25 +141,8 @@ impl ServiceBackend for Services {
                 .as_ref()
                 .and_then(|previous| kept_credentials(previous, &spec)),
         };
-        if may_deploy && query.resolve_image && !spec.task.container.image.contains('@') {
-            self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default())
-                .await;
-        } else if may_deploy
-            && !query.rollback
-            && spec.task.force_update != force_update
-            && spec.task.container.image == image
-        {
-            // A forced update picks up a rebuild of an image that is in no registry.
-            let auth = spec
-                .task
-                .container
-                .pull_credentials
-                .as_ref()
-                .map(auth_config)
-                .unwrap_or_default();
-            if self.images.is_pinned_locally(&image, auth.clone()).await {
-                self.pin_image(&mut spec.task, auth).await;
-            }
+        if may_deploy {
+            self.pin_updated_image(&mut spec.task, &current.spec.task, &query).await;
         }
         let mut label_warnings = if query.rollback {
             rollback_warnings
@@ -203,7 +186,8 @@ impl ServiceBackend for Services {
         };
         let mut warnings = control.update_service(request).await?;
         warnings.extend(label_warnings);
-        if (query.rollback || !current.spec.task.container.secrets_and_configs.is_empty())
+        let may_affect_secrets = query.rollback || !current.spec.task.container.secrets_and_configs.is_empty();
+        if may_affect_secrets
             && let Ok(updated) = control.service(id).await
             && let Ok(tables) = control.tables().await
         {
@@ -310,6 +294,33 @@ impl Services {
             Err(_) => Err(ApiError::invalid_parameter(
                 self.service_problems(spec).await.join("; "),
             )),
+        }
+    }
+
+    /// Pins the image of an update for a client that expects the daemon to, and when a forced update should pick up a
+    /// rebuild of an image that is in no registry.
+    async fn pin_updated_image(
+        &self,
+        task: &mut model::TaskSpec,
+        current: &model::TaskSpec,
+        query: &ServiceUpdateQuery,
+    ) {
+        if query.resolve_image && !task.container.image.contains('@') {
+            self.pin_image(task, query.registry_auth.clone().unwrap_or_default())
+                .await;
+            return;
+        }
+        let is_forced = !query.rollback && task.force_update != current.force_update;
+        if is_forced && task.container.image == current.container.image {
+            let auth = task
+                .container
+                .pull_credentials
+                .as_ref()
+                .map(auth_config)
+                .unwrap_or_default();
+            if self.images.is_pinned_locally(&task.container.image, auth.clone()).await {
+                self.pin_image(task, auth).await;
+            }
         }
     }
 
@@ -451,9 +462,9 @@ pub(super) fn set_pin(task: &mut model::TaskSpec, found: DistributionInspect) {
     };
     let platforms = found.platforms.into_iter();
     task.placement.platforms = platforms
-        .map(|it| model::Platform {
-            architecture: named(it.architecture),
-            os: it.os,
+        .map(|platform| model::Platform {
+            architecture: named(platform.architecture),
+            os: platform.os,
         })
         .collect();
 }

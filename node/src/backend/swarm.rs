@@ -43,10 +43,8 @@ impl SwarmBackend for SwarmAdmin {
 
         // `ForceRotate` is only stored, because the root certificate is new anyway.
         let ca_config = &request.spec.ca_config;
-        if convert::rotation_target(ca_config, ca_config.force_rotate)
-            .map_err(bad_request)?
-            .is_some()
-        {
+        let requested_root = convert::rotation_target(ca_config, ca_config.force_rotate).map_err(bad_request)?;
+        if requested_root.is_some() {
             let text =
                 "a new swarm generates its own root certificate: replace it afterwards with 'docker swarm ca --rotate'";
             return Err(ApiError::invalid_parameter(text));
@@ -99,16 +97,8 @@ impl SwarmBackend for SwarmAdmin {
     }
 
     async fn leave_swarm(&self, force: bool) -> Result<(), ApiError> {
-        if !force && self.swarm.view().membership == Membership::Locked {
-            return Err(ApiError::unavailable(LEAVE_WHILE_LOCKED));
-        }
         if !force {
-            self.check_swarm_state_is_loaded()?;
-        }
-        if !force && let Ok(control) = self.swarm.control() {
-            return Err(ApiError::unavailable(leave_warning(
-                &control.manager().local_status().members,
-            )));
+            self.check_can_leave_safely()?;
         }
         self.swarm.leave().await.map_err(membership_error)
     }
@@ -190,15 +180,12 @@ impl SwarmAdmin {
         let control = self.swarm.control()?;
         let before = control.cluster().await?;
         let root = &before.root_ca.certificate_pem;
-        let fresh = |rotate: bool| rotate.then(|| JoinToken::new(root, TokenSecret(rand::rng().random())).to_text());
+        let new_token = || JoinToken::new(root, TokenSecret(rand::rng().random())).to_text();
         let target = convert::rotation_target(&spec.ca_config, before.spec.ca.force_rotate).map_err(bad_request)?;
-        for external in spec
-            .ca_config
-            .external_cas
-            .iter_mut()
-            .filter(|external| external.ca_cert.trim().is_empty())
-        {
-            external.ca_cert.clone_from(root);
+        for external in &mut spec.ca_config.external_cas {
+            if external.ca_cert.trim().is_empty() {
+                external.ca_cert.clone_from(root);
+            }
         }
         let spec = convert::cluster_spec(spec, base).map_err(bad_request)?;
         check_log_plugin(
@@ -210,11 +197,12 @@ impl SwarmAdmin {
         .await?;
         let signer = Signer::new(&before.root_ca, &spec, Some(control.manager().client_cert_resolver()));
         let change = signer.plan_change(&before.spec, target, now()).await;
-        let locks = spec.autolock_managers;
-        let unlock_key = (locks && (query.rotate.unlock_key || before.unlock_key.is_none())).then(UnlockKey::generate);
+        let has_autolock = spec.autolock_managers;
+        let wants_new_key = query.rotate.unlock_key || before.unlock_key.is_none();
+        let unlock_key = (has_autolock && wants_new_key).then(UnlockKey::generate);
         let rotation = Rotation {
-            worker: fresh(query.rotate.worker_token),
-            manager: fresh(query.rotate.manager_token),
+            worker: query.rotate.worker_token.then(new_token),
+            manager: query.rotate.manager_token.then(new_token),
             unlock_key: unlock_key.as_ref().map(UnlockKey::to_text),
             root: change.map_err(|error| ApiError::invalid_parameter(ApiError::from_source(&error).message))?,
         };
@@ -224,7 +212,7 @@ impl SwarmAdmin {
             rotation,
         };
         control.execute(request).await?;
-        if unlock_key.is_some() || !locks {
+        if unlock_key.is_some() || !has_autolock {
             self.swarm.wait_for_unlock_key(unlock_key.as_ref()).await;
         }
         Ok(())
@@ -244,6 +232,19 @@ impl SwarmAdmin {
             rotate: Default::default(),
         };
         self.change_settings(query, spec, &current.spec).await
+    }
+
+    /// Fails if this node is or may be a manager, which needs `--force` to leave.
+    fn check_can_leave_safely(&self) -> Result<(), ApiError> {
+        if self.swarm.view().membership == Membership::Locked {
+            return Err(ApiError::unavailable(LEAVE_WHILE_LOCKED));
+        }
+        self.check_swarm_state_is_loaded()?;
+        if let Ok(control) = self.swarm.control() {
+            let members = control.manager().local_status().members;
+            return Err(ApiError::unavailable(leave_warning(&members)));
+        }
+        Ok(())
     }
 
     /// Fails if this node may have a Raft log that it could not load. Leaving the swarm would delete the log.

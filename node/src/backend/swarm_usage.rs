@@ -81,9 +81,9 @@ impl SwarmUsageBackend for SwarmUsage {
                 .iter()
                 .map(|view| view.service.id.to_string())
                 .collect();
-            nodes
-                .iter_mut()
-                .for_each(|node| node.tasks.retain(|task| visible.contains(&task.service_id)));
+            for node in &mut nodes {
+                node.tasks.retain(|task| visible.contains(&task.service_id));
+            }
         }
         Ok(SwarmStats { nodes })
     }
@@ -92,8 +92,10 @@ impl SwarmUsageBackend for SwarmUsage {
         let engine = self.worker.containers();
         let is_selected = move |record: &ContainerRecord| {
             let references = [SERVICE_ID_LABEL, SERVICE_NAME_LABEL].map(|key| label(record, key));
-            record.owner == Owner::Client
-                && (services.is_empty() || services.iter().any(|service| references.contains(&service.as_str())))
+            let is_of_wanted_service =
+                services.is_empty() || services.iter().any(|service| references.contains(&service.as_str()));
+            let is_task = record.owner == Owner::Client;
+            is_task && is_of_wanted_service
         };
         let samples = if listed {
             engine.usage(is_selected).await.map_err(container_error)?
@@ -103,7 +105,8 @@ impl SwarmUsageBackend for SwarmUsage {
         let mut tasks: Vec<_> = samples.iter().map(convert::task_stats).collect();
         tasks.sort_by(|a, b| a.name.cmp(&b.name));
         let running_tasks = engine.owned().iter().filter(|(_, _, state)| state.is_running()).count() as u64;
-        let ((node_id, hostname), data_root) = (self.own_names(), self.settings.data_root.clone());
+        let (node_id, hostname) = self.own_names();
+        let data_root = self.settings.data_root.clone();
         let read_host = move || {
             let cpu = HostCpu::read().map_err(container_error)?;
             let memory = HostMemory::read().map_err(container_error)?;
@@ -186,13 +189,14 @@ impl SwarmUsageBackend for SwarmUsage {
         } else {
             BTreeMap::new()
         };
-        let local = local
-            .into_iter()
-            .map(|volume| ((volume.name, "local".to_owned()), volume.labels));
-        let in_plugins = plugin_volumes
-            .into_iter()
-            .map(|it| ((it.volume.name, it.volume.driver), it.volume.labels));
-        let all: BTreeMap<_, _> = local.chain(in_plugins).collect();
+        // The labels of each volume, by its name and driver.
+        let mut all = BTreeMap::new();
+        for volume in local {
+            all.insert((volume.name, "local".to_owned()), volume.labels);
+        }
+        for view in plugin_volumes {
+            all.insert((view.volume.name, view.volume.driver), view.volume.labels);
+        }
         let volumes = all.into_iter().map(|((name, driver), labels)| NodeVolume {
             containers: users.get(&name).into_iter().flatten().cloned().collect(),
             labels: labels.into_iter().collect(),
@@ -233,12 +237,8 @@ impl SwarmUsageBackend for SwarmUsage {
         let control = self.nodes.swarm.control()?.with_all_rights();
         let node = control.node(node).await?.node;
         let hostname = &node.description.hostname;
-        if control
-            .volume_records()
-            .await?
-            .iter()
-            .any(|view| view.record.name == name && view.is_in_use)
-        {
+        let records = control.volume_records().await?;
+        if records.iter().any(|view| view.record.name == name && view.is_in_use) {
             return Err(ApiError::conflict(format!(
                 "a service uses volume {name}: `shoal volume ls --swarm` shows which"
             )));
@@ -246,10 +246,10 @@ impl SwarmUsageBackend for SwarmUsage {
         // A standby copy becomes a volume if the home has lost the data, so it must be retired first.
         let tables = control.tables().await?;
         let copies = tables.backup_records().filter_map(|record| record.standby.as_ref());
-        if copies
+        let has_standby_copy = copies
             .flat_map(|standby| &standby.point.trees)
-            .any(|tree| tree.name() == name)
-        {
+            .any(|tree| tree.name() == name);
+        if has_standby_copy {
             return Err(ApiError::conflict(format!(
                 "volume {name} still has a standby copy: try again later"
             )));
@@ -299,15 +299,8 @@ impl SwarmUsage {
             .unwrap_or_default()
             .to_string_lossy()
             .into_owned();
-        (
-            self.nodes
-                .swarm
-                .view()
-                .node
-                .map(|node| node.to_string())
-                .unwrap_or_default(),
-            hostname,
-        )
+        let node = self.nodes.swarm.view().node;
+        (node.map(|node| node.to_string()).unwrap_or_default(), hostname)
     }
 }
 

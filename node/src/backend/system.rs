@@ -18,6 +18,7 @@ use shoal_syntax::label::Object;
 use shoal_worker::WorkerHandle;
 use tokio::runtime::Handle;
 
+use super::control::ControlClient;
 use super::events::event_feed;
 use super::images::Images;
 use super::plugins::Plugins;
@@ -102,6 +103,10 @@ impl SystemBackend for System {
         let engine = self.worker.containers().clone();
         let devices = spawn_blocking(move || engine.cdi_devices()).await;
         let devices = devices.map_err(|error| ApiError::system(format!("failed to list CDI devices: {error}")))?;
+        let runtime = RuntimeInfo {
+            path: "shoal-runtime".to_owned(),
+            ..Default::default()
+        };
         Ok(SystemInfo {
             id: self.engine_id.to_string(),
             containers: count(containers.len()),
@@ -146,14 +151,7 @@ impl SystemBackend for System {
                 .collect(),
             server_version: VERSION.to_owned(),
             format_version: shoal_proto::format::FORMAT_VERSION,
-            runtimes: [(
-                "shoal".to_owned(),
-                RuntimeInfo {
-                    path: "shoal-runtime".to_owned(),
-                    ..Default::default()
-                },
-            )]
-            .into(),
+            runtimes: [("shoal".to_owned(), runtime)].into(),
             default_runtime: "shoal".to_owned(),
             warnings: Some(self.warnings(&swarm)),
             swarm,
@@ -328,38 +326,42 @@ impl System {
         );
         let Ok(control) = self.swarm.control() else { return info };
         // `GET /info` must work during an election, so fields that the managers cannot provide now stay empty.
-        let request = async { Ok::<_, ApiError>((control.cluster_and_roots().await?, control.nodes().await?)) };
-        match request.await {
-            Ok(((cluster, roots), nodes)) => {
-                info.cluster = Some(convert::cluster_info(&cluster, roots.desired()));
-                info.warnings.extend(shoal_manager::version_skew(&nodes));
-                info.warnings.extend(rotation_warning(&cluster, &nodes));
-                info.warnings
-                    .extend(labels::warnings(&cluster.spec.labels, Object::Swarm));
-                info.warnings.extend(labels::ignored_route_defaults(&cluster));
-                info.warnings
-                    .extend(nodes.iter().filter_map(node_warning).take(WARNING_NODES_MAX));
-                info.nodes = nodes.len() as u64;
-                info.managers = nodes.iter().filter(|node| node.node.manager.is_some()).count() as u64;
-                let peer = |node: &NodeView| {
-                    let addr = node.node.manager.as_ref()?.address.clone();
-                    Some(Peer {
-                        node_id: node.node.id.to_string(),
-                        addr,
-                    })
-                };
-                info.remote_managers = Some(nodes.iter().filter_map(peer).collect());
-                if info.managers == 2 {
-                    info.warnings.push(
-                        "the swarm has two managers, so losing either one blocks all changes; promote a third"
-                            .to_owned(),
-                    );
-                }
-            }
-            Err(error) => info.error = error.message,
+        if let Err(error) = add_manager_info(&control, &mut info).await {
+            info.error = error.message;
         }
         info
     }
+}
+
+/// Adds what only the managers know. Changes nothing if they do not answer.
+async fn add_manager_info(control: &ControlClient, info: &mut SwarmInfo) -> Result<(), ApiError> {
+    let (cluster, roots) = control.cluster_and_roots().await?;
+    let nodes = control.nodes().await?;
+    info.cluster = Some(convert::cluster_info(&cluster, roots.desired()));
+    info.nodes = count(nodes.len());
+    let mut managers = Vec::new();
+    for NodeView { node, .. } in &nodes {
+        if let Some(manager) = &node.manager {
+            managers.push(Peer {
+                node_id: node.id.to_string(),
+                addr: manager.address.clone(),
+            });
+        }
+    }
+    info.managers = count(managers.len());
+    info.remote_managers = Some(managers);
+
+    let warnings = &mut info.warnings;
+    warnings.extend(shoal_manager::version_skew(&nodes));
+    warnings.extend(rotation_warning(&cluster, &nodes));
+    warnings.extend(labels::warnings(&cluster.spec.labels, Object::Swarm));
+    warnings.extend(labels::ignored_route_defaults(&cluster));
+    warnings.extend(nodes.iter().filter_map(node_warning).take(WARNING_NODES_MAX));
+    if info.managers == 2 {
+        warnings
+            .push("the swarm has two managers, so losing either one blocks all changes; promote a third".to_owned());
+    }
+    Ok(())
 }
 
 /// Returns a warning for a ready node that reports a problem, such as clock skew or a data-path fault.

@@ -19,7 +19,8 @@ use super::user_execs::end_revoked_execs;
 use super::users::{port_settings, user_ca};
 use crate::limits::{LEADERLESS_USERS_MAX, USER_PORT_RETRY};
 
-/// Serves users whenever this node is a manager. Also copies the audit log and ends revoked users' execs. Runs until the swarm actor stops.
+/// Serves users whenever this node is a manager. Also copies the audit log and ends revoked users' execs. Runs until
+/// the swarm actor stops.
 pub(crate) async fn serve_users(daemon: Arc<Daemon>) {
     let daemon = &daemon;
     let as_manager = daemon.nodes.swarm.with_each_manager(|manager| async move {

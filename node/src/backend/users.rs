@@ -98,14 +98,14 @@ impl Users {
                 request: Box::new(request),
             })
             .await?;
-        // The user's next connection may be to this manager.
+        // Wait until this manager has applied the change, because the user's next connection may come here.
         if !ends_connection {
             let _applied_later = self.tables().await;
         }
         Ok(())
     }
 
-    /// Also returns when the certificate expires. It is worthless until the store has its key.
+    /// Issues a user's certificate, and also returns when it expires. It grants nothing until the store has `key`.
     async fn issue(
         &self,
         name: &str,
@@ -249,17 +249,12 @@ impl UserBackend for Users {
             entry.user.clone_from(&name);
             entry.detail = subject;
         });
-        Ok(self
-            .issue(
-                &name,
-                UserKey {
-                    id: user.id,
-                    serial: user.serial,
-                },
-                Some(OIDC_CERTIFICATE_LIFETIME),
-            )
-            .await?
-            .0)
+        let key = UserKey {
+            id: user.id,
+            serial: user.serial,
+        };
+        let (credentials, _expires) = self.issue(&name, key, Some(OIDC_CERTIFICATE_LIFETIME)).await?;
+        Ok(credentials)
     }
 
     async fn allowances(&self, stack: &str) -> Result<Allowances, ApiError> {

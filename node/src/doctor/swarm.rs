@@ -35,34 +35,35 @@ impl SwarmDoctor {
         }
         let mut checks = join_all(view.managers.iter().map(|address| manager(address))).await;
         if view.manager.is_some() {
-            match self.nodes.list_nodes(Filters::default()).await {
-                Ok(nodes) => {
-                    let slots = self.backups.backup_statuses(None).await.unwrap_or_default();
-                    let problems: Vec<DoctorCheck> =
-                        nodes.iter().flat_map(|node| node_problems(node, &slots)).collect();
-                    if problems.is_empty() {
-                        checks.push(ok("nodes", format!("{} ready", nodes.len())));
-                    }
-                    checks.extend(problems);
-                    checks.extend(self.route_problems().await);
-                    for slot in slots {
-                        let name = format!("data of {}", slot.subject);
-                        checks.extend(
-                            slot.problems
-                                .iter()
-                                .map(|problem| warning(&name, problem, "see 'shoal backup status'")),
-                        );
-                    }
-                    for user in self.users.list_users().await.unwrap_or_default() {
-                        if let Some([problem, fix]) = user.oidc.and_then(|trust| trust.warning(&user.name)) {
-                            checks.push(warning(&format!("user {}", user.name), problem, fix));
-                        }
-                    }
-                }
-                Err(failure) => {
-                    let fix = "bring back a majority of the managers, or run 'shoal swarm recover'";
-                    checks.push(error("nodes", failure.to_string(), fix));
-                }
+            checks.extend(self.manager_checks().await);
+        }
+        checks
+    }
+
+    /// Checks what only a manager knows: the nodes, the routes, the backups and the users.
+    async fn manager_checks(&self) -> Vec<DoctorCheck> {
+        let nodes = match self.nodes.list_nodes(Filters::default()).await {
+            Ok(nodes) => nodes,
+            Err(failure) => {
+                let fix = "bring back a majority of the managers, or run 'shoal swarm recover'";
+                return vec![error("nodes", failure.to_string(), fix)];
+            }
+        };
+        let slots = self.backups.backup_statuses(None).await.unwrap_or_default();
+        let mut checks: Vec<DoctorCheck> = nodes.iter().flat_map(|node| node_problems(node, &slots)).collect();
+        if checks.is_empty() {
+            checks.push(ok("nodes", format!("{} ready", nodes.len())));
+        }
+        checks.extend(self.route_problems().await);
+        for slot in slots {
+            let name = format!("data of {}", slot.subject);
+            for problem in &slot.problems {
+                checks.push(warning(&name, problem, "see 'shoal backup status'"));
+            }
+        }
+        for user in self.users.list_users().await.unwrap_or_default() {
+            if let Some([problem, fix]) = user.oidc.and_then(|trust| trust.warning(&user.name)) {
+                checks.push(warning(&format!("user {}", user.name), problem, fix));
             }
         }
         checks
@@ -111,12 +112,12 @@ fn node_problems(node: &Node, slots: &[BackupStatus]) -> Vec<DoctorCheck> {
         return vec![warning(&name, format!("not ready: {}", node.status.message), fix)];
     }
     let mut problems = Vec::new();
-    if node
+    let is_disk_full = node
         .status
         .short_of
         .iter()
-        .any(|resource| resource == NodeStatus::DISK_SPACE)
-    {
+        .any(|resource| resource == NodeStatus::DISK_SPACE);
+    if is_disk_full {
         problems.push(error(&name, "a disk is full, or nearly so", FREE_SPACE));
     }
     if !node.status.message.is_empty() {

@@ -61,7 +61,8 @@ pub(super) struct Roots {
 pub(super) struct EventFiles {
     directory: PathBuf,
     file_bytes: [u64; 3],
-    /// A file is opened at its first write. It is opened again after a failed write, because opening ends a partial line.
+    /// A file is opened at its first write. It is opened again after a failed write, because opening ends a partial
+    /// line.
     open: [Option<Archive>; 3],
     /// Days since the Unix epoch, and each service's task events on that day.
     day: i64,
@@ -199,7 +200,8 @@ pub(super) fn records_since(histories: Vec<History>, is_wanted: impl Fn(&Record)
     Ok(records)
 }
 
-/// Deletes one of the [`Roots`]. If the atomic removal fails, as it can on a full disk, the files are deleted one by one.
+/// Deletes one of the [`Roots`]. If the atomic removal fails, as it can on a full disk, the files are deleted one by
+/// one.
 pub(super) fn remove(root: &Path) {
     if let Err(error) = shoal_fs::remove_directory(root).or_else(|_| shoal_fs::remove_tree(root)) {
         tracing::error!(path = %root.display(), %error, "failed to delete a history of swarm events");

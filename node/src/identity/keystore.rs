@@ -85,8 +85,8 @@ impl Keystore {
 
     fn write(&self, credentials: &Credentials) -> Result<(), FilesError> {
         let encrypt = self.unlock.is_some() && credentials.holder.role == Role::Manager;
-        self.certificates
-            .store(credentials, self.keys.as_ref().filter(|_| encrypt))
+        let keys = if encrypt { self.keys.as_ref() } else { None };
+        self.certificates.store(credentials, keys)
     }
 
     /// Returns the keys that encrypt the manager's Raft log. `None` on a worker.

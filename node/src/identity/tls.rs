@@ -82,11 +82,8 @@ pub(super) fn certified_key(credentials: &Credentials) -> Result<CertifiedKey, T
         .collect::<Result<Vec<_>, _>>()
         .map_err(|_| TlsError::Pem("certificate"))?;
     let key = PrivateKeyDer::from_pem_slice(credentials.key_pem.0.as_bytes()).map_err(|_| TlsError::Pem("key"))?;
-    Ok(CertifiedKey::from_der(
-        chain,
-        key,
-        &rustls::crypto::ring::default_provider(),
-    )?)
+    let provider = rustls::crypto::ring::default_provider();
+    Ok(CertifiedKey::from_der(chain, key, &provider)?)
 }
 
 /// Builds a verifier that uses the current root for each handshake. An unusable root fails here, not at the first

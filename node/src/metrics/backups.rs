@@ -58,13 +58,12 @@ impl Collector for BackupSeries {
                 .iter()
                 .map(|sample| ([("subject", sample.subject.as_str()), ("kind", &sample.kind)], sample))
         };
-        RECOVERY_POINT.gauge(
-            &mut encoder,
-            labelled().filter_map(|(labels, sample)| Some((labels, sample.time?.0 / 1_000_000_000))),
-        )?;
-        PROBLEM.gauge(
-            &mut encoder,
-            labelled().map(|(labels, sample)| (labels, i64::from(sample.has_problem))),
-        )
+        let times = labelled().filter_map(|(labels, sample)| {
+            let seconds = sample.time?.0 / 1_000_000_000;
+            Some((labels, seconds))
+        });
+        RECOVERY_POINT.gauge(&mut encoder, times)?;
+        let problems = labelled().map(|(labels, sample)| (labels, i64::from(sample.has_problem)));
+        PROBLEM.gauge(&mut encoder, problems)
     }
 }

@@ -42,10 +42,13 @@ impl Format {
 fn quality(accept: &str, media_type: &str) -> f32 {
     let of_entry = |entry: &str| {
         let mut parts = entry.split(';').map(str::trim);
-        parts.next().filter(|name| name.eq_ignore_ascii_case(media_type))?;
-        parts
-            .find_map(|part| part.strip_prefix("q="))
-            .map_or(Some(1.0), |q| q.parse().ok())
+        if !parts.next()?.eq_ignore_ascii_case(media_type) {
+            return None;
+        }
+        match parts.find_map(|part| part.strip_prefix("q=")) {
+            Some(quality) => quality.parse().ok(),
+            None => Some(1.0),
+        }
     };
     accept.split(',').filter_map(of_entry).fold(0.0, f32::max)
 }

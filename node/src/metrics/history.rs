@@ -27,12 +27,8 @@ pub(super) struct ServiceHistory {
 impl ServiceHistory {
     /// Adds the finished runs that the service has now.
     pub(super) fn add_runs(&mut self, service: &Service) {
-        for end in service
-            .cron_state
-            .iter()
-            .flat_map(|state| &state.runs)
-            .filter_map(|run| run.end)
-        {
+        let runs = service.cron_state.iter().flat_map(|state| &state.runs);
+        for end in runs.filter_map(|run| run.end) {
             if end.outcome == RunOutcome::Complete {
                 self.last_success = self.last_success.max(Some(end.at));
             }
@@ -80,8 +76,8 @@ impl History {
         }
     }
 
-    /// Restarts before `since` are not counted, and none are without it. A starting manager replays old log entries,
-    /// which would look like a burst of restarts.
+    /// Counts restarts only if `since` is set, and only from that time on, because a starting manager replays old log
+    /// entries, which would look like a burst of restarts.
     fn apply(&self, set: &ChangeSet, since: Option<Timestamp>) {
         let mut services = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // A snapshot lists every service that still exists.
@@ -99,10 +95,10 @@ impl History {
                     let history = services
                         .entry(after.id)
                         .or_insert(previous.remove(&after.id).unwrap_or_default());
-                    before
-                        .iter()
-                        .chain([after])
-                        .for_each(|service| history.add_runs(service));
+                    if let Some(before) = before {
+                        history.add_runs(before);
+                    }
+                    history.add_runs(after);
                 }
                 Change::Service(Difference {
                     before: Some(removed),

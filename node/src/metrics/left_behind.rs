@@ -40,15 +40,13 @@ impl LeftBehindSeries {
 impl Collector for LeftBehindSeries {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let samples = self.0.iter().map(|[service, volume, node, id]| {
-            (
-                [
-                    ("service", service.as_str()),
-                    ("volume", volume),
-                    ("node", node),
-                    ("node_id", id),
-                ],
-                1,
-            )
+            let labels = [
+                ("service", service.as_str()),
+                ("volume", volume),
+                ("node", node),
+                ("node_id", id),
+            ];
+            (labels, 1)
         });
         LEFT_BEHIND.gauge(&mut encoder, samples)
     }

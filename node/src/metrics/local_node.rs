@@ -117,17 +117,17 @@ impl Collector for LocalNodeSeries {
             raft.encode(out)?;
         }
         let ports = || {
-            self.ports.iter().map(|it| {
+            self.ports.iter().map(|traffic| {
                 let names = [
-                    ("service", it.service.as_str()),
-                    ("protocol", protocol_name(it.protocol)),
+                    ("service", traffic.service.as_str()),
+                    ("protocol", protocol_name(traffic.protocol)),
                 ];
-                ((names, [("port", it.port)]), it)
+                ((names, [("port", traffic.port)]), traffic)
             })
         };
-        CONNECTIONS.counter(out, ports().map(|(labels, it)| (labels, it.connections)))?;
-        RECEIVED.counter(out, ports().map(|(labels, it)| (labels, it.received_bytes)))?;
-        SENT.counter(out, ports().map(|(labels, it)| (labels, it.sent_bytes)))
+        CONNECTIONS.counter(out, ports().map(|(labels, traffic)| (labels, traffic.connections)))?;
+        RECEIVED.counter(out, ports().map(|(labels, traffic)| (labels, traffic.received_bytes)))?;
+        SENT.counter(out, ports().map(|(labels, traffic)| (labels, traffic.sent_bytes)))
     }
 }
 

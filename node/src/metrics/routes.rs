@@ -32,7 +32,16 @@ const PROBLEM: Family = Family::new(
     "Whether the certificate of a host needs attention.",
 );
 
-/// `None` if the proxy does not answer.
+/// In the order in which the proxy counts responses.
+const STATUS_CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
+
+/// Returns the upper bounds of the latency buckets, in seconds.
+fn bucket_bounds() -> impl Iterator<Item = f64> {
+    let finite = LATENCY_BOUNDS_MS.map(|bound| f64::from(bound) / 1e3);
+    finite.into_iter().chain([f64::INFINITY])
+}
+
+/// The traffic of this node's proxy. `None` if the proxy does not answer.
 #[derive(Debug)]
 pub(super) struct ProxySeries(pub(super) Option<Reply>);
 
@@ -44,28 +53,19 @@ impl Collector for ProxySeries {
             ("route", &reply.routes, REQUESTS, DURATION),
             ("task", &reply.tasks, TASK_REQUESTS, TASK_DURATION),
         ] {
-            let counts = all.iter().flat_map(|it| {
-                ["1xx", "2xx", "3xx", "4xx", "5xx"]
-                    .into_iter()
-                    .zip(it.responses)
-                    .map(move |(code, count)| {
-                        (
-                            [("service", it.service.as_str()), (label, &it.name), ("code", code)],
-                            count,
-                        )
-                    })
-            });
+            let mut counts = Vec::new();
+            let mut times = Vec::new();
+            for traffic in all {
+                let service = ("service", traffic.service.as_str());
+                let name = (label, traffic.name.as_str());
+                for (class, count) in STATUS_CLASSES.into_iter().zip(traffic.responses) {
+                    counts.push(([service, name, ("code", class)], count));
+                }
+                let total_seconds = traffic.total_micros as f64 / 1e6;
+                let buckets = bucket_bounds().zip(traffic.latencies).collect();
+                times.push(([service, name], (total_seconds, buckets)));
+            }
             requests.counter(&mut encoder, counts)?;
-            let bounds = LATENCY_BOUNDS_MS
-                .map(|bound| f64::from(bound) / 1e3)
-                .into_iter()
-                .chain([f64::INFINITY]);
-            let times = all.iter().map(|it| {
-                (
-                    [("service", it.service.as_str()), (label, &it.name)],
-                    (it.total_micros as f64 / 1e6, bounds.clone().zip(it.latencies).collect()),
-                )
-            });
             duration.histogram(&mut encoder, times)?;
         }
         Ok(())
@@ -77,31 +77,26 @@ pub(super) struct RouteSeries(pub(super) Vec<Route>);
 
 impl Collector for RouteSeries {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        READY_TASKS.gauge(
-            &mut encoder,
-            self.0.iter().map(|route| {
-                (
-                    [("service", route.service.as_str()), ("route", &route.url)],
-                    route.ready_tasks as i64,
-                )
-            }),
-        )?;
-        let hosts: BTreeMap<_, _> = self
-            .0
+        let ready_tasks = self.0.iter().map(|route| {
+            let labels = [("service", route.service.as_str()), ("route", &route.url)];
+            (labels, route.ready_tasks as i64)
+        });
+        READY_TASKS.gauge(&mut encoder, ready_tasks)?;
+
+        // Several routes can share a host, and with it a certificate.
+        let mut certificates = BTreeMap::new();
+        for route in &self.0 {
+            if let Some(certificate) = &route.certificate {
+                certificates.insert([("host", route.host.as_str())], certificate);
+            }
+        }
+        let expiries = certificates
             .iter()
-            .filter_map(|route| Some(([("host", route.host.as_str())], route.certificate.as_ref()?)))
-            .collect();
-        EXPIRY.gauge(
-            &mut encoder,
-            hosts
-                .iter()
-                .filter_map(|(labels, it)| Some((*labels, it.not_after?.0.unix_timestamp()))),
-        )?;
-        PROBLEM.gauge(
-            &mut encoder,
-            hosts
-                .iter()
-                .map(|(labels, it)| (*labels, i64::from(!it.problem.is_empty()))),
-        )
+            .filter_map(|(labels, certificate)| Some((*labels, certificate.not_after?.0.unix_timestamp())));
+        EXPIRY.gauge(&mut encoder, expiries)?;
+        let problems = certificates
+            .iter()
+            .map(|(labels, certificate)| (*labels, i64::from(!certificate.problem.is_empty())));
+        PROBLEM.gauge(&mut encoder, problems)
     }
 }

@@ -129,13 +129,8 @@ async fn respond(request: Request<Incoming>, scraper: Arc<Mutex<Scraper>>) -> Re
             .insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return refusal;
     }
-    let format = Format::negotiate(
-        request
-            .headers()
-            .get(ACCEPT)
-            .and_then(|it| it.to_str().ok())
-            .unwrap_or_default(),
-    );
+    let accept = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok());
+    let format = Format::negotiate(accept.unwrap_or_default());
     // The task keeps the lock even if this client disconnects, so that scrapes never overlap.
     let mut scraper = scraper.lock_owned().await;
     match shoal_spawn::spawn(async move { scraper.scrape(format).await }).await {

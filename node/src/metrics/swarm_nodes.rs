@@ -53,7 +53,8 @@ pub(super) struct SwarmNodeSeries {
 impl SwarmNodeSeries {
     pub(super) fn new(
         nodes: impl Iterator<Item = Arc<Node>>,
-        (voters, reachable): (usize, usize),
+        voters: usize,
+        reachable: usize,
         node_loss: Arc<NodeLoss>,
     ) -> Self {
         let with_id = |node: Arc<Node>| {
@@ -79,7 +80,8 @@ impl SwarmNodeSeries {
     fn flags<const N: usize>(
         &self,
         out: &mut DescriptorEncoder<'_>,
-        (family, label): (Family, &str),
+        family: Family,
+        label: &str,
         values: impl Fn(&Node) -> [(&'static str, bool); N],
     ) -> fmt::Result {
         let samples = self.labeled().flat_map(|(labels, node)| {
@@ -94,29 +96,25 @@ impl Collector for SwarmNodeSeries {
         let out = &mut encoder;
         MANAGERS.gauge(out, [(NO_LABELS, self.voters)])?;
         REACHABLE.gauge(out, [(NO_LABELS, self.reachable)])?;
-        TOLERANCE.gauge(out, [(NO_LABELS, self.reachable.saturating_sub(self.voters / 2 + 1))])?;
+        let quorum = self.voters / 2 + 1;
+        TOLERANCE.gauge(out, [(NO_LABELS, self.reachable.saturating_sub(quorum))])?;
         let infos = self.labeled().map(|(labels, node)| {
             let role = if node.role == Role::Manager {
                 "manager"
             } else {
                 "worker"
             };
-            (
-                (
-                    labels,
-                    [("role", role), ("version", node.description.engine_version.as_str())],
-                ),
-                1,
-            )
+            let details = [("role", role), ("version", node.description.engine_version.as_str())];
+            ((labels, details), 1)
         });
         INFO.gauge(out, infos)?;
-        self.flags(out, (STATE, "state"), |node| {
+        self.flags(out, STATE, "state", |node| {
             STATES.map(|(name, state)| (name, node.status.state == state))
         })?;
-        self.flags(out, (AVAILABILITY, "availability"), |node| {
+        self.flags(out, AVAILABILITY, "availability", |node| {
             AVAILABILITIES.map(|(name, availability)| (name, node.spec.availability == availability))
         })?;
-        self.flags(out, (PRESSURE, "resource"), |node| {
+        self.flags(out, PRESSURE, "resource", |node| {
             let pressure = node.status.pressure;
             [
                 ("cpu", pressure.cpu),
@@ -125,12 +123,11 @@ impl Collector for SwarmNodeSeries {
                 ("disk-space", pressure.disk_space),
             ]
         })?;
-        let known = &self.node_loss.nodes;
-        SURVIVABLE.gauge(
-            out,
-            self.labeled()
-                .filter_map(|(labels, node)| Some((labels, u64::from(*known.get(&node.id)?)))),
-        )
+        let survivable = self.labeled().filter_map(|(labels, node)| {
+            let is_survivable = *self.node_loss.nodes.get(&node.id)?;
+            Some((labels, u64::from(is_survivable)))
+        });
+        SURVIVABLE.gauge(out, survivable)
     }
 }
 
@@ -154,7 +151,8 @@ mod tests {
         };
         let lines = samples(SwarmNodeSeries::new(
             [Arc::new(node)].into_iter(),
-            (5, 4),
+            5,
+            4,
             Arc::new(node_loss),
         ));
         let expected = [

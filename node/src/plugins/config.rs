@@ -184,7 +184,11 @@ pub(super) mod tests {
         }));
         let config = config.unwrap();
         let mut granted = privileges(&config);
-        let names = granted.iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(",");
+        let names = granted
+            .iter()
+            .map(|privilege| privilege.name.as_str())
+            .collect::<Vec<_>>()
+            .join(",");
         assert_eq!(
             names,
             "network,host ipc namespace,host pid namespace,mount,mount,device,allow-all-devices,capabilities"

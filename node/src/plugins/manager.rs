@@ -66,9 +66,9 @@ impl LoadedPlugins {
     pub fn open(data_root: &Path, exec_root: &Path, registry: Plugins) -> Result<Self, Error> {
         let store = Store::open(data_root, exec_root)?;
         let plugins = store.load()?;
-        plugins
-            .iter()
-            .for_each(|plugin| registry.register(plugin.registration()));
+        for plugin in &plugins {
+            registry.register(plugin.registration());
+        }
         Ok(Self {
             store,
             registry,
@@ -103,7 +103,9 @@ impl LoadedPlugins {
         };
         let manager = ManagedPlugins(Arc::new(inner));
         // A disabled plugin still has a process if the daemon was killed while it enabled or disabled it.
-        plugins.iter().for_each(|plugin| manager.spawn_supervisor(plugin));
+        for plugin in &plugins {
+            manager.spawn_supervisor(plugin);
+        }
         manager
     }
 }
@@ -119,15 +121,15 @@ impl ManagedPlugins {
     /// Finds a plugin by its name or a prefix of its ID.
     pub(crate) fn find(&self, key: &str) -> Result<Installed, Error> {
         let name = Reference::parse(key).map(|name| name.familiar()).unwrap_or_default();
-        let (mut named, mut others): (Vec<_>, Vec<_>) = self.list().into_iter().partition(|it| it.name() == name);
-        others.retain(|plugin| !key.is_empty() && plugin.id().starts_with(key));
-        if named.is_empty() && others.len() > 1 {
+        let mut plugins = self.list();
+        if let Some(named) = plugins.iter().rposition(|plugin| plugin.name() == name) {
+            return Ok(plugins.swap_remove(named));
+        }
+        plugins.retain(|plugin| !key.is_empty() && plugin.id().starts_with(key));
+        if plugins.len() > 1 {
             return Err(Error::Ambiguous(key.to_owned()));
         }
-        named
-            .pop()
-            .or(others.pop())
-            .ok_or_else(|| Error::NotFound(key.to_owned()))
+        plugins.pop().ok_or_else(|| Error::NotFound(key.to_owned()))
     }
 
     pub(crate) fn check_unused(&self, name: &str) -> Result<(), Error> {
@@ -141,8 +143,9 @@ impl ManagedPlugins {
 
     /// Finds a plugin that can be upgraded.
     pub(crate) fn find_for_upgrade(&self, key: &str) -> Result<Installed, Error> {
-        self.find(key)
-            .and_then(|plugin| require_disabled(&plugin, Error::UpgradeEnabled).map(|()| plugin))
+        let plugin = self.find(key)?;
+        require_disabled(&plugin, Error::UpgradeEnabled)?;
+        Ok(plugin)
     }
 
     /// Returns where the content of a new plugin may be prepared.
@@ -212,11 +215,15 @@ impl ManagedPlugins {
             // An error must not quote the output of an earlier run.
             drop(std::fs::remove_file(plugin.log()));
             plugin.record.enabled = true;
-            let started = process::start(keeper, plugin).and_then(|()| process::await_socket(keeper, plugin, timeout));
-            started
-                .and_then(|()| self.save(plugin))
-                .inspect_err(|_| self.stop_or_warn(plugin))?;
-            if !std::mem::replace(is_supervised, true) {
+            let started = process::start(keeper, plugin)
+                .and_then(|()| process::await_socket(keeper, plugin, timeout))
+                .and_then(|()| self.save(plugin));
+            if let Err(error) = started {
+                self.stop_or_warn(plugin);
+                return Err(error);
+            }
+            if !*is_supervised {
+                *is_supervised = true;
                 self.spawn_supervisor(plugin);
             }
             Ok(plugin.clone())
@@ -263,7 +270,8 @@ impl ManagedPlugins {
         });
     }
 
-    /// Runs `work` on a copy of the plugin, with its lock.
+    /// Runs `work` on a copy of the plugin, with its lock. `work` also gets the flag for whether a thread supervises
+    /// it.
     fn change<T>(
         &self,
         key: &str,
@@ -292,7 +300,8 @@ impl ManagedPlugins {
     }
 
     fn deactivate(&self, plugin: &mut Installed) -> Result<(), Error> {
-        if std::mem::take(&mut plugin.record.enabled) {
+        if plugin.record.enabled {
+            plugin.record.enabled = false;
             self.save(plugin)?;
         }
         process::stop(&self.0.keeper, plugin)
@@ -305,7 +314,9 @@ impl ManagedPlugins {
     }
 
     fn save(&self, plugin: &Installed) -> Result<(), Error> {
-        plugin.save().map(|()| self.publish(plugin))
+        plugin.save()?;
+        self.publish(plugin);
+        Ok(())
     }
 
     /// Makes a saved plugin visible to requests and to the plugin's users.
@@ -340,15 +351,18 @@ impl ManagedPlugins {
     fn supervise(&self, plugin: &Installed) {
         let events = self.0.keeper.subscribe();
         let mut backoff = RestartDelays::new();
-        let may_be_exit = |event: Event| {
-            matches!(&event, Event::Exited { id, .. } if *id == plugin.container) || matches!(event, Event::Lagged)
+        let may_be_exit = |event: &Event| {
+            matches!(event, Event::Exited { id, .. } if *id == plugin.container) || matches!(event, Event::Lagged)
         };
         loop {
-            match self.change(plugin.id(), |plugin, is_supervised| {
+            let next = self.change(plugin.id(), |plugin, is_supervised| {
                 self.converge(plugin, is_supervised)
-            }) {
+            });
+            match next {
                 Ok(Next::AwaitExit) => {
-                    if !std::iter::from_fn(|| events.next()).any(may_be_exit) {
+                    let exit = std::iter::from_fn(|| events.next()).find(may_be_exit);
+                    if exit.is_none() {
+                        // The keeper's events have ended.
                         return;
                     }
                 }

@@ -71,18 +71,17 @@ pub(super) fn await_socket(keeper: &Keeper, plugin: &Installed, timeout: Duratio
     })
 }
 
+/// A line of the plugin's log file, which has Docker's `json-file` format.
+#[derive(serde::Deserialize)]
+struct LogLine {
+    log: String,
+}
+
 /// Returns the last line that the plugin wrote.
 pub(super) fn last_output(log: &Path) -> Option<String> {
     let text = fs::read_to_string(log).ok()?;
-    let entry: serde_json::Value = serde_json::from_str(text.lines().next_back()?).ok()?;
-    Some(
-        entry["log"]
-            .as_str()?
-            .trim_end()
-            .chars()
-            .take(PLUGIN_OUTPUT_CHARS_MAX)
-            .collect(),
-    )
+    let entry: LogLine = serde_json::from_str(text.lines().next_back()?).ok()?;
+    Some(entry.log.trim_end().chars().take(PLUGIN_OUTPUT_CHARS_MAX).collect())
 }
 
 /// Stops the plugin if it runs, deletes its container and detaches its mounts from the host.
@@ -97,9 +96,10 @@ pub(super) fn stop(keeper: &Keeper, plugin: &Installed) -> Result<(), Error> {
         }
         keeper.delete(&plugin.container)?;
     }
-    plugin
-        .propagated_mount()
-        .map_or(Ok(()), |(_, directory)| unshare(&directory))
+    if let Some((_, directory)) = plugin.propagated_mount() {
+        unshare(&directory)?;
+    }
+    Ok(())
 }
 
 /// Detaches the mounts of all plugins in a data root, after their processes have ended.
@@ -107,8 +107,10 @@ pub(crate) fn release_mounts(data_root: &Path) -> Result<(), Error> {
     let Ok(plugins) = data_root.join(DATA_DIRECTORY).canonicalize() else {
         return Ok(());
     };
-    let mut directories = fs::read_dir(&plugins).map_err(Error::file("list", &plugins))?.flatten();
-    directories.try_for_each(|entry| unshare(&entry.path().join(PROPAGATED_MOUNT)))
+    for entry in fs::read_dir(&plugins).map_err(Error::file("list", &plugins))?.flatten() {
+        unshare(&entry.path().join(PROPAGATED_MOUNT))?;
+    }
+    Ok(())
 }
 
 /// Makes the directory a shared mount, whether or not the mount that contains it is shared. If it already is one, only
@@ -130,6 +132,7 @@ fn share(directory: &Path) -> Result<(), Error> {
     set_propagation(directory, MsFlags::MS_SHARED)
 }
 
+/// Detaches every mount that is stacked on the directory.
 fn unshare(directory: &Path) -> Result<(), Error> {
     for _ in mounts_in(directory)?.iter().filter(|entry| entry.point == directory) {
         // The plugin may have bound a host directory here, whose own submounts must stay.

@@ -34,6 +34,8 @@ pub(super) const DATA_DIRECTORY: &str = "plugins";
 /// The directory of their sockets in the exec root.
 pub(crate) const EXEC_DIRECTORY: &str = "plugin";
 pub(super) const PROPAGATED_MOUNT: &str = "propagated-mount";
+/// The length of a plugin's ID, which is also the name of its directory.
+const ID_LENGTH: usize = 64;
 const RECORD: &str = "plugin.json";
 const CONTENT_PREFIX: &str = "content-";
 
@@ -149,7 +151,7 @@ impl Installed {
                 .config
                 .interface
                 .capabilities()
-                .filter_map(|it| Capability::parse(it).ok())
+                .filter_map(|name| Capability::parse(name).ok())
                 .collect(),
             socket: self.socket(),
             rootfs: self.rootfs(),
@@ -172,11 +174,8 @@ impl Installed {
 
     fn remove_other_content(&self) {
         for entry in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
-            if entry
-                .file_name()
-                .to_str()
-                .is_some_and(|name| name.starts_with(CONTENT_PREFIX) && name != self.record.content)
-            {
+            let is_other_content = |name: &str| name.starts_with(CONTENT_PREFIX) && name != self.record.content;
+            if entry.file_name().to_str().is_some_and(is_other_content) {
                 discard(&entry.path());
             }
         }
@@ -211,7 +210,7 @@ impl Store {
         let mut plugins = Vec::new();
         for entry in fs::read_dir(&self.data).map_err(Error::file("list", &self.data))? {
             let directory = entry.map_err(Error::file("list", &self.data))?.path();
-            if directory.file_name().is_none_or(|name| name.len() != 64) {
+            if directory.file_name().is_none_or(|name| name.len() != ID_LENGTH) {
                 continue;
             }
             match self.load_one(&directory) {
@@ -245,6 +244,7 @@ impl Store {
         self.locate(record, config.map_err(Error::file("read", &path))?)
     }
 
+    /// Combines a record and its configuration with the paths that the plugin has in this store.
     pub(super) fn locate(&self, record: Record, config: PluginConfig) -> Result<Installed, Error> {
         let container = ContainerId::for_plugin(&record.id).map_err(|_| Error::NotFound(record.id.clone()))?;
         // A socket's path may have only 107 bytes.

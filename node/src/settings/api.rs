@@ -42,13 +42,19 @@ impl ApiSettings {
             .collect::<Result<Vec<_>, _>>()?;
         if hosts.is_empty() {
             hosts.push(ListenAddress::Unix(DEFAULT_SOCKET.into()));
-            let local = SocketAddr::from((Ipv4Addr::LOCALHOST, DEFAULT_TLS_PORT));
-            hosts.extend(tls.is_some().then_some(ListenAddress::Tcp(local)));
+            if tls.is_some() {
+                let local = SocketAddr::from((Ipv4Addr::LOCALHOST, DEFAULT_TLS_PORT));
+                hosts.push(ListenAddress::Tcp(local));
+            }
         }
         // A socket from systemd may be a TCP socket.
         let serves_tcp = hosts.iter().any(|host| !matches!(host, ListenAddress::Unix(_)));
-        let unused_file = FILE_FLAGS.iter().find_map(|flag| Some((flag, values.text(flag)?)));
-        if let Some((flag, path)) = unused_file.filter(|_| serves_tcp && tls.is_none() && !values.is_set("tls")) {
+        let is_plain_by_default = tls.is_none() && !values.is_set("tls");
+        let given_file = FILE_FLAGS.iter().find_map(|flag| Some((flag, values.text(flag)?)));
+        if serves_tcp
+            && is_plain_by_default
+            && let Some((flag, path)) = given_file
+        {
             let remedy = "TLS is off, so the file would not be used; add --tlsverify, or --tls=false for plain HTTP";
             return Err(SettingsError::invalid(flag, path, remedy));
         }
@@ -115,16 +121,20 @@ fn certificate_directory() -> PathBuf {
 /// Resolves `--group` to a group ID. Only the default group may be missing.
 fn socket_group(values: &Values) -> Result<Option<u32>, SettingsError> {
     let name = values.last("group").unwrap_or(DEFAULT_GROUP);
-    match (Group::from_name(name).ok().flatten(), name.parse()) {
-        (Some(group), _) => Ok(Some(group.gid.as_raw())),
-        (None, Ok(id)) => Ok(Some(id)),
-        (None, _) if name.is_empty() || name == DEFAULT_GROUP => Ok(None),
-        (None, _) => Err(SettingsError::invalid(
-            "group",
-            name,
-            "no such group; create it, or give a group ID",
-        )),
+    if let Ok(Some(group)) = Group::from_name(name) {
+        return Ok(Some(group.gid.as_raw()));
     }
+    if let Ok(id) = name.parse() {
+        return Ok(Some(id));
+    }
+    if name.is_empty() || name == DEFAULT_GROUP {
+        return Ok(None);
+    }
+    Err(SettingsError::invalid(
+        "group",
+        name,
+        "no such group; create it, or give a group ID",
+    ))
 }
 
 #[cfg(test)]

@@ -132,9 +132,10 @@ impl<'a> Document<'a> {
     fn find_repeated_keys(&mut self, raw: &'a RawValue) -> Result<(), FileError> {
         if raw.get().starts_with('[') {
             let items: Vec<&RawValue> = self.parse(raw.get())?;
-            return items.into_iter().try_for_each(|item| self.find_repeated_keys(item));
-        }
-        if raw.get().starts_with('{') {
+            for item in items {
+                self.find_repeated_keys(item)?;
+            }
+        } else if raw.get().starts_with('{') {
             let mut seen = BTreeMap::new();
             for (key, value) in self.parse::<Members<'_>>(raw.get())?.0 {
                 if let Some(earlier) = seen.insert(key.clone(), value)
@@ -163,8 +164,10 @@ impl<'a> Document<'a> {
         })
     }
 
+    /// Returns the line on which `raw` starts. `raw` is a slice of the text, so its address gives its offset.
     fn line(&self, raw: &'a RawValue) -> usize {
-        last_line(&self.text[..raw.get().as_ptr().addr() - self.text.as_ptr().addr()])
+        let offset = raw.get().as_ptr().addr() - self.text.as_ptr().addr();
+        last_line(&self.text[..offset])
     }
 
     fn invalid(&self, raw: &'a RawValue, problem: String) -> FileError {
@@ -212,10 +215,9 @@ impl<'a> Visitor<'a> for Members<'a> {
 /// Converts a JSON value to command-line values. A list gives one value per element. An object gives `key=value` pairs,
 /// which are joined by commas if the object is inside a list.
 fn flag_values(value: &Value) -> Vec<String> {
-    let element = |item: &Value| {
-        item.as_object()
-            .map(|members| pairs(members).join(","))
-            .or_else(|| text(item))
+    let element = |item: &Value| match item.as_object() {
+        Some(members) => Some(pairs(members).join(",")),
+        None => text(item),
     };
     match value {
         Value::Array(items) => items.iter().filter_map(element).collect(),

@@ -39,11 +39,8 @@ fn blank_comments(text: &str) -> Result<String, TextError> {
             problem,
         })?;
         if comment > 0 {
-            json.extend(
-                rest[..comment]
-                    .chars()
-                    .map(|character| if character == '\n' { '\n' } else { ' ' }),
-            );
+            let blank = |character| if character == '\n' { '\n' } else { ' ' };
+            json.extend(rest[..comment].chars().map(blank));
             rest = &rest[comment..];
             continue;
         }
@@ -56,11 +53,12 @@ fn blank_comments(text: &str) -> Result<String, TextError> {
             }
             _ => comma = None,
         }
-        let (token, after) = rest.split_at(if first == '"' {
+        let length = if first == '"' {
             string_length(rest)
         } else {
             first.len_utf8()
-        });
+        };
+        let (token, after) = rest.split_at(length);
         json.push_str(token);
         rest = after;
     }

@@ -44,10 +44,8 @@ impl MetricsAddress {
             None if host.contains(':') => return None,
             None => host,
         };
-        if !host
-            .chars()
-            .all(|it| it.is_ascii_alphanumeric() || ".-_:%".contains(it))
-        {
+        let is_valid = |character: char| character.is_ascii_alphanumeric() || ".-_:%".contains(character);
+        if !host.chars().all(is_valid) {
             return None;
         }
         let host = if host.eq_ignore_ascii_case("localhost") {

@@ -62,11 +62,14 @@ impl NetworkDefaults {
             request.driver.as_str()
         };
         for (key, value) in self.0.get(driver).into_iter().flatten() {
-            if !request.options.contains_key(key) {
-                match key.as_str() {
-                    ENABLE_IPV4 => request.enable_ipv4 = request.enable_ipv4.or(value.parse().ok()),
-                    ENABLE_IPV6 => request.enable_ipv6 = request.enable_ipv6.or(value.parse().ok()),
-                    _ => drop(request.options.insert(key.clone(), value.clone())),
+            if request.options.contains_key(key) {
+                continue;
+            }
+            match key.as_str() {
+                ENABLE_IPV4 => request.enable_ipv4 = request.enable_ipv4.or(value.parse().ok()),
+                ENABLE_IPV6 => request.enable_ipv6 = request.enable_ipv6.or(value.parse().ok()),
+                _ => {
+                    request.options.insert(key.clone(), value.clone());
                 }
             }
         }
@@ -84,13 +87,16 @@ fn parse_options(text: &str) -> Option<(&str, Labels)> {
 }
 
 fn is_supported(driver: &str, key: &str, value: &str) -> bool {
+    if [ENABLE_IPV4, ENABLE_IPV6].contains(&key) {
+        return value.parse::<bool>().is_ok();
+    }
     match LocalDriver::from_name(driver) {
-        _ if [ENABLE_IPV4, ENABLE_IPV6].contains(&key) => value.parse::<bool>().is_ok(),
         Some(driver) => supports_option(driver, key, value),
         None => driver == "overlay" && matches!(key, "encrypted" | "com.docker.network.driver.mtu"),
     }
 }
 
+/// Warns about an unsupported option, or fails if the option would protect a network.
 fn ignore(value: String, warnings: &mut Vec<String>) -> Result<(), SettingsError> {
     if PROTECTIVE.iter().any(|name| value.contains(name)) {
         let missing = "does not have this option or value for that driver";

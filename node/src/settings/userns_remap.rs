@@ -16,15 +16,17 @@ pub(super) fn parse(value: &str) -> Result<IdMappings, SettingsError> {
 }
 
 fn resolve(value: &str) -> Result<IdMappings, String> {
-    let (user, group) = value
-        .split_once(':')
-        .map_or((value, None), |(user, group)| (user, Some(group)));
+    let (user, group) = match value.split_once(':') {
+        Some((user, group)) => (user, Some(group)),
+        None => (value, None),
+    };
     let user = if user == "default" {
         vec![DEFAULT_USER.to_owned()]
     } else {
         find_user(user)?
     };
     let group = group.map(find_group).transpose()?;
+    // Returns the ranges of the first of `owners` that has any. Each owner is the list of its names.
     let read = |path: &str, owners: &[&Vec<String>]| {
         let text = match std::fs::read_to_string(path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
@@ -43,7 +45,10 @@ fn resolve(value: &str) -> Result<IdMappings, String> {
             user[0]
         ))
     };
-    let groups = Vec::from_iter(group.iter().chain([&user]));
+    let groups = match &group {
+        Some(group) => vec![group, &user],
+        None => vec![&user],
+    };
     Ok(IdMappings {
         uids: read("/etc/subuid", &[&user])?,
         gids: read("/etc/subgid", &groups)?,
@@ -52,9 +57,10 @@ fn resolve(value: &str) -> Result<IdMappings, String> {
 
 /// Returns the name and the number, either of which can own a range.
 fn find_user(text: &str) -> Result<Vec<String>, String> {
-    let found = text
-        .parse()
-        .map_or_else(|_| User::from_name(text), |uid| User::from_uid(Uid::from_raw(uid)));
+    let found = match text.parse() {
+        Ok(uid) => User::from_uid(Uid::from_raw(uid)),
+        Err(_) => User::from_name(text),
+    };
     let user = found
         .ok()
         .flatten()
@@ -63,9 +69,10 @@ fn find_user(text: &str) -> Result<Vec<String>, String> {
 }
 
 fn find_group(text: &str) -> Result<Vec<String>, String> {
-    let found = text
-        .parse()
-        .map_or_else(|_| Group::from_name(text), |gid| Group::from_gid(Gid::from_raw(gid)));
+    let found = match text.parse() {
+        Ok(gid) => Group::from_gid(Gid::from_raw(gid)),
+        Err(_) => Group::from_name(text),
+    };
     let group = found
         .ok()
         .flatten()
@@ -78,17 +85,18 @@ fn ranges<'a>(text: &'a str, names: &[String]) -> Result<Vec<IdRange>, &'a str> 
     let mut found = Vec::new();
     let mut container = 0_u32;
     for line in text.lines().map(str::trim) {
-        let Some((_, range)) = line
-            .split_once(':')
-            .filter(|(owner, _)| names.iter().any(|name| name == owner))
-        else {
+        let Some((owner, range)) = line.split_once(':') else {
             continue;
         };
-        let numbers = range
-            .split_once(':')
-            .and_then(|(host, size)| host.parse().ok().zip(size.parse().ok()));
-        let is_valid = |&(host, size): &(u32, u32)| host > 0 && size > 0 && host.checked_add(size).is_some();
-        let (host, size) = numbers.filter(is_valid).ok_or(line)?;
+        if !names.iter().any(|name| name == owner) {
+            continue;
+        }
+        let (host, size) = range.split_once(':').ok_or(line)?;
+        let host: u32 = host.parse().map_err(|_| line)?;
+        let size: u32 = size.parse().map_err(|_| line)?;
+        if host == 0 || size == 0 || host.checked_add(size).is_none() {
+            return Err(line);
+        }
         found.push(IdRange { container, host, size });
         container = container.checked_add(size).ok_or(line)?;
     }

@@ -19,17 +19,14 @@ struct Given {
 impl Values {
     /// Collects the values from the command line.
     pub(super) fn from_matches(matches: &clap::ArgMatches) -> Self {
-        let values_of = |long: &'static str| {
-            let values = matches.get_many::<String>(long)?;
-            Some((
-                long,
-                Given {
-                    values: values.cloned().collect(),
-                    line: None,
-                },
-            ))
-        };
-        Self(FLAGS.iter().filter_map(|flag| values_of(flag.long)).collect())
+        let mut given = BTreeMap::new();
+        for flag in FLAGS {
+            if let Some(values) = matches.get_many::<String>(flag.long) {
+                let values = values.cloned().collect();
+                given.insert(flag.long, Given { values, line: None });
+            }
+        }
+        Self(given)
     }
 
     /// Adds a value from a line of the configuration file.

@@ -98,13 +98,11 @@ impl SwarmNode {
             discovery_task: JoinSet::new(),
             renewal_jitter: rand::rng().random(),
         };
-        (
-            node,
-            SwarmHandle {
-                requests: requests_in,
-                view: view_out,
-            },
-        )
+        let handle = SwarmHandle {
+            requests: requests_in,
+            view: view_out,
+        };
+        (node, handle)
     }
 
     /// Resumes the node's previous swarm membership, then handles requests until it is stopped.
@@ -308,21 +306,17 @@ impl SwarmNode {
                 }
             }
             WorkerEvent::Authority(authority) => {
-                if self
-                    .member
-                    .as_mut()
-                    .is_some_and(|member| member.update_authority(authority))
-                {
+                let Some(member) = &mut self.member else { return };
+                let needs_renewal = member.update_authority(authority);
+                if needs_renewal {
                     self.renew().await;
                 }
             }
             WorkerEvent::CertificateRejected => {
                 // If a freshly renewed certificate is rejected too, the problem is that manager's clock, so renewing
                 // again would not help.
-                if self
-                    .member
-                    .as_ref()
-                    .is_some_and(|member| !member.has_renewed_within(RENEWAL_CHECK_INTERVAL))
+                if let Some(member) = &self.member
+                    && !member.has_renewed_within(RENEWAL_CHECK_INTERVAL)
                 {
                     self.renew().await;
                 }

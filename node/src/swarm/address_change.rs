@@ -77,11 +77,10 @@ impl SwarmNode {
         if !self.discovery_task.is_empty() {
             return;
         }
-        let known = member
-            .state
-            .managers
-            .iter()
-            .filter_map(|manager| manager.rsplit_once(':')?.1.parse().ok());
+        let known = member.state.managers.iter().filter_map(|manager| {
+            let (_host, port) = manager.rsplit_once(':')?;
+            port.parse().ok()
+        });
         let mut ports: Vec<u16> = known.chain([member.state.listen.port()]).collect();
         ports.sort();
         ports.dedup();
@@ -108,7 +107,7 @@ impl SwarmNode {
         let mut managers: Vec<String> = found
             .iter()
             .map(ToString::to_string)
-            .filter(|one| !known.contains(one))
+            .filter(|address| !known.contains(address))
             .collect();
         if managers.is_empty() {
             return;

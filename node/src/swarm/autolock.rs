@@ -29,8 +29,9 @@ impl SwarmNode {
 
     async fn resume_with_key(&mut self, state: SwarmState, unlock: Option<UnlockKey>) -> Result<(), SwarmError> {
         let (keystore, credentials) = Keystore::open(&self.directory, unlock)?.ok_or(SwarmError::NotMember)?;
-        let shared = (self.peers.clone(), self.worker.plugins().clone());
-        let mut member = Member::new(&self.directory, keystore, credentials, state, shared)?;
+        let peers = self.peers.clone();
+        let plugins = self.worker.plugins().clone();
+        let mut member = Member::new(&self.directory, keystore, credentials, state, peers, plugins)?;
         self.locked = None;
         if member.role() == Role::Manager {
             self.member = Some(member);

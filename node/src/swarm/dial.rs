@@ -14,12 +14,16 @@ pub(super) fn dial_address(state: &SwarmState, role: Role, address: &str) -> Str
     if role != Role::Manager || address.parse() != Ok(state.advertise) {
         return address.to_owned();
     }
-    let ip: IpAddr = match state.advertise.ip() {
-        _ if !state.listen.ip().is_unspecified() => state.listen.ip(),
+    let advertised = state.advertise.ip();
+    let ip: IpAddr = if !state.listen.ip().is_unspecified() {
+        state.listen.ip()
+    } else if state.interfaces.contains_key(&advertised) {
         // The manager records the connection's source as the node's address, so loopback is the last choice.
-        own if state.interfaces.contains_key(&own) => own,
-        IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+        advertised
+    } else if advertised.is_ipv4() {
+        Ipv4Addr::LOCALHOST.into()
+    } else {
+        Ipv6Addr::LOCALHOST.into()
     };
     SocketAddr::new(ip, state.listen.port()).to_string()
 }

@@ -84,12 +84,12 @@ async fn respond<F: Future<Output = bool>>(
 pub(super) async fn discover(requester: Requester, ports: &[u16], host: &[InterfaceAddress]) -> Vec<SocketAddr> {
     let until = Instant::now() + DISCOVERY_TIMEOUT;
     let searches = lan_addresses(host).map(|from| discover_from(from, requester, ports, until));
-    let is_local = |found: &SocketAddr| host.iter().any(|one| one.address == found.ip());
+    let is_local = |found: &SocketAddr| host.iter().any(|entry| entry.address == found.ip());
     let mut found: Vec<SocketAddr> = join_all(searches)
         .await
         .into_iter()
         .flatten()
-        .filter(|one| !is_local(one))
+        .filter(|address| !is_local(address))
         .collect();
     found.sort();
     found.dedup();

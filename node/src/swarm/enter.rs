@@ -1,6 +1,6 @@
 //! `swarm init` and `swarm join`: gets this node its first credentials and makes it a member.
 
-use shoal_proto::model::{NodeId, Role};
+use shoal_proto::model::{Availability, NodeId, Role};
 
 use super::actor::SwarmNode;
 use super::address::{AddressError, AddressFlags, source_address_for};
@@ -29,10 +29,9 @@ impl SwarmNode {
         }
         let mut state = match self.new_state(&parameters.addresses) {
             Err(several @ SwarmError::Address(AddressError::Several(_))) => {
-                let advertise = source_address_for(&parameters.remotes)
-                    .await
-                    .ok_or(several)?
-                    .to_string();
+                // The host has several addresses, so use the one from which it reaches the managers.
+                let source = source_address_for(&parameters.remotes).await;
+                let advertise = source.ok_or(several)?.to_string();
                 self.new_state(&AddressFlags {
                     advertise,
                     ..parameters.addresses
@@ -40,21 +39,9 @@ impl SwarmNode {
             }
             state => state?,
         };
-        let mut outcome = Err(SwarmError::NoRemote);
-        for remote in &parameters.remotes {
-            match enroll(remote, &parameters.token, parameters.availability).await {
-                Ok(enrolled) => {
-                    outcome = Ok(enrolled);
-                    break;
-                }
-                Err(error @ (EnrollError::Unreachable { .. } | EnrollError::TimedOut(_))) => {
-                    outcome = Err(error.into())
-                }
-                Err(refused) => return Err(refused.into()),
-            }
-        }
+        let enrolled = enroll_with_any(&parameters.remotes, &parameters.token, parameters.availability).await?;
         state.managers = parameters.remotes;
-        self.become_member(outcome?, state, StartMode::Join).await
+        self.become_member(enrolled, state, StartMode::Join).await
     }
 
     /// Stores the certificates, starts the manager, and writes the state file last. A crash before that leaves the node
@@ -67,8 +54,9 @@ impl SwarmNode {
     ) -> Result<(), SwarmError> {
         self.state_file.remove()?;
         let keystore = Keystore::create(&self.directory, &enrolled)?;
-        let shared = (self.peers.clone(), self.worker.plugins().clone());
-        let mut member = Member::new(&self.directory, keystore, enrolled.credentials, state, shared)?;
+        let peers = self.peers.clone();
+        let plugins = self.worker.plugins().clone();
+        let mut member = Member::new(&self.directory, keystore, enrolled.credentials, state, peers, plugins)?;
         member.identity.clock().set(enrolled.time);
         let is_join = matches!(start, StartMode::Join);
         if member.role() == Role::Manager
@@ -83,4 +71,17 @@ impl SwarmNode {
         self.state_file.store(&member.state)?;
         self.adopt_member(member).await
     }
+}
+
+/// Gets credentials from the first manager that answers. A refusal is final.
+async fn enroll_with_any(remotes: &[String], token: &str, availability: Availability) -> Result<Enrolled, SwarmError> {
+    let mut last_error = SwarmError::NoRemote;
+    for remote in remotes {
+        match enroll(remote, token, availability).await {
+            Ok(enrolled) => return Ok(enrolled),
+            Err(error @ (EnrollError::Unreachable { .. } | EnrollError::TimedOut(_))) => last_error = error.into(),
+            Err(refused) => return Err(refused.into()),
+        }
+    }
+    Err(last_error)
 }

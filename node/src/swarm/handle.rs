@@ -42,6 +42,7 @@ pub struct SwarmHandle {
     pub(super) view: watch::Receiver<Arc<SwarmView>>,
 }
 
+/// A request to the membership actor, with the channel for its reply.
 pub(super) enum SwarmCommand {
     Init(Box<InitParameters>, oneshot::Sender<Result<NodeId, SwarmError>>),
     Recover(Box<InitParameters>, oneshot::Sender<Result<NodeId, SwarmError>>),
@@ -53,7 +54,8 @@ pub(super) enum SwarmCommand {
 }
 
 impl SwarmHandle {
-    /// Runs `work` for whichever manager this node has, and cancels it when that one stops. Returns with the actor.
+    /// Runs `work` for whichever manager this node has, and cancels it when that manager stops. Returns when the
+    /// actor stops.
     pub(crate) async fn with_each_manager<F: Future<Output = ()>>(
         &self,
         work: impl Fn(shoal_manager::ManagerHandle) -> F,
@@ -69,7 +71,8 @@ impl SwarmHandle {
                 work(manager.clone()).await;
                 std::future::pending().await
             };
-            let replaced = view.wait_for(|view| !view.manager.as_ref().is_some_and(|it| it.is_same(&manager)));
+            let is_same = |current: &shoal_manager::ManagerHandle| current.is_same(&manager);
+            let replaced = view.wait_for(|view| !view.manager.as_ref().is_some_and(is_same));
             tokio::select! {
                 next = replaced => if next.is_err() { return },
                 () = working => {}
@@ -127,7 +130,7 @@ impl SwarmHandle {
                 status
                     .members
                     .iter()
-                    .any(|it| it.is_voter && it.member.raft_id == status.raft_id)
+                    .any(|listed| listed.is_voter && listed.member.raft_id == status.raft_id)
             });
             let _catching_up = tokio::time::timeout(VOTER_WAIT, voting).await;
         }

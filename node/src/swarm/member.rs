@@ -77,7 +77,8 @@ impl Member {
         keystore: Keystore,
         credentials: Credentials,
         state: SwarmState,
-        (peers, plugins): (Peers, Plugins),
+        peers: Peers,
+        plugins: Plugins,
     ) -> Result<Self, SwarmError> {
         let identity = NodeIdentity::new(credentials);
         let tls = node_tls(&identity)?;

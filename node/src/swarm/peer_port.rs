@@ -37,11 +37,11 @@ impl PeerPort {
 
     /// Listens as a worker. A port that is in use is not fatal, because the node can still run tasks.
     pub(super) async fn listen(&mut self, state: &SwarmState, tls: &NodeTls) {
-        if self
+        let is_listening = self
             .listener
             .as_ref()
-            .is_none_or(|(address, _)| *address != state.listen)
-        {
+            .is_some_and(|(address, _)| *address == state.listen);
+        if !is_listening {
             self.release().await;
             match Listener::bind(state.listen, &tls.server, self.peers.clone()).await {
                 Ok(listener) => self.listener = Some((state.listen, listener)),

@@ -89,8 +89,8 @@ fn reject_immutable_flags(parameters: &InitParameters) -> Result<(), SwarmError>
 
 /// Fails if the swarm still has a leader, because forcing a new cluster would split it in two.
 async fn ensure_no_leader(manager: &ManagerHandle) -> Result<(), SwarmError> {
-    let alone = |manager: &ManagerHandle| manager.local_status().members.len() <= 1;
-    if alone(manager) {
+    let is_only_manager = manager.local_status().members.len() <= 1;
+    if is_only_manager {
         return Ok(());
     }
     let mut leadership = manager.leadership();
@@ -110,14 +110,10 @@ fn recovered_state(
     advertise_default: Option<&str>,
 ) -> Result<SwarmState, SwarmError> {
     let cli_default = format!("0.0.0.0:{DEFAULT_PORT}");
-    let listen = Some(&specified.listen)
-        .filter(|listen| **listen != cli_default)
-        .cloned()
-        .unwrap_or_default();
-    let specified = AddressFlags {
-        listen,
-        ..specified.clone()
-    };
+    let mut specified = specified.clone();
+    if specified.listen == cli_default {
+        specified.listen.clear();
+    }
     let follows_advertise = before.data_path == before.advertise.ip() && !specified.advertise.is_empty();
     let kept = AddressFlags {
         listen: before.listen.to_string(),

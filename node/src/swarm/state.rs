@@ -57,7 +57,11 @@ impl SwarmState {
     /// never had is assumed to be forwarded here (NAT), and is kept.
     #[must_use]
     pub fn with_host_addresses(&self, host: &[InterfaceAddress]) -> Self {
-        let interface_of = |address: IpAddr| host.iter().find(|one| one.address == address).map(|one| &one.interface);
+        let interface_of = |address: IpAddr| {
+            host.iter()
+                .find(|entry| entry.address == address)
+                .map(|entry| &entry.interface)
+        };
         let follow = |address: IpAddr| match self.interfaces.get(&address) {
             Some(interface) if interface_of(address).is_none() => {
                 address::replacement_address(address, interface, host).unwrap_or(address)
@@ -68,20 +72,19 @@ impl SwarmState {
         next.listen.set_ip(follow(self.listen.ip()));
         next.advertise.set_ip(follow(self.advertise.ip()));
         next.data_path = follow(self.data_path);
-        let used = [next.listen.ip(), next.advertise.ip(), next.data_path];
-        let seen = |address| {
-            Some((
-                address,
-                interface_of(address).or_else(|| self.interfaces.get(&address))?.clone(),
-            ))
-        };
-        next.interfaces = used.into_iter().filter_map(seen).collect();
-        let before = self.advertise.to_string();
-        let now = next.advertise.to_string();
-        next.managers
-            .iter_mut()
-            .filter(|manager| **manager == before)
-            .for_each(|manager| manager.clone_from(&now));
+        next.interfaces.clear();
+        for address in [next.listen.ip(), next.advertise.ip(), next.data_path] {
+            if let Some(interface) = interface_of(address).or_else(|| self.interfaces.get(&address)) {
+                next.interfaces.insert(address, interface.clone());
+            }
+        }
+        // If this node is a manager, the list has its old address.
+        let old_address = self.advertise.to_string();
+        for manager in &mut next.managers {
+            if *manager == old_address {
+                *manager = next.advertise.to_string();
+            }
+        }
         next
     }
 }

@@ -45,7 +45,10 @@ pub struct SwarmView {
 impl SwarmView {
     pub(super) fn current_managers(&self) -> Managers {
         match &self.manager {
-            Some(manager) => Managers::Nodes(manager.local_status().members.iter().map(|it| it.member.node).collect()),
+            Some(manager) => {
+                let members = manager.local_status().members;
+                Managers::Nodes(members.iter().map(|status| status.member.node).collect())
+            }
             None => Managers::Addresses(self.managers.clone()),
         }
     }

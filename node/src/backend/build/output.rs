@@ -11,6 +11,7 @@ use shoal_image::{ImageId, Reference};
 use crate::backend::images::progress_message;
 use crate::limits::QUIET_BUILD_OUTPUT_BYTES;
 
+/// The rendering state of one build.
 pub(super) struct Output {
     /// The number of the step that the last line belongs to.
     current: usize,
@@ -74,13 +75,12 @@ impl Output {
                     code,
                     message: message.clone(),
                 });
+                let failure = ProgressMessage {
+                    error_detail,
+                    ..ProgressMessage::failure(message)
+                };
                 let lines = self.withheld.into_iter().flatten().map(ProgressMessage::stream);
-                return lines
-                    .chain([ProgressMessage {
-                        error_detail,
-                        ..ProgressMessage::failure(message)
-                    }])
-                    .collect();
+                return lines.chain([failure]).collect();
             }
         };
         let mut messages = vec![ProgressMessage {
@@ -104,9 +104,10 @@ impl Output {
 
     /// Stages run in parallel, so the step is named again whenever the output switches to another step.
     fn of_step(&mut self, step: &Step, line: String) -> Vec<String> {
-        if std::mem::replace(&mut self.current, step.number) == step.number {
+        if self.current == step.number {
             return vec![line];
         }
+        self.current = step.number;
         vec![format!(" ---> Continuing step {}/{}\n", step.number, step.total), line]
     }
 }

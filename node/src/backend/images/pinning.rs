@@ -39,11 +39,15 @@ impl LocalDigests {
             .iter()
             .chain([&self.id])
             .find(|digest| pinned.contains(*digest));
-        in_use.or_else(|| match self.in_registry.first() {
+        if in_use.is_some() {
+            return in_use;
+        }
+        match self.in_registry.first() {
             None => Some(&self.id),
+            Some(digest) if pinned.is_empty() => Some(digest),
             // Tasks do not move local tags, so this copy may be older than the image that the services run.
-            Some(digest) => pinned.is_empty().then_some(digest),
-        })
+            Some(_) => None,
+        }
     }
 
     /// Returns whether the registry's digest is that of this image, which services still know only by its ID.
@@ -66,10 +70,12 @@ impl Images {
         }
     }
 
+    /// Returns the local image's description if a service should use it instead of `found`, the registry's answer.
     async fn local_pin(&self, reference: &Reference, found: Option<&Distribution>) -> Option<Distribution> {
         let image = self.worker.images().resolve_local(reference)?;
-        // An image with a manifest was not built here.
-        if found.is_some() && (image.manifest.is_some() || reference.digest().is_some()) {
+        let is_built_here = image.manifest.is_none();
+        let prefers_registry = !is_built_here || reference.digest().is_some();
+        if found.is_some() && prefers_registry {
             return None;
         }
         let control = self.swarm.control().ok()?;
@@ -114,9 +120,12 @@ impl Images {
             let MountKind::Image { source, .. } = &mut mount.kind else {
                 continue;
             };
-            let Some(reference) = Reference::parse(source).ok().filter(|it| it.digest().is_none()) else {
+            let Ok(reference) = Reference::parse(source) else {
                 continue;
             };
+            if reference.digest().is_some() {
+                continue;
+            }
             let auth = spec
                 .credentials_for(source)
                 .and_then(|stored| RegistryAuth::decode(&stored.registry_auth.0));

@@ -45,28 +45,34 @@ impl ServiceTraffic {
         }
     }
 
+    /// Adds what the tasks have transferred since their previous samples, and returns the totals.
     pub(super) fn update(&mut self, samples: &[ContainerUsage], now: Timestamp) -> Vec<ServiceTotals> {
         for sample in samples.iter().filter(|sample| sample.record.owner == Owner::Client) {
-            let (record, Some(network)) = (&sample.record, &sample.network) else {
+            let record = &sample.record;
+            let Some(network) = &sample.network else {
                 continue;
             };
             let (received, sent) = network.bytes();
             let current = [network.accepted, received, sent];
-            let traffic = if sample.started_at < self.created_at {
+            let already_counted = if sample.started_at < self.created_at {
                 current
             } else {
                 Traffic::default()
             };
-            let task = self.tasks.entry(record.id.clone()).or_insert(Seen { traffic, at: now });
+            let task = self.tasks.entry(record.id.clone()).or_insert(Seen {
+                traffic: already_counted,
+                at: now,
+            });
             let key = (
                 label(record, SERVICE_NAME_LABEL).to_owned(),
                 label(record, STACK_LABEL).to_owned(),
             );
             let service = self.services.entry(key).or_default();
-            for ((total, last), current) in service.traffic.iter_mut().zip(&mut task.traffic).zip(current) {
-                // A task that is exiting can lack its interfaces.
-                *total += current.saturating_sub(*last);
-                *last = current.max(*last);
+            for (index, count) in current.into_iter().enumerate() {
+                // A count can drop, because a task that is exiting can lack its interfaces.
+                let last = task.traffic[index];
+                service.traffic[index] += count.saturating_sub(last);
+                task.traffic[index] = count.max(last);
             }
             task.at = now;
             service.at = now;
@@ -75,12 +81,12 @@ impl ServiceTraffic {
         let is_recent = |seen: &Seen| now.since(seen.at) < SERVICE_TRAFFIC_RETENTION;
         self.tasks.retain(|_, seen| is_recent(seen));
         self.services.retain(|_, seen| is_recent(seen));
-        let services = self.services.iter().map(|(key, seen)| (key.clone(), seen.traffic));
-        services
-            .map(|((service, stack), traffic)| ServiceTotals {
-                service,
-                stack,
-                traffic,
+        self.services
+            .iter()
+            .map(|((service, stack), seen)| ServiceTotals {
+                service: service.clone(),
+                stack: stack.clone(),
+                traffic: seen.traffic,
             })
             .collect()
     }
