@@ -217,8 +217,12 @@ async fn chats_get_bounded_text_without_markup_or_mentions() {
 #[test]
 fn text_is_cut_between_characters_at_any_limit() {
     let message = message("https://ntfy.sh/a", "");
-    (400..1500).for_each(|limit| check_text(&message.text(limit, str::to_owned), limit));
-    (100..400).for_each(|limit| assert!(message.text(limit, str::to_owned).len() <= limit));
+    for limit in 400..1500 {
+        check_text(&message.text(limit, str::to_owned), limit);
+    }
+    for limit in 100..400 {
+        assert!(message.text(limit, str::to_owned).len() <= limit);
+    }
 }
 
 #[tokio::test]

@@ -2,21 +2,21 @@
 
 use shoal_api::Caller;
 use shoal_manager::{ManagerHandle, Tables};
-use shoal_proto::model::{ControlRequest as Request, SecretOrConfigSpec};
+use shoal_proto::model::{ControlRequest, SecretOrConfigSpec};
 
 use crate::convert::changed_fields;
 
-pub(super) async fn note(manager: &ManagerHandle, request: &Request) {
+pub(super) async fn note(manager: &ManagerHandle, request: &ControlRequest) {
     let names_object = matches!(
         request,
-        Request::UpdateCluster { .. }
-            | Request::UpdateNode { .. }
-            | Request::UpdateSecretOrConfig { .. }
-            | Request::RemoveNode { .. }
-            | Request::RemoveService { .. }
-            | Request::RemoveNetwork { .. }
-            | Request::RemoveSecretOrConfig { .. }
-            | Request::RunTask { .. }
+        ControlRequest::UpdateCluster { .. }
+            | ControlRequest::UpdateNode { .. }
+            | ControlRequest::UpdateSecretOrConfig { .. }
+            | ControlRequest::RemoveNode { .. }
+            | ControlRequest::RemoveService { .. }
+            | ControlRequest::RemoveNetwork { .. }
+            | ControlRequest::RemoveSecretOrConfig { .. }
+            | ControlRequest::RunTask { .. }
     );
     if names_object
         && let Some(tables) = manager.tables().await
@@ -32,10 +32,10 @@ pub(super) async fn note(manager: &ManagerHandle, request: &Request) {
 
 /// Returns the object's name and the changed fields. Returns `None` if the object is not found by its ID: the request's
 /// own reference is then already a name, or as good as one.
-fn describe(tables: &Tables, request: &Request) -> Option<(String, Vec<String>)> {
+fn describe(tables: &Tables, request: &ControlRequest) -> Option<(String, Vec<String>)> {
     let mut fields = Vec::new();
     let name = match request {
-        Request::UpdateCluster { spec, rotation, .. } => {
+        ControlRequest::UpdateCluster { spec, rotation, .. } => {
             fields = changed_fields(&tables.cluster()?.spec, spec);
             fields.extend(
                 changed_fields(&Default::default(), rotation)
@@ -44,12 +44,12 @@ fn describe(tables: &Tables, request: &Request) -> Option<(String, Vec<String>)>
             );
             "swarm"
         }
-        Request::UpdateNode { node, spec, .. } => {
+        ControlRequest::UpdateNode { node, spec, .. } => {
             let node = tables.node(*node)?;
             fields = changed_fields(&node.spec, spec);
             &node.description.hostname
         }
-        Request::UpdateSecretOrConfig { kind, spec, .. } => {
+        ControlRequest::UpdateSecretOrConfig { kind, spec, .. } => {
             let stored = &tables.secret_or_config_named(*kind, &spec.name)?.spec;
             let [old, new] = [stored, spec].map(|spec| SecretOrConfigSpec {
                 data: Default::default(),
@@ -61,12 +61,14 @@ fn describe(tables: &Tables, request: &Request) -> Option<(String, Vec<String>)>
             }
             &stored.name
         }
-        Request::RemoveNode { reference, .. } => &tables.node(reference.parse().ok()?)?.description.hostname,
-        Request::RemoveService { reference } | Request::RunTask { reference, .. } => {
+        ControlRequest::RemoveNode { reference, .. } => &tables.node(reference.parse().ok()?)?.description.hostname,
+        ControlRequest::RemoveService { reference } | ControlRequest::RunTask { reference, .. } => {
             &tables.service(reference.parse().ok()?)?.spec.name
         }
-        Request::RemoveNetwork { reference } => &tables.network(reference.parse().ok()?)?.spec.name,
-        Request::RemoveSecretOrConfig { reference, .. } => &tables.secret_or_config(reference.parse().ok()?)?.spec.name,
+        ControlRequest::RemoveNetwork { reference } => &tables.network(reference.parse().ok()?)?.spec.name,
+        ControlRequest::RemoveSecretOrConfig { reference, .. } => {
+            &tables.secret_or_config(reference.parse().ok()?)?.spec.name
+        }
         _ => return None,
     };
     Some((name.to_owned(), fields))

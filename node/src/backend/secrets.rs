@@ -178,7 +178,9 @@ mod tests {
         };
         let found = |pairs: &[(&str, &str)]| {
             let mut filters = Filters::default();
-            pairs.iter().for_each(|(key, value)| filters.insert(*key, *value));
+            for (key, value) in pairs {
+                filters.insert(*key, *value);
+            }
             matches(&object, &filters)
         };
         assert!(found(&[]) && found(&[("name", "app")]) && found(&[("names", "app_key")]));

@@ -287,11 +287,10 @@ impl Store {
     fn rename(&self, from: &Path, to: &Path) -> Result<(), Error> {
         fs::rename(from, to).map_err(Error::file("rename", from))?;
         // The plugins' directory may be new itself.
-        self.data
-            .ancestors()
-            .take(2)
-            .try_for_each(sync_directory)
-            .map_err(Error::file("sync", &self.data))
+        for directory in self.data.ancestors().take(2) {
+            sync_directory(directory).map_err(Error::file("sync", &self.data))?;
+        }
+        Ok(())
     }
 
     fn temporary(&self) -> PathBuf {

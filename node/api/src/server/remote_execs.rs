@@ -70,7 +70,9 @@ mod tests {
         let execs = RemoteExecs::default();
         execs.insert("attached".to_owned(), String::new(), Arc::new(Unreachable));
         let _attached = execs.get("attached").unwrap();
-        (0..REMOTE_EXECS_MAX).for_each(|number| execs.insert(number.to_string(), String::new(), Arc::new(Unreachable)));
+        for number in 0..REMOTE_EXECS_MAX {
+            execs.insert(number.to_string(), String::new(), Arc::new(Unreachable));
+        }
         assert_eq!(execs.lock().len(), REMOTE_EXECS_MAX);
         assert_eq!(
             ["attached", "0", "1"].map(|id| execs.get(id).is_some()),

@@ -152,9 +152,9 @@ mod tests {
         for size in [1, 7, sent.len()] {
             let mut scanner = Scanner::default();
             let mut read = Vec::new();
-            sent.as_bytes()
-                .chunks(size)
-                .for_each(|piece| scanner.read(piece, &mut read));
+            for piece in sent.as_bytes().chunks(size) {
+                scanner.read(piece, &mut read);
+            }
             assert_eq!(String::from_utf8(read).unwrap(), expected.to_owned() + followed);
         }
     }

@@ -18,11 +18,10 @@ impl RemoteBackend for Fake {
             slot: 1,
             ..Task::default()
         });
-        let node = self
-            .lock()
-            .other_node
-            .clone()
-            .filter(|_| reference == "remote" || named_task.is_some());
+        if reference != "remote" && named_task.is_none() {
+            return Ok(None);
+        }
+        let node = self.lock().other_node.clone();
         Ok(node.map(|node| RemoteContainer {
             id: CONTAINER_ID.to_owned(),
             node,

@@ -108,7 +108,10 @@ impl ServiceBackend for Fake {
         services.retain(|service| {
             query.filters.matches_prefix("name", &service.spec.name) && query.filters.matches_prefix("id", &service.id)
         });
-        for service in services.iter_mut().filter(|_| query.status) {
+        if !query.status {
+            return Ok(services);
+        }
+        for service in &mut services {
             let tasks = replicas(&service.spec);
             service.service_status = Some(ServiceStatus {
                 running_tasks: tasks,

@@ -15,7 +15,10 @@ use super::{Fake, NODE_ID};
 #[boxed_async]
 impl StackFilesBackend for Fake {
     async fn locate_volume(&self, _: &str, _: &str, node: &str) -> Result<Option<Arc<dyn RemoteNode>>, ApiError> {
-        Ok(self.lock().other_node.clone().filter(|_| node == "remote"))
+        if node != "remote" {
+            return Ok(None);
+        }
+        Ok(self.lock().other_node.clone())
     }
 
     async fn check_editable(&self, volume: &str, node: &str) -> Result<(), ApiError> {
