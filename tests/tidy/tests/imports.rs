@@ -256,6 +256,21 @@ fn cores_have_no_io_dependencies() {
 }
 
 #[test]
+fn no_crate_uses_both_nix_and_rustix() {
+    // The cluster tests use nix, and take from rustix only the pidfds that nix lacks.
+    for (directory, _) in ALLOWED_DEPENDENCIES
+        .iter()
+        .filter(|(directory, _)| *directory != "tests/cluster")
+    {
+        let names = dependencies(&manifest(directory));
+        assert!(
+            !names.contains("nix") || !names.contains("rustix"),
+            "{directory} uses both nix and rustix"
+        );
+    }
+}
+
+#[test]
 fn no_crate_uses_anyhow() {
     for (directory, _) in ALLOWED_DEPENDENCIES {
         assert!(
