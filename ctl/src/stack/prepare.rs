@@ -117,7 +117,7 @@ impl Preparation<'_> {
         };
         let deployment = Deployment::new(input);
         let plan = Plan::new(input, &deployment)?;
-        one_off::check_dependency_settings(input, &prepared.request)?;
+        one_off::check_dependency_settings(input, &prepared.request, &prepared.known.networks)?;
         if swarm.is_current() && plan.new_paths().next().is_some() {
             let others = facts::other_copies(client, &stack.name, swarm).await?;
             note_all(&plan.check_other_stacks(&others)?);

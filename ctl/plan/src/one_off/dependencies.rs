@@ -6,11 +6,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use shoal_api::types::{Mount, MountType, ReleaseRequest, ServiceSpec};
+use shoal_api::types::{Mount, MountType, NetworkResource, ReleaseRequest, ServiceSpec};
 use shoal_compose::{IMAGE_LABEL, STACK_LABEL};
 use shoal_values::refusal::Refusal;
 
 use super::mounts::{has_same_target, is_anonymous, is_below, stands_for_anonymous, subpath};
+use super::settings::{network_names, process_settings};
 use crate::directory::normalize;
 use crate::facts::Input;
 use crate::life_cycle::keeps_definition;
@@ -20,7 +21,7 @@ use crate::uses::Uses;
 
 const RELEASE_FIRST: &str = "run `shoal compose up --detach` with the same files first, or use another --project-name";
 
-/// Refuses a run whose dependency is left as it is deployed, but writes to other data than the files name.
+/// Refuses a run whose dependency is left as it is deployed, but uses other data than the files name.
 pub(crate) fn check_dependencies(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions) -> Vec<Refusal> {
     let mut refusals = Vec::new();
     for service in &input.stack.services {
@@ -42,16 +43,21 @@ pub(crate) fn check_dependencies(input: Input<'_>, uses: &Uses<'_>, decisions: &
 }
 
 /// Refuses a run whose dependency is left as it is deployed, although the files define it differently. Any difference may
-/// be meant to point it at other data, or at another service. `request` has the services with their variables.
+/// be meant to point it at other data, or at another service. `request` has the services with their variables, and
+/// `networks` are the stack's.
 ///
 /// # Errors
 /// Fails for the first such dependency.
-pub fn check_dependency_settings(input: Input<'_>, request: &ReleaseRequest) -> Result<(), Refusal> {
+pub fn check_dependency_settings(
+    input: Input<'_>,
+    request: &ReleaseRequest,
+    networks: &[NetworkResource],
+) -> Result<(), Refusal> {
     for wanted in request.services.iter().map(|service| &service.spec) {
         let Some(deployed) = dependency_left_as_deployed(input, &wanted.name) else {
             continue;
         };
-        if let Some(difference) = describe_difference(wanted, deployed) {
+        if let Some(difference) = describe_difference(wanted, deployed, networks) {
             return Err(Refusal::new(
                 format!("service {} has {difference} than these files give it", wanted.name),
                 format!("{RELEASE_FIRST}; to use it as it is, add --no-deps"),
@@ -67,7 +73,11 @@ fn dependency_left_as_deployed<'a>(input: Input<'a>, name: &str) -> Option<&'a S
 }
 
 /// Names a setting in which a deployed service differs from its definition in the files.
-fn describe_difference(wanted: &ServiceSpec, deployed: &ServiceSpec) -> Option<&'static str> {
+fn describe_difference(
+    wanted: &ServiceSpec,
+    deployed: &ServiceSpec,
+    networks: &[NetworkResource],
+) -> Option<&'static str> {
     let wanted_container = container(wanted)?;
     let deployed_container = container(deployed)?;
     if wanted.labels.get(IMAGE_LABEL) != deployed.labels.get(IMAGE_LABEL) {
@@ -79,8 +89,14 @@ fn describe_difference(wanted: &ServiceSpec, deployed: &ServiceSpec) -> Option<&
     if wanted_container.command != deployed_container.command || wanted_container.args != deployed_container.args {
         return Some("another command");
     }
-    if BTreeSet::from_iter(&wanted_container.hosts) != BTreeSet::from_iter(&deployed_container.hosts) {
-        return Some("other extra_hosts");
+    if wanted_container.user != deployed_container.user || wanted_container.dir != deployed_container.dir {
+        return Some("another user or working directory");
+    }
+    if network_names(wanted, networks) != network_names(deployed, networks) || aliases(wanted) != aliases(deployed) {
+        return Some("other networks or aliases");
+    }
+    if process_settings(wanted) != process_settings(deployed) {
+        return Some("other settings");
     }
     if !has_same_files(wanted, deployed) {
         return Some("other mounts, secrets or configs");
@@ -88,7 +104,13 @@ fn describe_difference(wanted: &ServiceSpec, deployed: &ServiceSpec) -> Option<&
     None
 }
 
-/// Compares what a service only reads, and where. [`check_dependencies`] compares the data that it writes.
+fn aliases(spec: &ServiceSpec) -> BTreeSet<&String> {
+    let networks = spec.task_template.networks.iter();
+    networks.flat_map(|network| &network.aliases).collect()
+}
+
+/// Compares the targets of a service's mounts, and its secrets and configs. [`check_dependencies`] compares the data of
+/// the mounts.
 fn has_same_files(wanted: &ServiceSpec, deployed: &ServiceSpec) -> bool {
     let wanted_targets = targets(wanted);
     let deployed_targets = targets(deployed);
@@ -101,34 +123,36 @@ fn has_same_files(wanted: &ServiceSpec, deployed: &ServiceSpec) -> bool {
         .iter()
         .any(|target| !is_writable(target) && !is_named(target));
 
-    let deployed_sources = read_sources(deployed);
-    let changes_source = !read_sources(wanted).is_subset(&deployed_sources);
-    !adds_target && !drops_target && !changes_source
+    let changes_secret = !secret_names(wanted).is_subset(&secret_names(deployed));
+    !adds_target && !drops_target && !changes_secret
 }
 
-/// Returns the names of a service's secrets, configs and read-only volumes.
-fn read_sources(spec: &ServiceSpec) -> BTreeSet<&str> {
+/// Returns the names of a service's secrets and configs.
+fn secret_names(spec: &ServiceSpec) -> BTreeSet<&str> {
     let mut names = BTreeSet::new();
     if let Some(container) = container(spec) {
         names.extend(container.secrets.iter().map(|secret| secret.secret_name.as_str()));
         names.extend(container.configs.iter().map(|config| config.config_name.as_str()));
     }
-    for mount in mounts(spec) {
-        if mount.read_only && mount.kind == Some(MountType::Volume) && !is_anonymous(mount) {
-            names.insert(mount.source.as_str());
-        }
-    }
     names
 }
 
-/// Returns a target at which the deployed service writes to data that the files do not name there.
+/// Returns a target at which the deployed service has data that the files do not name there.
 fn target_with_other_data<'a>(
     written: &'a ServiceSpec,
     deployed: &'a ServiceSpec,
     uses: &Uses<'_>,
     decisions: &Decisions,
 ) -> Option<&'a str> {
-    for used in mounts(deployed).filter(|mount| !mount.read_only && !mount.source.is_empty()) {
+    // An immutable copy is replaced with the files' path anyway.
+    let is_live = |mount: &&Mount| !mount.source.is_empty() && mount.kind != Some(MountType::Image);
+    for used in mounts(deployed).filter(is_live).filter(|mount| mount.read_only) {
+        let named = mounts(written).find(|named| has_same_target(named, used));
+        if named.is_some_and(|named| !names_same_data(named, used, uses, decisions)) {
+            return Some(&used.target);
+        }
+    }
+    for used in mounts(deployed).filter(is_live).filter(|mount| !mount.read_only) {
         let is_named = match mounts(written).find(|named| has_same_target(named, used)) {
             Some(named) => !named.read_only && names_same_data(named, used, uses, decisions),
             // `up` adds mounts for an image's volumes, and for the parts of a bind mount that live apart from it.
@@ -166,7 +190,6 @@ fn names_same_data(named: &Mount, used: &Mount, uses: &Uses<'_>, decisions: &Dec
     match uses.path_of(named).and_then(|path| decisions.get_key_value(path)) {
         Some((path, Storage::Copy(volume))) => volume.name == used.source && volume.mounted_path(used) == *path,
         Some((_, Storage::Bind { source, .. })) => normalize(Path::new(source)) == source_path(used),
-        Some((_, Storage::Immutable { .. })) => false,
-        None => source_path(named) == source_path(used),
+        Some((_, Storage::Immutable { .. })) | None => source_path(named) == source_path(used),
     }
 }

@@ -211,7 +211,7 @@ impl World {
             services,
             ..ReleaseRequest::default()
         };
-        one_off::check_dependency_settings(input, &self.request).map_err(|refusal| vec![refusal])?;
+        one_off::check_dependency_settings(input, &self.request, &[]).map_err(|refusal| vec![refusal])?;
         self.notes.extend(plan.adapt(&mut self.request, &images));
         let directories = plan.transfers.directories.clone();
         self.disk

@@ -449,14 +449,39 @@ fn a_run_refuses_a_dependency_of_shoal_up_that_the_files_define_differently() {
     for (old, new, difference) in [
         ("DB=db", "DB=testdb", "other variables"),
         ("api: {", "api: {command: test, ", "another command"),
-        ("api: {", "api: {extra_hosts: ['db=10.0.0.9'], ", "other extra_hosts"),
+        ("api: {", "api: {extra_hosts: ['db=10.0.0.9'], ", "other settings"),
         ("api: {", "api: {secrets: [token], ", other_files),
         ("named:/n:ro", "named:/n:ro, ./app.conf:/app.conf:ro", other_files),
-        ("named:/n:ro", "scratch:/n:ro", other_files),
+        (
+            "api: {",
+            "api: {working_dir: /test, ",
+            "another user or working directory",
+        ),
+        (
+            "api: {",
+            "api: {networks: {default: {aliases: [db]}}, ",
+            "other networks or aliases",
+        ),
         ("./conf:/c:ro, ", "", other_files),
     ] {
         let refusal = format!("service shop_api has {difference} than these files give it");
         assert_eq!(run(&mut world, &services.replace(old, new)), refusal);
+    }
+}
+
+#[test]
+fn a_run_refuses_a_dependency_of_shoal_up_that_reads_other_live_data() {
+    let services = "app: {depends_on: [api]}
+        api: {volumes: [./data:/d:ro, named:/n:ro]}
+        db: {volumes: [./data:/d]}";
+    for mut world in [World::elsewhere(), World::on_node()] {
+        world.intent.meaning = Meaning::Swarm;
+        world.up(services);
+        assert_eq!(run(&mut world, services), "shop_app false");
+        for (old, new, target) in [("./data:/d:ro", "./conf:/d:ro", "/d"), ("named:", "scratch:", "/n")] {
+            let refusal = format!("service api has other data at {target} than these files name");
+            assert_eq!(run(&mut world, &services.replace(old, new)), refusal);
+        }
     }
 }
 
