@@ -15,7 +15,7 @@ use shoal_syntax::project_files;
 use crate::directory::{Directory, normalize};
 use crate::facts::{Input, SwarmFacts};
 use crate::intent::Meaning;
-use crate::life_cycle::{has_exited, keeps_definition};
+use crate::life_cycle::{ContainerIdentity, has_exited, keeps_definition};
 use crate::secret_files::{self, EditedSecret};
 use crate::sent_label::{SentPath, SentPaths, is_from_this_checkout, read_label};
 use crate::spec::{self, container, container_mut};
@@ -70,6 +70,8 @@ pub enum Unsent {
     OtherCheckout { service: String },
     /// Its release left no fingerprint, so only the contents can tell.
     Unknown { service: String },
+    /// The service has secrets or configs, and its release did not record their files. Only `up` sends those.
+    UnrecordedSecrets { service: String },
 }
 
 impl Deployment {
@@ -105,6 +107,9 @@ impl Deployment {
                     service: service(),
                     path,
                 });
+            }
+            if has_unrecorded_secrets(input, spec) {
+                unsent.push(Unsent::UnrecordedSecrets { service: service() });
             }
             for sent in sent_paths(input, spec).into_values() {
                 if sent.fingerprint.is_empty() {
@@ -143,6 +148,20 @@ fn comparable(spec: &ServiceSpec) -> ServiceSpec {
     container.configs.sort_by_key(|config| format!("{config:?}"));
     container.secrets.sort_by_key(|secret| format!("{secret:?}"));
     spec
+}
+
+/// Returns whether a service of `shoal up` has a secret or a config that does not stand for a mounted file.
+fn has_unrecorded_secrets(input: Input<'_>, spec: &ServiceSpec) -> bool {
+    let Some(container) = container(spec) else { return false };
+    if read_label(spec).is_some() || ContainerIdentity::of(spec).is_some() {
+        return false;
+    }
+    let mounted = sent_paths(input, spec);
+    let secrets = container.secrets.iter().map(|secret| secret.file.as_ref());
+    let configs = container.configs.iter().map(|config| config.file.as_ref());
+    secrets
+        .chain(configs)
+        .any(|file| !mounted.keys().any(|target| is_at(file, target)))
 }
 
 fn is_edited(input: Input<'_>, sent: &SentPath) -> bool {

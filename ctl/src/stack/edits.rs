@@ -105,12 +105,18 @@ pub(super) async fn send(client: &Client, project: &ProjectFlags, started: &Name
             disk: &LocalDisk::of(&stack),
         };
         for unsent in Deployment::unsent(input) {
-            if let Unsent::OtherCheckout { service } = unsent
-                && started.contains(&service)
-            {
-                note(&format!(
+            match unsent {
+                Unsent::OtherCheckout { service } if started.contains(&service) => note(&format!(
                     "WARNING: {service} keeps the files of another checkout; `shoal compose up` sends these"
-                ));
+                )),
+                Unsent::UnrecordedSecrets { service } if started.contains(&service) => note(&format!(
+                    "WARNING: {service} keeps the secrets and configs of its last release; if you have edited their \
+                     files, `shoal up` sends them"
+                )),
+                Unsent::OtherCheckout { .. }
+                | Unsent::UnrecordedSecrets { .. }
+                | Unsent::Edited { .. }
+                | Unsent::Unknown { .. } => {}
             }
         }
     }
@@ -195,16 +201,28 @@ async fn find_unsent(client: &Client, project: &ProjectFlags) -> Result<Vec<Stri
         disk: &disk,
     };
     let mut edited = Names::new();
-    let mut needs_contents = false;
+    let mut without_fingerprints = Names::new();
     for unsent in Deployment::unsent(input) {
         match unsent {
             Unsent::Edited { path, .. } => {
                 edited.insert(path.display().to_string());
             }
-            Unsent::Unknown { .. } => needs_contents = true,
-            Unsent::OtherCheckout { .. } => {}
+            Unsent::Unknown { service } => {
+                without_fingerprints.insert(service);
+            }
+            Unsent::OtherCheckout { .. } | Unsent::UnrecordedSecrets { .. } => {}
         }
     }
+    // The contents of those services are compared by planning to start them.
+    let needs_contents = !without_fingerprints.is_empty();
+    let intent = Intent {
+        started: without_fingerprints,
+        ..only_edits()
+    };
+    let input = Input {
+        intent: &intent,
+        ..input
+    };
     let deployment = Deployment::new(input);
     let plan = Plan::new(input, &deployment)?;
     for update in &plan.transfers.copies {

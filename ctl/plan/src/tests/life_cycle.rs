@@ -263,6 +263,30 @@ fn the_file_of_a_secret_is_sent_once_after_an_edit_and_only_by_its_checkout() {
 }
 
 #[test]
+fn only_shoal_up_leaves_the_files_of_secrets_unrecorded() {
+    for (meaning, services, is_unrecorded) in [
+        (Meaning::Swarm, "app: {secrets: [token]}", true),
+        (Meaning::Swarm, "app: {volumes: [./app.conf:/a:ro]}", false),
+        (Meaning::Compose, "app: {secrets: [token]}", false),
+    ] {
+        let mut world = World::elsewhere();
+        world.intent.meaning = meaning;
+        world.up(services);
+        let stack = world.read(services);
+        let unsent = Deployment::unsent(Input {
+            stack: &stack,
+            intent: &world.intent,
+            swarm: &world.swarm,
+            disk: &world.disk,
+        });
+        let unrecorded = Unsent::UnrecordedSecrets {
+            service: "shop_app".to_owned(),
+        };
+        assert_eq!(unsent.contains(&unrecorded), is_unrecorded, "{services}");
+    }
+}
+
+#[test]
 fn other_files_cannot_change_the_secret_of_a_service_that_they_leave_running() {
     let mut world = World::elsewhere();
     world.up("app: {secrets: [token]}");
