@@ -152,10 +152,11 @@ pub(crate) async fn build_for_stack(
     secrets: Secrets,
     show: &mut dyn FnMut(&str) -> Result<(), Error>,
 ) -> Result<String, Error> {
+    let title = tags.first().unwrap_or(&build.context);
     let build = build.clone();
     let invalid = |error: &dyn std::fmt::Display| {
         Error::usage(
-            format!("the build of {} is invalid: {error}", tags[0]),
+            format!("the build of {title} is invalid: {error}"),
             "correct the Compose file",
         )
     };
@@ -191,7 +192,7 @@ pub(crate) async fn build_for_stack(
     while let Some(message) = stream.next::<ProgressMessage>().await? {
         if let Some(text) = failure(&message) {
             return Err(CommandError::Build {
-                message: format!("{}: {text}", tags[0]),
+                message: format!("{title}: {text}"),
                 code: EXIT_FAILED,
             }
             .into());

@@ -59,13 +59,27 @@ pub(super) async fn build(client: &Client, stack: &Stack, is_dry_run: bool, quie
             ));
         }
         let mut builds = stream::iter(&due)
-            .map(|job| run(client, stack, job, &screen, quiet))
+            .map(|job| run(client, stack, job, &job.names, &screen, quiet))
             .buffer_unordered(super::parallel::builds_max());
         while let Some(built) = builds.try_next().await? {
             pins.extend(built);
         }
     }
     screen.borrow_mut().close();
+    Ok(pins)
+}
+
+/// Builds the image of one service without output, and leaves the manager's image of that name as it is.
+pub(super) async fn build_untagged(client: &Client, stack: &Stack, service: &str) -> Result<Pins, Error> {
+    let mut stack = stack.clone();
+    for other in stack.services.iter_mut().filter(|other| other.spec.name != service) {
+        other.build = None;
+    }
+    let screen = RefCell::new(Screen::Quiet);
+    let mut pins = Pins::new();
+    for job in jobs(&stack)? {
+        pins.extend(run(client, &stack, &job, &[], &screen, true).await?);
+    }
     Ok(pins)
 }
 
@@ -184,9 +198,16 @@ fn read_dockerfile(build: &Build) -> Result<String, Error> {
     Ok(shoal_syntax::text::decode_lossy(&input::read(&path, SPEC_BYTES_MAX)?))
 }
 
-/// Builds one image, and returns a pin for each of its names. If the build fails, it prints the last lines of the
-/// output, unless the user has seen them.
-async fn run(client: &Client, stack: &Stack, job: &Job, screen: &RefCell<Screen>, quiet: bool) -> Result<Pins, Error> {
+/// Builds one image, gives it the `tags` on the manager, and returns a pin for each of the job's names. If the build
+/// fails, it prints the last lines of the output, unless the user has seen them.
+async fn run(
+    client: &Client,
+    stack: &Stack,
+    job: &Job,
+    tags: &[String],
+    screen: &RefCell<Screen>,
+    quiet: bool,
+) -> Result<Pins, Error> {
     let secrets = job
         .build
         .secrets
@@ -202,7 +223,7 @@ async fn run(client: &Client, stack: &Stack, job: &Job, screen: &RefCell<Screen>
         }
         screen.borrow_mut().show(&Line::new(&title, line))
     };
-    let built = build_for_stack(client, &job.build, &job.names, secrets, &mut show).await;
+    let built = build_for_stack(client, &job.build, tags, secrets, &mut show).await;
     // A terminal shows only the latest line, in place.
     let was_output_hidden = quiet || is_terminal() || Screen::is_silenced();
     if built.is_err() && was_output_hidden {

@@ -84,6 +84,12 @@ impl Pin {
         }
     }
 
+    /// Gives a service this image.
+    pub(super) fn apply(self, spec: &mut ServiceSpec) {
+        spec.task_template.container_spec.get_or_insert_default().image = self.image;
+        spec.task_template.placement.get_or_insert_default().platforms = self.platforms;
+    }
+
     /// Stands for an image that a dry run would build.
     pub(super) fn unbuilt(image: String) -> Self {
         Self {
@@ -121,6 +127,11 @@ impl ImageFlags {
         self.pull.unwrap_or(service.pull) == Pull::Always
     }
 
+    /// Returns whether the service is to use the manager's image without asking a registry.
+    pub(super) fn prefers_present(&self, service: &StackService) -> bool {
+        matches!(self.pull.unwrap_or(service.pull), Pull::Missing | Pull::Never)
+    }
+
     /// Pins the images of the request's services and of their `pre_start` steps. Each image is looked up once, unless
     /// `pins` has it already. The `kept` services keep their deployed images.
     ///
@@ -146,9 +157,8 @@ impl ImageFlags {
             let deployed = deployed_with_same_image(known, spec);
             let mut volumes = None;
             if let Some(pin) = choose_pin(&name, &pins, deployed, updated.contains(&spec.name)) {
-                spec.task_template.container_spec.get_or_insert_default().image = pin.image;
-                spec.task_template.placement.get_or_insert_default().platforms = pin.platforms;
-                volumes = pin.volumes;
+                volumes.clone_from(&pin.volumes);
+                pin.apply(spec);
             }
             if with_volumes && volumes.is_none() {
                 let is_new_image = deployed.is_none();

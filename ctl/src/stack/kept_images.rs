@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use shoal_api::types::{ImageInspect, ReleaseRequest, ServiceSpec};
+use shoal_api::types::{ImageInspect, ReleaseRequest, Service, ServiceSpec, Timestamp};
 use shoal_client::Client;
 use shoal_client::images::{pull_image, with_tag};
 use shoal_compose::{IMAGE_LABEL, Pull, Stack, StackService, default_image_name};
@@ -14,6 +14,7 @@ use shoal_console::error::Error;
 use shoal_console::screen::Screen;
 use shoal_console::streams::note;
 use shoal_plan::{Builds, ImageUpdates, Intent, Names};
+use shoal_syntax::label::COMPOSE_CONTAINER;
 
 use super::images::{ImageFlags, Pin, Pins, image};
 use super::members::StackObjects;
@@ -31,6 +32,19 @@ pub(super) fn arguments_label(spec: &ServiceSpec) -> String {
 /// and the name would lead to Docker Hub's official images.
 pub(super) fn has_default_name(stack: &Stack, service: &StackService) -> bool {
     image(&service.spec) == default_image_name(&stack.name, &service.key)
+}
+
+/// The build that `run` makes for its task alone.
+pub(super) struct TaskBuild {
+    /// The service whose settings the task has.
+    pub(super) template: String,
+    /// The ID of the image that the manager has under the name of the task's image.
+    pub(super) last_build: String,
+}
+
+/// The manager records when an image was pulled in whole seconds.
+fn whole_seconds(time: Timestamp) -> i128 {
+    time.unix_nanos() / 1_000_000_000
 }
 
 /// Decides for one command. Its methods take the selected services as `part`.
@@ -85,20 +99,19 @@ impl KeptImages<'_> {
     }
 
     async fn keeps_image(&self, part: &Stack, service: &StackService) -> Result<bool, Error> {
-        let Some(deployed) = self.known.service(&service.spec.name) else {
+        let Some(deployed) = self.deployed_with_same_image(service) else {
             return Ok(false);
         };
         let name = with_tag(image(&service.spec));
-        let names_other_image = deployed.spec.labels.get(IMAGE_LABEL) != service.spec.labels.get(IMAGE_LABEL);
         let is_built = self.is_built_anyway(part, &name);
-        let is_rebuilt_on_request = is_built && self.intent.builds == Builds::All;
+        let is_rebuilt_on_request = is_built && (self.intent.builds == Builds::All || service.pull == Pull::Build);
         let is_pulled_on_request = !is_built && self.must_pull(service);
-        if names_other_image || is_rebuilt_on_request || is_pulled_on_request {
+        if is_rebuilt_on_request || is_pulled_on_request {
             return Ok(false);
         }
         match self.intent.image_updates {
             ImageUpdates::Newest => Ok(false),
-            ImageUpdates::AfterBuildOrPull => Ok(!self.has_other_version(&name, &deployed.spec).await?),
+            ImageUpdates::AfterBuildOrPull => Ok(self.newer_version(&name, deployed).await?.is_none()),
             ImageUpdates::None => Ok(true),
         }
     }
@@ -145,69 +158,134 @@ impl KeptImages<'_> {
         Ok(())
     }
 
-    /// Returns the ID of the manager's image for the service of `run`.
-    pub(super) async fn one_off_image(&self) -> Result<Option<String>, Error> {
-        let mut services = self.stack.services.iter();
-        let Some(template) = services.find(|service| self.is_one_off(service)) else {
-            return Ok(None);
-        };
-        let found = self.inspect(&with_tag(image(&template.spec))).await?;
-        Ok(found.map(|found| found.id))
+    /// Adds the manager's version of each image that the user has pulled since its service was deployed, if the service is
+    /// not to ask a registry.
+    pub(super) async fn pin_pulled(&self, part: &Stack, pins: &mut Pins) -> Result<(), Error> {
+        for service in &part.services {
+            let name = with_tag(image(&service.spec));
+            let is_create = self.intent.image_updates == ImageUpdates::AfterBuildOrPull && !self.must_pull(service);
+            let asks_registry = !is_create && !self.flags.prefers_present(service);
+            if asks_registry || pins.contains_key(&name) {
+                continue;
+            }
+            let Some(deployed) = self.deployed_with_same_image(service) else {
+                continue;
+            };
+            if let Some(found) = self.newer_version(&name, deployed).await? {
+                let registry_digest = found
+                    .repo_digests
+                    .iter()
+                    .find_map(|reference| reference.split_once('@'));
+                let digest = registry_digest.map_or(found.id.as_str(), |(_, digest)| digest);
+                pins.insert(name.clone(), Pin::local(&name, digest, &found));
+            }
+        }
+        Ok(())
     }
 
-    /// Warns of each kept service whose image is older than the user would expect. `request` has the pinned images, and
-    /// `earlier_build` is the result of [`Self::one_off_image`] before the builds.
+    /// Removes the build that `run` makes by default for its own service, if the manager has that image.
+    ///
+    /// Compose would not build here. The new image is therefore for the task alone, and must not become the last build.
+    pub(super) async fn take_default_build(&self, part: &mut Stack) -> Result<Option<TaskBuild>, Error> {
+        let Some(template) = part.services.iter_mut().find(|service| self.is_one_off(service)) else {
+            return Ok(None);
+        };
+        if template.build.is_none() || self.builds_of(template) != Builds::Usual {
+            return Ok(None);
+        }
+        let Some(last_build) = self.inspect(&with_tag(image(&template.spec))).await? else {
+            return Ok(None);
+        };
+        template.build = None;
+        Ok(Some(TaskBuild {
+            template: template.spec.name.clone(),
+            last_build: last_build.id,
+        }))
+    }
+
+    /// Warns of each service that gets another version of its image than the user would expect. `request` has the pinned
+    /// images, and `task_has_new_code` says that `run` has built an image that differs from the last build.
     pub(super) async fn warn_of_other_versions(
         &self,
         request: &ReleaseRequest,
         kept: &Names,
-        earlier_build: Option<String>,
+        task_has_new_code: bool,
     ) -> Result<(), Error> {
-        let has_new_build = earlier_build.is_some() && earlier_build != self.one_off_image().await?;
-        let mut specs = request.services.iter().map(|service| &service.spec);
-        let task = specs.find(|spec| self.intent.one_off.as_ref() == Some(&spec.name));
-
-        for service in self
-            .stack
-            .services
-            .iter()
-            .filter(|service| kept.contains(&service.spec.name))
-        {
-            let Some(deployed) = self.known.service(&service.spec.name) else {
+        let pinned = |name: &str| {
+            request
+                .services
+                .iter()
+                .map(|service| &service.spec)
+                .find(|spec| spec.name == name)
+        };
+        let task = self.intent.one_off.as_deref().and_then(pinned);
+        for service in self.stack.services.iter().filter(|service| !self.is_one_off(service)) {
+            let Some(released) = pinned(&service.spec.name) else {
                 continue;
             };
-            let key = &service.key;
+            let is_checked = task.is_some() || kept.contains(&released.name) || self.flags.prefers_present(service);
+            if !is_checked {
+                continue;
+            }
+            let effective = self.left_as_deployed(&released.name).unwrap_or(released);
             let name = with_tag(image(&service.spec));
             let task_has_other_version = task.is_some_and(|task| {
                 let has_same_name = task.labels.get(IMAGE_LABEL) == service.spec.labels.get(IMAGE_LABEL);
-                has_same_name && image(task) != image(&deployed.spec)
+                has_same_name && image(task) != image(effective)
             });
-            let reason = if self.has_other_version(&name, &deployed.spec).await? {
-                format!("which differs from the last build or pull of {name}")
+            let problem = if image(effective) != image(released) {
+                format!("keeps its image, because `shoal up` has deployed it, and does not get the new {name}")
+            } else if !self.must_pull(service) && self.other_version(&name, effective).await?.is_some() {
+                format!("has another version of {name} than the last build or pull")
             } else if task_has_other_version {
-                format!("although the task has another version of {name}")
-            } else if has_new_build && self.is_built_by_project(&name) {
-                "although the task's image was built with new code".to_owned()
+                format!("has another version of {name} than the task")
+            } else if task_has_new_code && self.is_built_by_project(&name) {
+                "keeps its image, although the task has newer code".to_owned()
             } else {
                 continue;
             };
+            let key = &service.key;
             note(&format!(
-                "WARNING: {key} keeps its image, {reason}; `shoal compose up --detach {key}` updates it"
+                "WARNING: {key} {problem}; `shoal compose up --detach {key}` updates it"
             ));
         }
         Ok(())
     }
 
-    /// Returns whether the manager has another version of the named image than the one that a service runs.
-    async fn has_other_version(&self, name: &str, deployed: &ServiceSpec) -> Result<bool, Error> {
-        let Some((_, digest)) = image(deployed).split_once('@') else {
-            return Ok(false);
+    /// Returns the deployed spec of a dependency of `run` that `shoal up` has deployed. The planner leaves it as it is.
+    fn left_as_deployed(&self, service: &str) -> Option<&ServiceSpec> {
+        let deployed = &self.known.service(service)?.spec;
+        let container = deployed.task_template.container_spec.as_ref()?;
+        let is_left = self.intent.one_off.is_some() && !container.labels.contains_key(COMPOSE_CONTAINER);
+        if is_left { Some(deployed) } else { None }
+    }
+
+    fn deployed_with_same_image(&self, service: &StackService) -> Option<&Service> {
+        let deployed = self.known.service(&service.spec.name)?;
+        let is_same = deployed.spec.labels.get(IMAGE_LABEL) == service.spec.labels.get(IMAGE_LABEL);
+        if is_same { Some(deployed) } else { None }
+    }
+
+    /// Returns the manager's version of the named image, unless it is the one that a service's spec has.
+    async fn other_version(&self, name: &str, spec: &ServiceSpec) -> Result<Option<ImageInspect>, Error> {
+        let Some((_, digest)) = image(spec).split_once('@') else {
+            return Ok(None);
         };
-        let Some(found) = self.inspect(name).await? else {
-            return Ok(false);
+        let is_same =
+            |found: &ImageInspect| digest == found.id || found.repo_digests.iter().any(|known| known.ends_with(digest));
+        Ok(self.inspect(name).await?.filter(|found| !is_same(found)))
+    }
+
+    /// Like [`Self::other_version`], but leaves out a registry's image that was pulled before the service last changed.
+    /// `up` asks the registry without pulling to the manager, so that version may be older than the service's.
+    async fn newer_version(&self, name: &str, deployed: &Service) -> Result<Option<ImageInspect>, Error> {
+        let Some(found) = self.other_version(name, &deployed.spec).await? else {
+            return Ok(None);
         };
-        let is_same = digest == found.id || found.repo_digests.iter().any(|known| known.ends_with(digest));
-        Ok(!is_same)
+        let is_from_registry = !found.repo_digests.is_empty() && !self.is_built_by_project(name);
+        let pulled_at = found.metadata.last_tag_time.map(whole_seconds);
+        let is_stale = is_from_registry && pulled_at < Some(whole_seconds(deployed.updated_at));
+        Ok(if is_stale { None } else { Some(found) })
     }
 
     /// Returns when the command builds this service's image.
@@ -215,9 +293,9 @@ impl KeptImages<'_> {
         if self.intent.builds == Builds::All || service.pull == Pull::Build {
             return Builds::All;
         }
-        // `run` builds only its own service by default, and not the dependencies that may be running.
+        // `run` builds only its own service by default, and not its dependencies, which work on the real data.
         let is_dependency_of_run = self.intent.one_off.is_some() && !self.is_one_off(service);
-        if is_dependency_of_run && self.known.service(&service.spec.name).is_some() {
+        if is_dependency_of_run {
             return Builds::Missing;
         }
         self.intent.builds

@@ -2,6 +2,7 @@
 
 use shoal_api::types::{ReleaseOptions, ReleaseRequest};
 use shoal_client::Client;
+use shoal_client::images::with_tag;
 use shoal_client::stacks::revisions_path;
 use shoal_compose::{Dialect, Stack};
 use shoal_console::error::Error;
@@ -12,8 +13,8 @@ use shoal_plan::{
 };
 
 use super::disk::LocalDisk;
-use super::images::{ImageFlags, ImageVolumes};
-use super::kept_images::KeptImages;
+use super::images::{ImageFlags, ImageVolumes, image};
+use super::kept_images::{KeptImages, TaskBuild};
 use super::members::StackObjects;
 use super::transfer::Sender;
 use super::{builds, facts, networks, request, secrets, select};
@@ -212,21 +213,45 @@ impl Preparation<'_> {
         if !self.is_dry_run {
             keeper.pull_built(part, self.quiet).await?;
         }
-        let earlier_build = keeper.one_off_image().await?;
         let mut part = part.clone();
         let kept = keeper.keep_deployed(&mut part).await?;
         let mut pins = keeper.keep_built(&mut part).await?;
+        let task_build = keeper.take_default_build(&mut part).await?;
         pins.extend(builds::build(client, &part, self.is_dry_run, self.quiet).await?);
         part.services.retain(|service| !kept.contains(&service.spec.name));
         keeper.pin_last_builds(&part, &mut pins).await?;
+        keeper.pin_pulled(&part, &mut pins).await?;
         self.images.pin_present(client, &part, known, &mut pins).await?;
         let volumes = self
             .images
             .pin(client, request, known, pins, &kept, with_volumes)
             .await?;
-        keeper.warn_of_other_versions(request, &kept, earlier_build).await?;
+        let task_has_new_code = match task_build {
+            Some(build) => build_for_task(client, stack, &build, request).await?,
+            None => false,
+        };
+        keeper.warn_of_other_versions(request, &kept, task_has_new_code).await?;
         Ok(volumes)
     }
+}
+
+/// Builds the image of a one-off task, and gives it to the task's template. Returns whether it differs from the last build.
+async fn build_for_task(
+    client: &Client,
+    stack: &Stack,
+    build: &TaskBuild,
+    request: &mut ReleaseRequest,
+) -> Result<bool, Error> {
+    let mut pins = builds::build_untagged(client, stack, &build.template).await?;
+    let mut specs = request.services.iter_mut().map(|service| &mut service.spec);
+    let Some(spec) = specs.find(|spec| spec.name == build.template) else {
+        return Ok(false);
+    };
+    let name = image(spec).split('@').next().unwrap_or_default();
+    if let Some(pin) = pins.remove(&with_tag(name)) {
+        pin.apply(spec);
+    }
+    Ok(!image(spec).ends_with(&build.last_build))
 }
 
 /// Fails if the managers would refuse the release. Running services see edits at once, so this comes before them.

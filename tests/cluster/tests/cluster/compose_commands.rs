@@ -253,9 +253,18 @@ fn a_built_image_stays_where_compose_would_keep_it() {
     write_version("unfinished");
     assert_eq!(project.shoal("compose run tool sh -c 'echo $A'").ok(), "built");
     assert_eq!(version_after("shoal compose scale web=1"), "built");
+    assert_eq!(project.shoal("compose run web sh -c 'echo $A'").ok(), "unfinished");
+    assert_eq!(version_after("shoal compose up -d --no-build"), "built");
+    assert_eq!(
+        version_after("shoal compose down -t 0 >/dev/null && shoal compose run tool true"),
+        "built"
+    );
 
     project.shoal("compose build --build-arg A=given").ok();
-    assert_has(&project.shoal("compose run tool true").err, &["web keeps its image"]);
+    assert_has(
+        &project.shoal("compose run tool true").err,
+        &["web has another version"],
+    );
     assert_eq!(version_after("shoal compose up -d"), "given");
     assert_eq!(version_after("shoal compose up -d --build"), "unfinished");
     assert_eq!(version_after("shoal compose up -d --no-build --pull always"), "pushed");
