@@ -53,9 +53,11 @@ impl Comparison<'_> {
     /// Sends one local file unless the copy has it already, and records its version. `found` is the copy's state of it.
     fn overwrite_file(&self, path: &str, file: &LocalFile, found: Option<&FileState>, outcome: &mut Outcome) {
         let new = self.with_owner(path, &file.state, found);
-        // A directory keeps the mode that a service has set, as a database does, unless the user has changed it too.
+        // The mode that a service has set stays, unless the user has changed it too, names the file or restricts it further.
         let has_user_changed_mode = self.base(path).is_some_and(|base| base.state.mode != new.mode);
-        let replaces_mode = new.kind == FileKind::File || has_user_changed_mode;
+        let grants_no_more = found.is_some_and(|found| new.mode & !found.mode == 0);
+        let is_chosen_file_mode = new.kind == FileKind::File && (self.is_named(path) || grants_no_more);
+        let replaces_mode = has_user_changed_mode || is_chosen_file_mode;
         let needs_content = found.is_none_or(|found| !found.has_same_content(&new));
         let needs_mode = replaces_mode && found.is_some_and(|found| found.mode != new.mode);
         if needs_content || needs_mode {

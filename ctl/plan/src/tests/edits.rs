@@ -438,6 +438,8 @@ fn a_changed_mode_is_sent_although_the_copy_has_another_umask() {
             .edits;
         assert_eq!(edits[0].new.as_ref().unwrap().mode, expected);
     }
+    let widened = copy.compare(&with_mode(0o664)).replace(&states(&copy.files));
+    assert_eq!(widened.edits, []);
     copy.update.paths = BTreeMap::from([("/p/shop/data/a".into(), MountedPath::default())]);
     let edits = copy.compare(&with_mode(0o664)).replace(&states(&copy.files)).edits;
     assert_eq!(edits[0].new.as_ref().unwrap().mode, 0o664);
