@@ -177,6 +177,7 @@ impl Template {
 }
 
 impl TemplateError {
+    /// Converts an error of the template engine. `scope` selects the functions that the error for an unknown one lists.
     fn in_scope(error: Error, scope: Scope) -> Self {
         match error {
             Error::Unclosed { action, .. } => Self::Unclosed(action),

@@ -1,8 +1,8 @@
 //! A MessagePack deserializer that accepts only the shape that [`encode`](super::encode) writes for each type.
 //!
-//! `rmp_serde`'s deserializer accepts any shape for any type, so it compiles a whole parser, and both the map and the
-//! array form of a struct, for each of the model's several hundred visitors. That was a fifth of `shoald`. Here the
-//! generic code only matches one token from [`Tokens`].
+//! It exists to keep the binary small. `rmp_serde`'s deserializer accepts any shape for any type, so it compiles a
+//! whole parser, and both the map and the array form of a struct, for each of the model's several hundred visitors.
+//! That would be a fifth of `shoald`. Here the generic code only matches one token from [`Tokens`].
 
 use serde::de::{
     self, DeserializeSeed, Deserializer, Error as _, Visitor,
@@ -28,12 +28,16 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    fn enter(&mut self, left: u32) -> Result<Elements<'_, 'de>, Error> {
+    /// Goes one level deeper, into an array or a map with `remaining` elements. [`Elements::finish`] leaves the level.
+    fn enter(&mut self, remaining: u32) -> Result<Elements<'_, 'de>, Error> {
         if self.depth == MAX_DEPTH {
             return Err(Error::custom("values are nested too deeply"));
         }
         self.depth += 1;
-        Ok(Elements { decoder: self, left })
+        Ok(Elements {
+            decoder: self,
+            remaining,
+        })
     }
 
     fn visit_array<V: Visitor<'de>>(&mut self, length: u32, visitor: V) -> Result<V::Value, Error> {
@@ -49,7 +53,10 @@ impl<'de> Decoder<'de> {
     }
 }
 
-/// Implements `deserialize_*` methods that accept the listed tokens.
+/// Implements `deserialize_*` methods that read one token, and fail unless it is one of the listed tokens.
+///
+/// Each entry has the form `METHOD... |decoder, visitor| { TOKEN => VISIT, ... }`. The first rule splits the input into
+/// entries, `@each` repeats an entry's arms for each of its methods, and `@one` writes one method.
 macro_rules! accept {
     ($($($method:ident)+ |$decoder:ident, $visitor:ident| { $($token:pat => $visit:expr),+ })+) => {$(
         accept!(@each [$($method)+] $decoder $visitor { $($token => $visit),+ });
@@ -167,18 +174,20 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 /// The unread values of an array, or the unread pairs of a map.
 struct Elements<'a, 'de> {
     decoder: &'a mut Decoder<'de>,
-    left: u32,
+    remaining: u32,
 }
 
 impl<'de> Elements<'_, 'de> {
+    /// Counts one element as read, and returns the decoder that reads it. Returns `None` after the last element.
     fn advance(&mut self) -> Option<&mut Decoder<'de>> {
-        self.left = self.left.checked_sub(1)?;
+        self.remaining = self.remaining.checked_sub(1)?;
         Some(self.decoder)
     }
 
+    /// Leaves the nesting level. Fails if the visitor has not read every element.
     fn finish(self) -> Result<(), Error> {
         self.decoder.depth -= 1;
-        if self.left == 0 {
+        if self.remaining == 0 {
             Ok(())
         } else {
             Err(Error::custom("more values than the type has"))
@@ -197,7 +206,7 @@ impl<'de> de::SeqAccess<'de> for Elements<'_, 'de> {
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.left as usize)
+        Some(self.remaining as usize)
     }
 }
 
@@ -213,10 +222,11 @@ impl<'de> de::MapAccess<'de> for Elements<'_, 'de> {
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.left as usize)
+        Some(self.remaining as usize)
     }
 }
 
+/// An enum variant whose name has been read.
 struct Variant<'a, 'b, 'de> {
     name: &'de str,
     /// Holds one value, or none if the variant was written as a unit variant.
@@ -245,7 +255,11 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, '_, 'de> {
     type Error = Error;
 
     fn unit_variant(self) -> Result<(), Error> {
-        self.contents.advance().map_or(Ok(()), de::Deserialize::deserialize)
+        match self.contents.advance() {
+            // The variant was written with contents, which must then be nil.
+            Some(decoder) => de::Deserialize::deserialize(decoder),
+            None => Ok(()),
+        }
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {

@@ -81,22 +81,23 @@ impl<'de> Tokens<'de> {
 
     /// Consumes the next token if it is nil, and returns whether it was.
     pub(super) fn take_nil(&mut self) -> bool {
-        self.0
-            .strip_prefix(&[Marker::Null.to_u8()])
-            .map(|rest| self.0 = rest)
-            .is_some()
+        let Some(rest) = self.0.strip_prefix(&[Marker::Null.to_u8()]) else {
+            return false;
+        };
+        self.0 = rest;
+        true
     }
 
     /// Skips one value, however deeply it is nested.
     pub(super) fn skip(&mut self) -> Result<(), Error> {
-        let mut values = 1u64;
-        while values > 0 {
+        let mut values_to_skip = 1u64;
+        while values_to_skip > 0 {
             let nested = match self.next()? {
                 Token::Array(length) => u64::from(length),
                 Token::Map(length) => 2 * u64::from(length),
                 _ => 0,
             };
-            values = (values - 1).saturating_add(nested);
+            values_to_skip = (values_to_skip - 1).saturating_add(nested);
         }
         Ok(())
     }
@@ -130,10 +131,12 @@ impl<'de> Tokens<'de> {
     }
 }
 
+/// Returns the token for an integer with a signed marker: `Unsigned` unless the value is negative.
 fn signed(value: i64) -> Token<'static> {
     u64::try_from(value).map_or(Token::Negative(value), Token::Unsigned)
 }
 
+/// Returns the token for a string. Invalid UTF-8 becomes `Bytes`, so it is not an error in a field that is skipped.
 fn string(bytes: &[u8]) -> Token<'_> {
     str::from_utf8(bytes).map_or(Token::Bytes(bytes), Token::Str)
 }

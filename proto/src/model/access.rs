@@ -14,9 +14,10 @@ pub struct User {
     pub meta: Meta,
     pub name: String,
     pub rights: Rights,
-    /// Only certificates with this random number are accepted.
+    /// A random number that the user's certificates carry. A certificate with another number is refused, so changing
+    /// the number revokes the earlier certificates.
     pub serial: u64,
-    /// `None` for a user with OIDC.
+    /// When the user's certificate expires. `None` for a user who signs in with OIDC.
     pub expires: Option<Timestamp>,
     pub oidc: Option<OidcTrust>,
 }
@@ -50,7 +51,7 @@ pub enum ActorKind {
     Host,
     /// A client of the read-only socket.
     Task,
-    /// The leader looks the rights up.
+    /// An authenticated user. The leader looks up the user's rights in its store.
     User(UserKey),
 }
 
@@ -94,11 +95,13 @@ pub enum AccessRequest {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Confinement {
     pub stack: String,
-    /// Any other volume must be a plain local one with the stack's label.
+    /// The volumes that the deployer has been allowed to use. Any other volume must be a plain local one with the
+    /// stack's label.
     pub allowed_volumes: Vec<String>,
 }
 
 impl Confinement {
+    /// Reads the label that [`Self::to_label`] writes, skipping its leading `true`. Returns `None` without the label.
     #[must_use]
     pub fn from_labels(labels: &Labels) -> Option<Self> {
         let allowed_volumes = labels.get(CONFINED)?.split(',').skip(1).map(str::to_owned).collect();
@@ -108,6 +111,7 @@ impl Confinement {
         })
     }
 
+    /// Returns the value of the label [`CONFINED`]: `true`, followed by the allowed volumes, as in `true,data,cache`.
     #[must_use]
     pub fn to_label(&self) -> String {
         self.allowed_volumes
@@ -131,17 +135,19 @@ impl UserPort {
             return Ok(None);
         };
         let names = label::entries(labels, label::USERS_NAMES);
-        let is_part =
-            |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-        match names
-            .iter()
-            .find(|name| name.parse::<IpAddr>().is_err() && !name.split('.').all(is_part))
-        {
-            Some(name) => Err(LabelError::malformed(label::USERS_NAMES, name)),
-            None => Ok(Some(Self {
-                port,
-                names: names.into_iter().map(str::to_owned).collect(),
-            })),
+        if let Some(invalid) = names.iter().find(|name| !is_address_or_host_name(name)) {
+            return Err(LabelError::malformed(label::USERS_NAMES, invalid));
         }
+        Ok(Some(Self {
+            port,
+            names: names.into_iter().map(str::to_owned).collect(),
+        }))
     }
+}
+
+/// Returns whether the text is an IP address, or consists of letters, digits and hyphens between single dots.
+fn is_address_or_host_name(name: &str) -> bool {
+    let is_dns_label =
+        |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    name.parse::<IpAddr>().is_ok() || name.split('.').all(is_dns_label)
 }

@@ -24,7 +24,7 @@ pub struct AlertChannel {
 pub struct AlertChannelSpec {
     pub name: String,
     pub kind: ChannelKind,
-    /// Empty in replies, like `secret`.
+    /// Where notifications are sent. The leader's replies leave this and `secret` empty.
     pub url: Sensitive,
     /// A password, a token or a signing key, depending on the kind.
     pub secret: Sensitive,
@@ -43,7 +43,7 @@ pub struct AlertChannelSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryFailure {
     pub since: Timestamp,
-    /// It contains neither the URL nor the secret.
+    /// Why the delivery failed. The text contains neither the URL nor the secret.
     pub message: String,
 }
 
@@ -67,7 +67,7 @@ pub struct SilenceScope {
     pub stack: String,
     /// A service's name.
     pub service: String,
-    /// A reference in a request, and an ID once it is stored.
+    /// In a request, the node's name, ID or ID prefix. In a stored silence, the node's ID.
     pub node: String,
 }
 

@@ -71,7 +71,7 @@ pub struct TaskAssignment {
     /// The image that a rollback of the task's service would use. The node must not garbage-collect it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback_image: Option<String>,
-    /// Likewise, the images that its mounts would need.
+    /// The images that the mounts would need after a rollback. The node must not garbage-collect them either.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rollback_mount_images: Vec<String>,
     /// The task may have failed over to a standby copy, so the node must not start it from saved assignments.
@@ -108,7 +108,7 @@ impl TaskAssignment {
 pub struct RouteCheck {
     /// The ports of the service's current routes.
     pub ports: BTreeSet<u16>,
-    /// The task fails if one stays closed for this long. `None` waits without a limit.
+    /// The task fails if one of the ports stays closed for this long. `None` waits without a limit.
     pub limit: Option<Duration>,
     /// The process that has been reported as ready, and so stays ready across a restart of the daemon.
     pub ready_pid: Option<i32>,
@@ -252,7 +252,7 @@ pub struct ServiceSet {
     /// DNS names of the standalone containers on those networks.
     #[serde(rename = "guests")]
     pub standalone_names: BTreeMap<(NetworkId, IpAddr), Vec<String>>,
-    /// `None` until a manager has sent them. A proxy that is running keeps what it has until then.
+    /// The HTTP routes, or `None` until a manager has sent them. Until then, a running proxy keeps its earlier routes.
     #[serde(skip)]
     pub routes: Option<RouteTable>,
 }
@@ -298,7 +298,8 @@ pub struct NetworkService {
     pub resolves_to_tasks: bool,
 }
 
-/// Omits the later fields, so that nodes of every format version compute the same [`EndpointDigest`].
+/// Omits `starting` and `resolves_to_tasks`, which older nodes lack, so that nodes of every format version compute the
+/// same [`EndpointDigest`].
 impl Hash for NetworkService {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self {
@@ -380,13 +381,14 @@ pub struct AssignmentDiff {
     /// phase.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub moves: BTreeMap<MoveId, Option<Arc<MoveAssignment>>>,
-    /// Like moves, they are not saved.
+    /// The node's backup and standby jobs. Like moves, they are not part of [`AssignmentSet`], and so are never saved.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub data_jobs: BTreeMap<DataJobId, Option<Arc<DataJobAssignment>>>,
-    /// They are not saved either: after a reboot, another node may hold the address.
+    /// The node's role for each floating address. The roles are not part of [`AssignmentSet`], because another node may
+    /// hold an address after this one has rebooted.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub floating: BTreeMap<IpAddr, Option<FloatingRole>>,
-    /// They contain private keys, so they are not part of [`AssignmentSet`] either.
+    /// The HTTP routes. They contain private keys, so they are not part of [`AssignmentSet`] either.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub routes: RouteDiff,
     /// The Raft log index that the resulting set reflects.
@@ -406,10 +408,15 @@ pub struct AttachmentDiff {
 }
 
 impl AssignmentDiff {
+    /// Returns whether the diff replaces the whole set, instead of changing an earlier revision.
+    fn is_full_set(&self) -> bool {
+        self.base == Revision(0)
+    }
+
     /// Returns whether the diff changes nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.base != Revision(0)
+        !self.is_full_set()
             && self.tasks.is_empty()
             && self.networks.is_empty()
             && self.peers.is_empty()
@@ -519,7 +526,7 @@ impl AssignmentSet {
 
     /// Applies a diff. The caller must have checked that `base` is the current revision. A full set replaces this one.
     pub fn apply(&mut self, mut diff: AssignmentDiff) {
-        if diff.base == Revision(0) {
+        if diff.is_full_set() {
             *self = AssignmentSet {
                 kept_images: std::mem::take(&mut self.kept_images),
                 ..AssignmentSet::default()

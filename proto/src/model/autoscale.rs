@@ -9,7 +9,7 @@ use super::{Labels, NodeId};
 
 const IDLE_DEFAULT: Duration = Duration::from_secs(300);
 
-/// The target of a service that can sleep and names none.
+/// The target for concurrent requests per task, for a service that can scale to zero and sets no target itself.
 const REQUESTS_DEFAULT: f64 = 50.0;
 
 /// The replica count that the autoscaler has chosen. It is kept outside the spec, so that a deploy does not reset it
@@ -21,7 +21,7 @@ pub struct Scale {
     pub reason: String,
     /// Where a task ran when the service last went to sleep. That node has the image.
     pub last_node: Option<NodeId>,
-    /// That task's slot, which has the data.
+    /// The slot of the task that ran on `last_node`. The service's data belongs to this slot.
     pub last_slot: Option<u64>,
 }
 
@@ -38,29 +38,40 @@ pub struct AutoscaleSettings {
     pub idle: Option<Duration>,
 }
 
+/// Parses `MIN-MAX`. The range must allow at least one replica.
+fn parse_range(text: &str) -> Option<(u64, u64)> {
+    let (min, max) = text.split_once('-')?;
+    let min: u64 = min.trim().parse().ok()?;
+    let max: u64 = max.trim().parse().ok()?;
+    if min <= max && max > 0 { Some((min, max)) } else { None }
+}
+
+/// Parses the load that each task should carry, in cores or in concurrent requests.
+fn parse_target(text: &str) -> Option<f64> {
+    text.parse().ok().filter(|number| (0.001..=1e6).contains(number))
+}
+
 impl AutoscaleSettings {
     /// Reads the settings from a service's labels. Returns `None` if the service has no range.
     pub fn from_labels(labels: &Labels) -> Result<Option<Self>, LabelError> {
-        let range = |text: &str| {
-            let (min, max) = text.split_once('-')?;
-            let min: u64 = min.trim().parse().ok()?;
-            let max: u64 = max.trim().parse().ok()?;
-            (min <= max && max > 0).then_some((min, max))
-        };
-        let Some((min, max)) = label::trimmed(labels, AUTOSCALE, range)? else {
+        let Some((min, max)) = label::trimmed(labels, AUTOSCALE, parse_range)? else {
             return Ok(None);
         };
-        let target = |text: &str| text.parse().ok().filter(|number| (0.001..=1e6).contains(number));
         let mut settings = Self {
             min,
             max,
-            cpu: label::trimmed(labels, AUTOSCALE_CPU, target)?,
-            requests: label::trimmed(labels, AUTOSCALE_REQUESTS, target)?,
+            cpu: label::trimmed(labels, AUTOSCALE_CPU, parse_target)?,
+            requests: label::trimmed(labels, AUTOSCALE_REQUESTS, parse_target)?,
             idle: label::duration(labels, AUTOSCALE_IDLE)?,
         };
-        settings.idle = (min == 0).then_some(settings.idle.unwrap_or(IDLE_DEFAULT));
+        let can_sleep = min == 0;
+        settings.idle = if can_sleep {
+            Some(settings.idle.unwrap_or(IDLE_DEFAULT))
+        } else {
+            None
+        };
         if settings.cpu.is_none() && settings.requests.is_none() && min < max {
-            if min > 0 {
+            if !can_sleep {
                 let problem = format!("{min}-{max} needs a target: add {AUTOSCALE_CPU} or {AUTOSCALE_REQUESTS}");
                 return Err(LabelError::new(AUTOSCALE, &problem));
             }

@@ -1,4 +1,7 @@
 //! The managers' record of a slot's backups and standby copy. docs/internals/backups.md describes the protocol.
+//!
+//! A slot's *home* is the node that has its current data. Its *standby copy* is a copy on another node, which snapshots
+//! keep up to date. A *switch* is a restore or a failover: it makes another copy the current data.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -43,7 +46,7 @@ pub struct BackupRecord {
 }
 
 impl BackupRecord {
-    /// The subject of the backups of the swarm's own state. The name of a slot always has a dot.
+    /// The subject of the backups of the swarm's own state. It cannot be mistaken for a slot, whose name has a dot.
     pub const SWARM: &str = "swarm";
 
     /// Returns `SERVICE.SLOT` or [`Self::SWARM`].
@@ -56,7 +59,7 @@ impl BackupRecord {
         }
     }
 
-    /// Returns the standby copy and its successor.
+    /// Returns the standby copy and the copy that will replace it, as far as they exist.
     pub fn copies(&self) -> impl Iterator<Item = StagedCopy> {
         self.standby.iter().map(|standby| standby.copy).chain(self.next_standby)
     }
@@ -202,11 +205,11 @@ pub enum BackupAction {
     Cancel,
 }
 
-/// A record, with what follows from the rest of the swarm's state.
+/// A backup record, with the details that the leader derives from the rest of the swarm's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupView {
     pub object: BackupRecord,
-    /// The leader's time, from which ages follow.
+    /// The leader's current time, against which the ages of the backup and the standby copy are measured.
     pub now: Timestamp,
     pub home_name: String,
     pub standby_name: String,
@@ -214,7 +217,8 @@ pub struct BackupView {
     /// Whether the home does not find the current data, so that a failover cannot send its last changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_data_missing: bool,
-    /// Why a failover needs the user's word that the old host runs nothing. Empty if it does not.
+    /// Why the user must confirm, before a failover, that the old host runs nothing. Empty if no confirmation is
+    /// needed.
     pub fence_reason: String,
     /// The activities in progress.
     pub running: BTreeMap<Activity, ActivityView>,

@@ -9,10 +9,11 @@ use shoal_syntax::label::{self, CANARY, LabelError, PROMOTE_AFTER, ROLLBACK_AFTE
 
 use super::{Labels, Version};
 
-/// When a comparison ends without a verdict. By default, it never does.
+/// How long a canary is compared with the stable version before it is promoted or rolled back without a verdict. By
+/// default, there is no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CanaryDeadlines {
-    /// It applies only while there is no sign that the canary is worse.
+    /// Promotes the canary after this time, but only while there is no sign that it is worse.
     pub promote_after: Option<Duration>,
     pub rollback_after: Option<Duration>,
 }
@@ -28,7 +29,7 @@ impl CanaryDeadlines {
         })
     }
 
-    /// Returns the first of their labels that is set.
+    /// Returns the key of a deadline label that is set, preferring that of `promote_after`.
     #[must_use]
     pub fn label(labels: &Labels) -> Option<&'static str> {
         [PROMOTE_AFTER, ROLLBACK_AFTER]
@@ -44,13 +45,14 @@ pub struct Canary {
     pub id: Version,
     pub share: Share,
     pub stage: CanaryStage,
-    /// They do not count as replicas. The set never shrinks, because the task of a dropped slot would get all kinds of traffic.
+    /// The extra slots that run the new spec. They do not count as replicas. The set never shrinks, because a task
+    /// whose slot had left the set would count as stable, and get the stable version's traffic.
     pub slots: BTreeSet<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CanaryStage {
-    /// It gets no share of the requests until all its tasks run.
+    /// The canary gets no share of the requests until all its tasks run.
     Starting,
     Ready,
     /// There has been too little traffic for a verdict. The comparison continues.

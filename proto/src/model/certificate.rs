@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{CertificateId, Meta, Sensitive, Timestamp};
 
+/// A certificate in the state store, with the state of obtaining and renewing it. The same record holds the swarm's CA
+/// for routes, or an ACME account; see [`CertificateSubject`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
     pub id: CertificateId,
@@ -25,10 +27,12 @@ pub struct Certificate {
     /// When the orders that still count toward the CA's rate limit were placed.
     pub ordered_at: Vec<Timestamp>,
     pub error: String,
-    /// How the leader's last test of the challenge ended. An older manager drops it, and only waits longer.
+    /// How the leader's last test of the challenge ended. An older manager drops this field, which only delays the next
+    /// attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub self_test: Option<SelfTest>,
-    /// It is stored before the provider is asked to add it, and until the provider has removed it.
+    /// The TXT record that may exist at the DNS provider. It is stored before the provider is asked to add it, and
+    /// until the provider has removed it, so that a new leader can clean it up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub challenge_record: Option<ChallengeRecord>,
 }
@@ -36,7 +40,7 @@ pub struct Certificate {
 /// The TXT record of a DNS-01 challenge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChallengeRecord {
-    /// The end of the chain of CNAMEs, without a final dot.
+    /// The record's name after any CNAMEs have been followed, without a final dot.
     pub name: String,
     pub value: String,
     /// Its removal is not tried before this time.
@@ -60,7 +64,8 @@ pub enum CertificateSubject {
     Account(String),
 }
 
-/// For an account, `public` is the key's thumbprint and `private` the credentials in JSON.
+/// A certificate and its private key. For an ACME account, `public` is instead the key's thumbprint, and `private` the
+/// credentials in JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Issued {
     /// The chain, in PEM.

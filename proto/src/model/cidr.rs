@@ -63,7 +63,7 @@ impl Cidr {
         (address_bits(subnet.network()), address_bits(subnet.broadcast()))
     }
 
-    /// The fields are public, so the prefix may be too long. It then counts as the longest one.
+    /// Converts to `ipnet`'s type. The fields are public, so the prefix may be too long; it is clamped to 32 or 128.
     fn subnet(&self) -> IpNet {
         IpNet::new_assert(self.address, self.prefix.min(longest_prefix(self.address)))
     }

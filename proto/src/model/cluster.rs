@@ -40,7 +40,8 @@ pub struct Cluster {
     /// Signs the certificates of users and of the port that serves them, and never that of a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_ca: Option<Box<super::Issued>>,
-    /// When a swarm that makes backups or has channels was last restored. The original may still run, with the same ID.
+    /// When the swarm was last restored from a backup, if it makes backups or has alert channels. The original swarm
+    /// may still run with the same ID, so backups and notifications include this time to tell the two apart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_at: Option<super::Timestamp>,
     #[serde(default, skip_serializing_if = "super::SwarmRoutes::is_empty")]
@@ -133,7 +134,7 @@ pub struct ExternalCa {
 impl Default for CaConfig {
     fn default() -> Self {
         Self {
-            node_certificate_expiry: Duration::from_secs(2160 * 3600),
+            node_certificate_expiry: Duration::from_secs(90 * 24 * 3600),
             force_rotate: 0,
             external: Vec::new(),
         }

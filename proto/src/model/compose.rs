@@ -22,13 +22,13 @@ impl ServiceSpec {
 }
 
 impl Task {
-    /// Returns whether a failing health check leaves the task running.
+    /// Returns whether the task has Compose's life cycle, in which a failing health check leaves the task running.
     #[must_use]
     pub fn has_compose_life_cycle(&self) -> bool {
         self.spec.container.labels.contains_key(COMPOSE_CONTAINER)
     }
 
-    /// Returns the label's value, if later tasks of the slot may continue this one's container.
+    /// Returns the value of `shoal.compose.container`, if later tasks of the slot may continue this task's container.
     #[must_use]
     pub fn compose_container(&self) -> Option<&str> {
         compose_container(&self.spec, &self.service_labels)
@@ -45,7 +45,7 @@ impl Task {
     #[must_use]
     pub fn compose_container_id(&self) -> Option<String> {
         let value = self.compose_container()?;
-        // The slots of a global service are its nodes.
+        // The tasks of a global service all have slot 0, so the node tells their containers apart.
         let slot = match self.node {
             Some(node) if self.slot == 0 => node.to_string(),
             Some(_) | None => self.slot.to_string(),
@@ -61,13 +61,15 @@ impl Task {
         Some(id)
     }
 
-    /// Returns the number that Compose would give the container. A global service has one container on each host.
+    /// Returns the number that Compose would give the container, which is the slot. A global service's tasks have slot
+    /// 0, and get the number 1, because each is the only one on its host.
     #[must_use]
     pub fn compose_number(&self) -> u64 {
         self.slot.max(1)
     }
 
-    /// Returns Compose's name for the container, `PROJECT-SERVICE-NUMBER`. A stack gets no names of another project.
+    /// Returns Compose's name for the container, `PROJECT-SERVICE-NUMBER`. Returns `None` if the project label differs
+    /// from the service's stack, so that a stack cannot claim the names of another project.
     #[must_use]
     pub fn compose_name(&self) -> Option<String> {
         self.compose_container()?;
@@ -96,6 +98,7 @@ impl TaskStatus {
     }
 }
 
+/// Returns the value of `shoal.compose.container`, unless each task of the service must have a container of its own.
 fn compose_container<'a>(spec: &'a TaskSpec, service_labels: &Labels) -> Option<&'a str> {
     let value = spec.container.labels.get(COMPOSE_CONTAINER)?;
     // A one-off job only copies its service's container labels, and the runs of a scheduled job may overlap.

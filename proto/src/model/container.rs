@@ -74,7 +74,8 @@ impl ContainerSpec {
         std::iter::once(&self.image).chain(self.mounts.iter().filter_map(Mount::image))
     }
 
-    /// Returns the credentials for one of [`Self::images`]. They must not reach another registry.
+    /// Returns the credentials for one of [`Self::images`]. They belong to the registry of the container's own image
+    /// and must not be sent elsewhere, so an image in another registry gets none.
     #[must_use]
     pub fn credentials_for(&self, image: &str) -> Option<&PullCredentials> {
         let is_same_registry = Parts::split(image).registry == Parts::split(&self.image).registry;

@@ -89,8 +89,8 @@ pub enum ControlRequest {
     /// defines failure domains, in placement preference syntax; if it is empty, each node is its own domain. Reply:
     /// `FailuresAnalyzed`.
     Survive { by: String },
-    /// Fails with `NotFound` unless the nodes keep this image for a service or a revision. `stack` is the one that asks.
-    /// Reply: `Done`.
+    /// Fails with `NotFound` unless the nodes keep this image for a service or a revision. `stack` is the stack that
+    /// wants to use the image. Reply: `Done`.
     FindKeptImage { stack: String, digest: super::ImageDigest },
     /// Reply: `SecretOrConfigCreated`.
     #[serde(rename = "CreatePayload")]
@@ -182,8 +182,8 @@ pub enum ControlRequest {
     RemoveCertificate { id: CertificateId },
     /// Starts the task of a one-off job. Reply: `Done`.
     StartTask { reference: Reference },
-    /// Selects a service or `SERVICE.SLOT`, or everything if `reference` is `None`. An empty reference means the swarm's
-    /// own state. Reply: `BackupRecords`.
+    /// Lists the backup records of a service or of `SERVICE.SLOT`, or all records if `reference` is `None`. An empty
+    /// reference selects the backups of the swarm's own state. Reply: `BackupRecords`.
     #[serde(rename = "ListProtections")]
     ListBackupRecords { reference: Option<Reference> },
     /// Reply: `BackupRecords`, with the slots that are affected.
@@ -199,8 +199,8 @@ pub enum ControlRequest {
         reference: Reference,
         version: Option<Version>,
     },
-    /// Lists the current problems, worst first, and then those that have ended since the given time, with the events,
-    /// newest first. Reply: `Problems`.
+    /// Lists the current problems, worst first. They are followed by the events and the ended problems since the given
+    /// time, newest first. Reply: `Problems`.
     ListProblems { since: Option<Timestamp> },
     /// Lists the channels without their secrets, and the silences. Reply: `Alerts`.
     ListAlerts,
@@ -221,7 +221,8 @@ pub enum Rollback {
     No,
     /// The service's previous spec.
     Previous,
-    /// The service's previous spec, with its current secrets.
+    /// The service's previous spec, but with the secrets that the service has now, so that the rollback does not undo
+    /// the rotation of a secret.
     KeepSecrets,
 }
 

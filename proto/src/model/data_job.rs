@@ -1,5 +1,9 @@
 //! The work on a slot's data that the leader gives to nodes, and their reports on it.
 //!
+//! A job works on *trees*: the volumes and host directories that hold the slot's data. A restore or a failover first
+//! builds a *copy* of them that no container can see, and then *publishes* it in place of the trees. Backups are kept
+//! in a restic *repository*.
+//!
 //! Every job can be repeated. A node performs it while it is assigned, and stores nothing about it.
 
 use std::collections::BTreeMap;
@@ -48,10 +52,12 @@ pub struct DataJob {
     pub node: NodeId,
     pub work: DataWork,
     pub trees: Vec<Tree>,
-    /// When the leader released the job to its node, so no snapshot of it is older. `None` while it is queued.
+    /// When the leader released the job to its node. A snapshot that the job takes therefore has every write before
+    /// this time. `None` while the job is queued.
     pub issued_at: Option<Timestamp>,
 }
 
+/// What a job does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DataWork {
     /// Open the repository, and create it if it is new.
@@ -68,15 +74,15 @@ pub enum DataWork {
     Verify,
     /// Send a snapshot. The copy's node gets the job too, and accepts the snapshot only while it has the job.
     Sync { to: StagedCopy },
-    /// Check that the node has the data of which the standby copy is, so that the copy is not the last one.
+    /// Check that the node still has the original data of the standby copy. Otherwise the standby copy is the last one.
     Confirm { of: StagedCopy },
     /// Write the last backup up to `at` into a new copy, and prepare that.
     Restore { copy: DataJobId, at: Option<Timestamp> },
     /// Check that the copy is complete and can be published.
     Prepare { copy: DataJobId },
-    /// Replace the trees with the copy. Those that exist get the suffix.
+    /// Replace the trees with the copy. Existing trees are kept, with `suffix` appended to their names.
     Publish { copy: DataJobId, suffix: String },
-    /// Give the suffix to the volumes, which are no longer current.
+    /// Rename volumes that are no longer current, by appending `suffix` to their names.
     SetAside { suffix: String },
     /// Delete a copy.
     Discard { copy: DataJobId },
@@ -85,7 +91,8 @@ pub enum DataWork {
 }
 
 impl DataWork {
-    /// Returns what the work is part of. `None` means that it follows a decision, and is retried until it succeeds.
+    /// Returns the activity that the work is part of. `None` means that the work only carries out a decision that has
+    /// already been made, so it is retried until it succeeds.
     #[must_use]
     pub fn activity(&self) -> Option<Activity> {
         match self {
@@ -104,8 +111,8 @@ impl DataWork {
         matches!(self, Self::Check | Self::Backup { .. } | Self::Verify)
     }
 
-    /// Returns whether the two cannot use one repository at once. The retention after a backup could prune what a restore
-    /// reads.
+    /// Returns whether the two jobs cannot use one repository at once. A restore takes no lock, but conflicts with a
+    /// backup, because the retention after the backup could prune what the restore reads.
     #[must_use]
     pub fn conflicts_with(&self, other: &Self) -> bool {
         let prunes_during =
@@ -140,7 +147,7 @@ pub struct DataJobAssignment {
     /// `SERVICE.SLOT`, or `swarm` for the swarm's own state.
     pub subject: String,
     pub snapshot: SnapshotOptions,
-    /// Only for work that uses it.
+    /// The backup repository. `None` if the work does not use it.
     pub repository: Option<Repository>,
     /// For `Sync`: host:port of the copy's node.
     pub address: String,
@@ -170,7 +177,8 @@ pub struct SnapshotOptions {
 }
 
 impl SnapshotOptions {
-    /// Returns a warning if any of these targets of writable mounts, which no snapshot holds, is not skipped.
+    /// Returns a warning about the writable mounts that no snapshot holds, given their `targets`. The user has chosen
+    /// to leave out those in `skipped`, so they cause no warning.
     #[must_use]
     pub fn left_out_warning(skipped: &[String], mut targets: Vec<&str>) -> Option<String> {
         targets.retain(|target| !skipped.iter().any(|path| Path::new(path) == Path::new(target)));
@@ -194,7 +202,7 @@ pub struct Repository {
     /// Tells this swarm's backups from those of another that uses the repository, such as in a restore drill.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub swarm: String,
-    /// The managers know of a backup in it, so it must exist.
+    /// The managers know of a backup in the repository, so the repository must already exist.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_backups: bool,
 }
@@ -221,7 +229,7 @@ pub struct DataJobSuccess {
     pub sent: u64,
     /// Something failed that did not affect the result, such as the removal of old backups.
     pub warning: String,
-    /// Those of the trees in the snapshot. The leader moves them to the recovery point.
+    /// The identities of the trees in the snapshot. The leader moves them to the recovery point.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub identities: DataIdentities,
     /// The names of the job's trees that the restored backup lacks.
@@ -230,6 +238,7 @@ pub struct DataJobSuccess {
 }
 
 impl DataJobSuccess {
+    /// Appends `text` to the warning, separated from any earlier text by a semicolon.
     pub fn warn(&mut self, text: &str) {
         if !self.warning.is_empty() && !text.is_empty() {
             self.warning.push_str("; ");

@@ -90,16 +90,21 @@ impl InterfaceSysctl {
         let ["net", family, kind, placeholder, key] = path.split('.').collect::<Vec<_>>()[..] else {
             return None;
         };
-        let is_known = matches!(family, "ipv4" | "ipv6" | "mpls") && matches!(kind, "conf" | "neigh");
-        let is_key = !key.is_empty()
+        let is_known_directory = matches!(family, "ipv4" | "ipv6" | "mpls") && matches!(kind, "conf" | "neigh");
+        let is_valid_key = !key.is_empty()
             && key
                 .bytes()
                 .all(|byte| byte.is_ascii_lowercase() || b"_0123456789".contains(&byte));
-        let is_valid = is_known && placeholder.eq_ignore_ascii_case("IFNAME") && is_key && !value.is_empty();
-        let directory = format!("{family}/{kind}");
-        let key = key.to_owned();
-        let value = value.to_owned();
-        is_valid.then_some(Self { directory, key, value })
+        let is_valid =
+            is_known_directory && placeholder.eq_ignore_ascii_case("IFNAME") && is_valid_key && !value.is_empty();
+        if !is_valid {
+            return None;
+        }
+        Some(Self {
+            directory: format!("{family}/{kind}"),
+            key: key.to_owned(),
+            value: value.to_owned(),
+        })
     }
 
     /// Returns the sysctl's path for `interface`, relative to /proc/sys/net.

@@ -1,4 +1,8 @@
 //! Floating addresses: IP addresses of the swarm, each of which one serving node holds.
+//!
+//! A *serving node* is one whose proxy serves the routes. The *command* is a program that the user has configured, and
+//! that runs when the holders or the serving nodes change. *Address records* are the DNS records that the swarm
+//! publishes.
 
 use std::net::IpAddr;
 
@@ -6,18 +10,18 @@ use serde::{Deserialize, Serialize};
 
 use super::{FloatingAddressId, Meta, NodeId};
 
-/// The record of who holds an address. An address that no node could take has none.
+/// The record of which node holds an address. An address that no node could take has no record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FloatingAddress {
     pub id: FloatingAddressId,
     pub meta: Meta,
     pub address: IpAddr,
     pub holder: NodeId,
-    /// The node that is handing the address over. The handover began with the last write.
+    /// The node that is handing the address over. The handover began at `meta.updated_at`.
     pub previous: Option<NodeId>,
 }
 
-/// A node's part in one floating address. A node that has none must not have the address.
+/// A node's role for one floating address. A node without a role must not have the address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FloatingRole {
     /// The node has the address and announces it to its neighbours.
@@ -66,6 +70,6 @@ pub struct FloatingNode {
 pub struct FloatingCommandStatus {
     /// The command has succeeded with the current holders and serving nodes.
     pub is_current: bool,
-    /// How the last run ended, if it failed. It has none of the command's output.
+    /// How the last run ended, if it failed. The text contains none of the command's output.
     pub error: Option<String>,
 }

@@ -13,11 +13,12 @@ pub struct HealthReport {
     pub certificate_expiry: Option<Timestamp>,
     /// Why the node does not serve its routes.
     pub proxy_error: Option<String>,
-    /// The kills of the last half hour.
+    /// The out-of-memory kills of the last half hour.
     pub out_of_memory: Vec<MemoryKills>,
-    /// The percentage is of the memory limit.
+    /// The workloads that are close to their memory limit, each with the percentage of the limit that it uses.
     pub near_memory_limit: Vec<(Workload, u8)>,
-    /// The percentage is of the scheduler's periods.
+    /// The workloads that their CPU limit slows down, each with the percentage of the kernel's scheduling periods in
+    /// which it was throttled.
     pub throttled: Vec<(Workload, u8)>,
     pub failing_routes: Vec<FailingRoute>,
     /// Why the node failed to take or announce a floating address.
@@ -49,7 +50,8 @@ pub struct MemoryKills {
     pub count: u64,
     pub first_at: Timestamp,
     pub last_at: Timestamp,
-    /// The memory limit of the last container, in bytes. Zero if it had none, so that the host ran out.
+    /// The memory limit of the container that was killed last, in bytes. Zero if it had no limit, which means that the
+    /// host ran out of memory.
     pub limit: u64,
 }
 

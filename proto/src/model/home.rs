@@ -1,4 +1,4 @@
-//! The record of the node on which a service runs with the others that share its state.
+//! The record of a service's home: the one node on which it runs, together with the services that share its data.
 //!
 //! docs/internals/volume-records.md describes how homes are chosen.
 
@@ -36,17 +36,17 @@ impl Home {
             .chain(elsewhere)
     }
 
-    /// Keeps the host paths that `keep` accepts with their node.
+    /// Keeps only the host paths for which `keep(node, path)` returns true.
     pub fn retain_paths(&mut self, keep: &dyn Fn(NodeId, &str) -> bool) {
         self.paths.retain(|path| keep(self.node, path));
         self.paths_elsewhere.retain(|(node, path)| keep(*node, path));
     }
 }
 
-/// A home, with what follows from the rest of the swarm's state.
+/// A home, with the details that the leader derives from the rest of the swarm's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HomeView {
-    /// Has the node's present host name.
+    /// The record, with `hostname` replaced by the node's present host name.
     pub home: Home,
     pub is_node_removed: bool,
 }

@@ -12,6 +12,7 @@ const DIGITS: usize = 25;
 /// Number of base-36 digits that fit in 64 bits. IDs are formatted and parsed in chunks of this size, because 128-bit
 /// division is ten times slower.
 const PART_DIGITS: usize = 12;
+/// The value of one unit in the next higher chunk: 36 to the power of [`PART_DIGITS`].
 const PART: u128 = 36u128.pow(12);
 
 /// The text is not a valid ID.
@@ -32,6 +33,7 @@ fn to_base36(value: u128) -> [u8; DIGITS] {
     let mut digits = [b'0'; DIGITS];
     let upper = value / PART;
     let low = value % PART;
+    // The chunks have 12, 12 and 1 digits, starting with the least significant.
     let parts = [low, upper % PART, upper / PART];
     for (part, digits) in parts.into_iter().zip(digits.rchunks_mut(PART_DIGITS)) {
         let mut part = part as u64;
@@ -51,7 +53,7 @@ fn parse_base36(text: &str) -> Result<u128, IdError> {
     let mut value = 0u128;
     let mut rest = text.as_bytes();
     while !rest.is_empty() {
-        // The first part is the short one.
+        // The 25 digits are read in chunks of 1, 12 and 12.
         let (part, others) = rest.split_at((rest.len() - 1) % PART_DIGITS + 1);
         let mut number = 0u64;
         for byte in part {

@@ -6,22 +6,23 @@ use serde::{Deserialize, Serialize};
 
 use super::{ServiceId, TaskId, Version};
 
+/// One node's report on the load of autoscaled services, and on the results of canaries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LoadReport {
-    /// The mean number of open requests in the last second, in thousandths, for each autoscaled service that has had one
-    /// since the last report. `None` if no proxy has answered.
+    /// For each autoscaled service that has had a request since the last report, the mean number of open requests in
+    /// the last second, in thousandths. `None` if no proxy has answered.
     pub requests: Option<BTreeMap<ServiceId, u64>>,
-    /// Thousandths of a core.
+    /// The CPU use of each task, in thousandths of a core.
     pub cpu: BTreeMap<TaskId, u64>,
-    /// For the tasks in `cpu` that have a writable anonymous volume, its mount point. Only the node knows those that an
-    /// image declares.
+    /// The mount point of a writable anonymous volume, for each task in `cpu` that has one. The managers cannot find
+    /// these themselves, because only the node knows the volumes that an image declares.
     pub anonymous_volumes: BTreeMap<TaskId, String>,
     /// The counts since the last report, by service and [`Canary::id`](super::Canary::id).
     pub canaries: Vec<(ServiceId, Version, CanaryCounts)>,
 }
 
-/// The requests that either version could have got.
+/// The results of the requests that the proxy assigned at random to the stable version or the canary.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CanaryCounts {
     pub stable: RequestCounts,
@@ -32,19 +33,21 @@ pub struct CanaryCounts {
 pub struct RequestCounts {
     pub requests: u64,
     pub errors: u64,
-    /// The errors that did not closely follow another one of either version.
+    /// The number of errors that began a burst, which means that they did not closely follow an error of either
+    /// version.
     pub bursts: u64,
     /// The total time until the headers of the successful responses.
     pub micros: u64,
-    /// An older node counts them as successes.
+    /// The 4xx responses. An older node counts them as successes.
     #[serde(default, skip_serializing_if = "FaultCounts::is_empty")]
     pub client_errors: FaultCounts,
-    /// They are counted while the request is open. Its end is counted as well.
+    /// The stalls. A stall is counted while its request is still open, and the request's end is counted separately.
     #[serde(default, skip_serializing_if = "FaultCounts::is_empty")]
     pub stalls: FaultCounts,
 }
 
-/// What can go wrong with a request. The versions are compared in each kind, so that one that is common in both hides no other.
+/// What can go wrong with a request. The versions are compared separately for each kind of fault, so that a kind that
+/// is common in both versions cannot hide a difference in another kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestFault {
     /// A 5xx response, or no complete one.
@@ -62,7 +65,8 @@ impl RequestFault {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultCounts {
     pub count: u64,
-    /// Those that did not closely follow another one of either version.
+    /// The number of faults that began a burst, which means that they did not closely follow a fault of the same kind
+    /// in either version.
     pub bursts: u64,
 }
 
@@ -119,11 +123,13 @@ impl RequestCounts {
         }
     }
 
+    /// Returns the number of these faults per request, or the number of faults if no request has ended yet.
     #[must_use]
     pub fn rate(&self, fault: RequestFault) -> f64 {
         self.faults(fault).count as f64 / self.requests.max(1) as f64
     }
 
+    /// Returns the mean time until the headers of a successful response, or zero if there has been none.
     #[must_use]
     pub fn mean_millis(&self) -> f64 {
         self.micros as f64 / 1000.0 / self.successes().max(1) as f64

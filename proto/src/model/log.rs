@@ -51,7 +51,8 @@ pub struct LogOptions {
     /// Merge the existing lines of all tasks in time order.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ordered: bool,
-    /// Include the removed and one-off tasks of the service with this name. If the target is a task, any name will do.
+    /// Also search the nodes' archives, which hold the logs of removed and one-off tasks, for the service with this
+    /// name. If the target is a task, the name is ignored, and only turns the search on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<String>,
     /// Return only the lines that match this regular expression. A node before format version 14 ignores it.
@@ -60,7 +61,8 @@ pub struct LogOptions {
 }
 
 impl LogOptions {
-    /// The detail in which a node names the stack of a task that it has found by [`Self::archive`], if it knows that.
+    /// The key of a log line's detail that names the task's stack. A node adds it for a task that it has found through
+    /// [`Self::archive`], because the managers may no longer know the task. The value is empty if the stack is unknown.
     pub const STACK_DETAIL: &str = "shoal.stack";
 }
 

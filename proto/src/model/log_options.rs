@@ -116,19 +116,19 @@ impl LogConfig {
             .remaining
             .retain(|key, _| !is_plugin || PLUGIN_OPTIONS.contains(&key.as_str()));
         let sink = options.sink(name);
+        // If the lines are forwarded, Docker calls the local files a cache, and names their options accordingly.
         let [bytes_key, files_key] = if sink.is_some() || is_plugin {
             ["cache-max-size", "cache-max-file"]
         } else {
             ["max-size", "max-file"]
         };
+        // As in Docker, `json-file` defaults to one unlimited file, and the other drivers to five files of 20 MiB.
         let (default_bytes, default_files) = if name == "json-file" {
             (None, 1)
         } else {
             (Some(20 << 20), 5)
         };
-        let list = |text: &str| Some(text.split(',').map(str::to_owned).collect());
-        let count = |text: &str| text.parse().ok().filter(|files| (1..=LOG_FILES_MAX).contains(files));
-        let fields = format!(
+        let tag_remedy = format!(
             "use only these fields, as in {{{{.Name}}}}: {}",
             Self::TAG_FIELDS.join(", ")
         );
@@ -137,12 +137,12 @@ impl LogConfig {
                 .take(bytes_key, "use a size such as 10m", size)
                 .unwrap_or(default_bytes),
             files: options
-                .take(files_key, "use a number from 1 to 1000", count)
+                .take(files_key, "use a number from 1 to 1000", parse_file_count)
                 .unwrap_or(default_files),
-            labels: options.take("labels", "", list).unwrap_or_default(),
-            variables: options.take("env", "", list).unwrap_or_default(),
-            tag: options.take("tag", &fields, |text| {
-                expand(text, Self::TAG_FIELDS).map(|_| text.to_owned())
+            labels: options.take("labels", "", parse_list).unwrap_or_default(),
+            variables: options.take("env", "", parse_list).unwrap_or_default(),
+            tag: options.take("tag", &tag_remedy, |text| {
+                expand_tag(text, Self::TAG_FIELDS).map(|_| text.to_owned())
             }),
             sink,
         };
@@ -171,8 +171,17 @@ impl LogConfig {
     /// configured.
     #[must_use]
     pub fn tag(&self, values: [&str; 7]) -> Option<String> {
-        expand(self.tag.as_ref()?, values)
+        expand_tag(self.tag.as_ref()?, values)
     }
+}
+
+/// Splits a comma-separated list. It never fails, so its options need no remedy.
+fn parse_list(text: &str) -> Option<Vec<String>> {
+    Some(text.split(',').map(str::to_owned).collect())
+}
+
+fn parse_file_count(text: &str) -> Option<u32> {
+    text.parse().ok().filter(|files| (1..=LOG_FILES_MAX).contains(files))
 }
 
 /// Adds the default port to an address that has none. Returns `None` if its port is not valid.
@@ -193,6 +202,8 @@ struct Options {
 }
 
 impl Options {
+    /// Consumes and parses the option `key`. Returns `None` if it is not set, or if `parse` rejects it. A rejected
+    /// value is also recorded as a problem, with `remedy` as its fix.
     fn take<T>(&mut self, key: &'static str, remedy: &str, parse: impl Fn(&str) -> Option<T>) -> Option<T> {
         self.known.push(key);
         let text = self.remaining.remove(key)?;
@@ -204,6 +215,7 @@ impl Options {
         value
     }
 
+    /// Consumes the options of the driver's collector. Returns `None` if the driver forwards to no built-in collector.
     fn sink(&mut self, driver: &str) -> Option<(LogFormat, LogAddress)> {
         match driver {
             "journald" => Some((
@@ -222,7 +234,7 @@ impl Options {
                         _ => None,
                     },
                 );
-                let facility = facility.unwrap_or(DAEMON);
+                let facility = facility.unwrap_or(DAEMON_FACILITY);
                 let header = header.unwrap_or(SyslogHeader::Local);
                 Some((
                     LogFormat::Syslog { facility, header },
@@ -265,7 +277,9 @@ impl Options {
     }
 }
 
-fn expand(tag: &str, values: [&str; 7]) -> Option<String> {
+/// Replaces each `{{.Field}}` in the tag. `values` has the order of [`LogConfig::TAG_FIELDS`]. Returns `None` if a
+/// field is unknown or its braces are not closed.
+fn expand_tag(tag: &str, values: [&str; 7]) -> Option<String> {
     let mut parts = tag.split("{{");
     let first = parts.next()?.to_owned();
     parts.try_fold(first, |text, part| {
@@ -277,14 +291,19 @@ fn expand(tag: &str, values: [&str; 7]) -> Option<String> {
     })
 }
 
-/// Parses `10m`, `512k`, `1g`, a number of bytes, or -1 for no limit.
+/// Parses `10m`, `512k`, `1g` or a number of bytes. Returns `Some(None)` for `-1`, which means no limit, and `None` if
+/// the text is invalid.
 fn size(text: &str) -> Option<Option<u64>> {
-    let bytes = size::parse(text).ok().filter(|bytes| (1..u64::MAX).contains(bytes));
-    (bytes.is_some() || text == "-1").then_some(bytes)
+    match size::parse(text) {
+        Ok(bytes) if (1..u64::MAX).contains(&bytes) => Some(Some(bytes)),
+        _ if text == "-1" => Some(None),
+        _ => None,
+    }
 }
 
 /// Parses a syslog facility name or number (RFC 5424, section 6.2.1).
 fn facility(text: &str) -> Option<u8> {
+    // These names have the numbers 0 to 11. `local0` to `local7` have 16 to 23, which is the highest number.
     let names = "kern user mail daemon auth syslog lpr news uucp cron authpriv ftp";
     let named = names
         .split(' ')
@@ -297,7 +316,8 @@ fn facility(text: &str) -> Option<u8> {
         .filter(|number| *number < 24)
 }
 
-const DAEMON: u8 = 3;
+/// The number of the syslog facility `daemon`, which is the default.
+const DAEMON_FACILITY: u8 = 3;
 
 /// Options that are accepted but have no effect: containers never block on a collector, every line is retried until it
 /// is sent, and nothing is compressed.

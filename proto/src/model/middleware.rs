@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The route options of format version 16. A route that uses none has no `Middleware`, and pays nothing for them.
+/// The route options that need format version 16. A route that uses none of them has no `Middleware`, so the proxy does
+/// no extra work for it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Middleware {
     /// Names are in lower case. An empty value removes the header.
@@ -22,7 +23,8 @@ pub struct Middleware {
     pub rate_limit: Option<RateLimit>,
     /// How long a request may carry no data.
     pub timeout: Option<Duration>,
-    /// The name of the config that replaces the proxy's own pages. It is empty for the page in `ProxySettings`.
+    /// The name of the config that replaces the proxy's own error pages. An empty name selects the swarm's default
+    /// page, which is in `ProxySettings`.
     pub error_page: Option<String>,
     pub task_tls: Option<TaskTls>,
 }
@@ -45,7 +47,7 @@ impl Middleware {
 /// The service that decides whether a request is admitted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForwardAuth {
-    /// As the label names it.
+    /// The service's name, as it is written in the label.
     pub service: String,
     /// The port of one of that service's routes.
     pub port: u16,

@@ -109,7 +109,8 @@ impl MoveSubject {
             .any(|member| member.eq_ignore_ascii_case(service_name))
     }
 
-    /// Returns whether the task's slot moves. A one-off task has the name of its service, so it belongs to that group.
+    /// Returns whether the task's slot moves, either by itself or with its group. A one-off task has the name of its
+    /// service, so it belongs to that service's group. A global task, which has slot 0, never moves with a group.
     #[must_use]
     pub fn includes(&self, task: &Task) -> bool {
         self.slot() == Some((task.service, task.slot)) || (task.slot > 0 && self.has_member(&task.service_name))
@@ -171,7 +172,7 @@ pub struct MoveAssignment {
     /// For the target in phase `Copying`: a task like the one that it will run, to check its mounts and networks and
     /// to fetch its image. Templates are not expanded.
     pub task: Option<Box<TaskAssignment>>,
-    /// Like `task`, for each further member of a group.
+    /// For a group: a task like `task` for each of its other services.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_tasks: Vec<TaskAssignment>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -178,12 +178,11 @@ impl Listening {
     /// Returns whether the task may accept connections in the given family.
     #[must_use]
     pub fn accepts(self, ipv4: bool) -> bool {
-        self.0
-            != Some(if ipv4 {
-                AddressFamilies::Ipv6
-            } else {
-                AddressFamilies::Ipv4
-            })
+        match self.0 {
+            None | Some(AddressFamilies::Both) => true,
+            Some(AddressFamilies::Ipv4) => ipv4,
+            Some(AddressFamilies::Ipv6) => !ipv4,
+        }
     }
 
     /// Returns the display name of the only family on which the task listens, or `None` if it is both or unknown.

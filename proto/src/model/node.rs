@@ -163,7 +163,7 @@ pub struct Platform {
 }
 
 impl Platform {
-    /// Returns whether what is made for this platform runs on a node of the platform `node`.
+    /// Returns whether an image for this platform runs on a node of the platform `node`.
     #[must_use]
     pub fn matches(&self, node: &Self) -> bool {
         (self.os.is_empty() || self.os.eq_ignore_ascii_case(&node.os))
@@ -199,7 +199,7 @@ impl NodeDescription {
     }
 }
 
-/// A managed plugin's name has a tag, and the default one may be omitted.
+/// Compares two plugin names. A managed plugin's name has a tag, which may be omitted if it is `latest`.
 fn is_same_plugin(one: &str, other: &str) -> bool {
     one.trim_end_matches(":latest") == other.trim_end_matches(":latest")
 }
@@ -229,7 +229,8 @@ pub struct NodeStatus {
     #[serde(default)]
     #[serde(rename = "shortage")]
     pub pressure: NodePressure,
-    /// What the node has announced. A shutdown becomes `Restart` when the heartbeats time out. A new session clears it.
+    /// Why the node has said that it will stop sending heartbeats. `Shutdown` becomes `Restart` when the heartbeats
+    /// time out. A new session clears it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub departure: Option<Departure>,
 }

@@ -15,6 +15,7 @@ const FILTERS: [(&str, TaskReason); 7] = [
     ("CSI volume", TaskReason::ClusterVolume),
 ];
 
+/// Derives why a task is held back or was stopped from the message and the error of its status.
 pub(super) fn task_reason(status: &TaskStatus) -> Option<TaskReason> {
     if status.message == "stopped to move its volumes" {
         return Some(TaskReason::Moved);
@@ -28,17 +29,20 @@ pub(super) fn task_reason(status: &TaskStatus) -> Option<TaskReason> {
     }
 }
 
+/// Derives why a pending task has no node from the scheduler's error.
 fn placement_reason(error: &str) -> TaskReason {
     if error.starts_with("its volume ") {
         return TaskReason::LocalVolume;
     }
-    // The message names the filter that rejected the most nodes first.
+    // The error is `no suitable node (FILTER; FILTER; ...)`, and the first filter is the one that rejected the most
+    // nodes.
     let filters = error.strip_prefix("no suitable node (").unwrap_or_default();
     let first = filters.split([';', ')']).next().unwrap_or_default();
     let known = FILTERS.iter().find(|(phrase, _)| first.contains(phrase));
     known.map_or(TaskReason::NodeUnavailable, |(_, reason)| *reason)
 }
 
+/// Derives why an update was rolled back or promoted from its message. Returns `None` if it was neither.
 pub(super) fn update_cause(message: &str) -> Option<UpdateCause> {
     let (start, reason) = match message.find("update rolled back") {
         Some(start) if message.contains(" canary ") => (start, UpdateReason::CanaryFailed),

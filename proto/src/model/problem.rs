@@ -22,8 +22,8 @@ pub struct Problem {
     pub cause: String,
     /// Commands are in backticks.
     pub fix: String,
-    /// The [key](Self::key) of the problem that explains this one. A reader or a channel that gets that problem sees only
-    /// this one's subject there. Any other gets this one.
+    /// The [key](Self::key) of the problem that causes this one. A reader or a channel that gets the causing problem
+    /// sees this problem only as one of its affected subjects. Any other reader or channel gets this problem in full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub caused_by: Option<String>,
 }
@@ -54,9 +54,10 @@ pub struct ProblemRecord {
     pub id: ProblemId,
     pub meta: Meta,
     pub problem: Problem,
-    /// An event is recorded with its end.
+    /// `None` while the problem lasts. An event has no duration, so its record has an end from the start.
     pub end: Option<ProblemEnd>,
-    /// What each channel has accepted. The messages that are due follow from the difference, so there is no queue.
+    /// The last announcement that each channel has accepted. Comparing it with the problem's present state gives the
+    /// messages that are due, so there is no queue.
     pub announced: BTreeMap<AlertChannelId, Announced>,
 }
 
@@ -68,7 +69,7 @@ pub struct ProblemEnd {
     pub is_removed: bool,
 }
 
-/// The last news of a problem that a channel has accepted.
+/// The last announcement of a problem that a channel has accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Announced {
     Start(Severity),

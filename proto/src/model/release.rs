@@ -1,6 +1,8 @@
 //! Stack revisions, the requests that create them, and the order among services.
 //!
-//! A revision stores only the services that it changes, each as an object of its own with the spec before and after.
+//! A *release* is a request to change a stack, and a *revision* is its stored record. A revision stores only the
+//! services that it changes, each as a [`RevisionEntry`] with the spec before and after. A release that fails may be
+//! *reverted*, which returns the services to their earlier specs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +41,7 @@ pub struct StackRevision {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RevisionOrigin {
     Deploy,
-    /// It returns to the revision with this number.
+    /// A rollback to the revision with this number.
     Rollback(u64),
     /// Requests for single services, as from `docker stack deploy` or `service update`.
     Direct,
@@ -53,14 +55,15 @@ pub struct ReleasePolicy {
     pub monitor: Duration,
     /// The release fails unless all services are ready in this time.
     pub timeout: Option<Duration>,
-    /// A rollback or a revert gives the earlier specs the current secrets.
+    /// A rollback or a revert restores the earlier specs, but with the secrets that the services have now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_secrets: bool,
-    /// A first release that fails is not reverted. A stored revision has this only if it is a first release.
+    /// If the stack's first release fails, it is not reverted. In a stored revision, this is set only for a first
+    /// release.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_failed: bool,
-    /// As in `docker compose up --detach`, it succeeds once the containers have started. It is not atomic, and has no
-    /// monitoring period.
+    /// As in `docker compose up --detach`, the release succeeds once the containers have started. It is not atomic, and
+    /// has no monitoring period.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_compose: bool,
 }
@@ -72,10 +75,11 @@ pub enum RevisionState {
     Reverting,
     Succeeded,
     Reverted,
-    /// Some of its changes remain.
+    /// The release has failed, and some of its changes remain.
     Failed,
+    /// A newer revision began before this one had finished.
     Superseded,
-    /// The managers only recorded it, and did not watch its result.
+    /// The managers only recorded the revision, and did not watch its result.
     Recorded,
 }
 
@@ -89,7 +93,7 @@ impl RevisionState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseFailure {
     pub service: String,
-    /// The task whose log may explain it.
+    /// The task whose log may explain the failure.
     pub task: Option<TaskId>,
     pub reason: String,
 }
@@ -105,12 +109,13 @@ pub struct RevisionEntry {
     pub before: Option<Arc<ServiceSpec>>,
     /// `None` if the revision removes the service.
     pub after: Option<Arc<ServiceSpec>>,
+    /// The service's `pre_start` steps.
     pub hooks: Vec<OneOff>,
     pub stage: EntryStage,
-    /// The service has set the failure action `pause` itself, so its first exit is a failure.
+    /// The user has explicitly chosen the failure action `pause`, so the first exit of a task fails the release.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fails_fast: bool,
-    /// The revert has left the service as it was, for the sake of data that a newer image has written.
+    /// The revert has left the service on its new spec, to protect data that the newer image has written.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_kept: bool,
 }
@@ -121,6 +126,7 @@ impl RevisionEntry {
         matches!(self.stage, EntryStage::Applied(_))
     }
 
+    /// Returns the spec before the revision and the spec after it, as far as they exist.
     pub fn specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         self.before.iter().chain(&self.after).map(AsRef::as_ref)
     }
@@ -129,7 +135,8 @@ impl RevisionEntry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EntryStage {
     Waiting,
-    /// The job of a `pre_start` step exists. It is created in the same log entry as this stage, and so only once.
+    /// The `pre_start` step with this index runs as `job`. The job is created in the same log entry as this stage, and
+    /// so only once.
     Hook {
         index: usize,
         job: ServiceId,
@@ -154,7 +161,7 @@ pub struct OneOff {
     pub privileged: bool,
     pub tty: bool,
     pub open_stdin: bool,
-    /// It gets anonymous volumes in place of those with the label `shoal.anonymous`.
+    /// The task gets new anonymous volumes in place of the service's volumes that have the label `shoal.anonymous`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fresh_volumes: bool,
 }
@@ -178,12 +185,12 @@ pub enum ReleaseTarget {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct StackSpecs {
-    /// They are created if they are missing.
+    /// The stack's networks. Those that are missing are created.
     pub networks: Vec<NetworkSpec>,
     pub secrets_and_configs: Vec<(SecretOrConfigKind, SecretOrConfigSpec)>,
     /// Each with its `pre_start` steps. Secrets and configs are found by name.
     pub services: Vec<(ServiceSpec, Vec<OneOff>)>,
-    /// Removes the stack's other services, except for those named here.
+    /// If set, the stack's services that are in neither `services` nor this list are removed.
     pub prune: Option<Vec<String>>,
     /// The volumes that must exist on some node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -194,7 +201,8 @@ pub struct StackSpecs {
     /// Runs an unchanged job again if a service that awaits it changes, and retries what a failed release left behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reruns: bool,
-    /// The services whose failure action `pause` is not only the default.
+    /// The services for which the user has explicitly chosen the failure action `pause`, which is also the default. See
+    /// [`RevisionEntry::fails_fast`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fail_fast: Vec<String>,
 }
@@ -235,25 +243,27 @@ impl ServiceSpec {
 
     /// Parses `shoal.depends-on`. In a stack, a name gets the stack's prefix unless it has it.
     pub fn dependencies(&self) -> Result<Vec<(String, Condition)>, LabelError> {
-        let parse = |entry: &str| {
-            let (name, condition) = entry.split_once(':').unwrap_or((entry, "started"));
-            let is_name = !name.is_empty() && !name.contains(' ');
-            let condition = match condition.strip_prefix("service_").unwrap_or(condition) {
-                "started" if is_name => Condition::Started,
-                "healthy" if is_name => Condition::Healthy,
-                "completed" | "completed_successfully" if is_name => Condition::Completed,
-                _ => return Err(LabelError::malformed(DEPENDS_ON, entry)),
-            };
-            let prefix = self.stack().map(|stack| format!("{stack}_")).unwrap_or_default();
-            Ok((
-                format!("{prefix}{}", name.strip_prefix(&prefix).unwrap_or(name)),
-                condition,
-            ))
-        };
         label::entries(&self.labels, DEPENDS_ON)
             .into_iter()
             .filter(|entry| !entry.is_empty())
-            .map(parse)
+            .map(|entry| self.parse_dependency(entry))
             .collect()
+    }
+
+    /// Parses `NAME[:CONDITION]`. Compose's names of the conditions, such as `service_healthy`, are accepted too.
+    fn parse_dependency(&self, entry: &str) -> Result<(String, Condition), LabelError> {
+        let (name, condition) = entry.split_once(':').unwrap_or((entry, "started"));
+        if name.is_empty() || name.contains(' ') {
+            return Err(LabelError::malformed(DEPENDS_ON, entry));
+        }
+        let condition = match condition.strip_prefix("service_").unwrap_or(condition) {
+            "started" => Condition::Started,
+            "healthy" => Condition::Healthy,
+            "completed" | "completed_successfully" => Condition::Completed,
+            _ => return Err(LabelError::malformed(DEPENDS_ON, entry)),
+        };
+        let prefix = self.stack().map(|stack| format!("{stack}_")).unwrap_or_default();
+        let short_name = name.strip_prefix(&prefix).unwrap_or(name);
+        Ok((format!("{prefix}{short_name}"), condition))
     }
 }

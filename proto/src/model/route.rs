@@ -81,15 +81,16 @@ pub struct ProxySettings {
 /// What the swarm stores about routes outside their services.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwarmRoutes {
-    /// The swarm's labels that are in effect as defaults of options. Those that an earlier release stored without a
-    /// check, and ignored, are not among them.
+    /// The swarm's labels that are in effect as defaults of route options. They are kept apart from the swarm's other
+    /// labels, because an earlier release stored such labels without checking them, and those must stay ignored.
     pub defaults: Labels,
     pub pauses: BTreeMap<String, PausedHost>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PausedHost {
-    /// The stack that had the host. The pause outlasts its routes, but does not affect another stack's.
+    /// The stack whose routes had the host when it was paused. The pause outlasts those routes, but does not affect the
+    /// routes of another stack.
     pub stack: Option<String>,
     pub pause: HostPause,
 }
@@ -105,13 +106,19 @@ impl Route {
     /// The host that gets the requests for all hosts without routes.
     pub const CATCH_ALL: &str = "*";
 
+    /// Parses `[http://|https://]HOST[/PATH]:PORT`. The default is HTTPS. An error tells the user how to fix the text.
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
-        let plain = text.strip_prefix("http://");
-        let rest = plain.or(text.strip_prefix("https://")).unwrap_or(text);
-        let (address, port) = rest
-            .rsplit_once(':')
-            .and_then(|(address, port)| Some((address, port.parse().ok().filter(|port| *port > 0)?)))
-            .ok_or("write HOST[/PATH]:PORT, with the port on which the tasks listen")?;
+        const PORT_REMEDY: &str = "write HOST[/PATH]:PORT, with the port on which the tasks listen";
+
+        let (is_tls, rest) = match text.strip_prefix("http://") {
+            Some(rest) => (false, rest),
+            None => (true, text.strip_prefix("https://").unwrap_or(text)),
+        };
+        let (address, port) = rest.rsplit_once(':').ok_or(PORT_REMEDY)?;
+        let port = match port.parse::<u16>() {
+            Ok(port) if port > 0 => port,
+            _ => return Err(PORT_REMEDY),
+        };
         let (host, path) = address.split_at(address.find('/').unwrap_or(address.len()));
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         let is_catch_all = host == Self::CATCH_ALL;
@@ -119,7 +126,7 @@ impl Route {
             return Err("a host name has only letters, digits, hyphens and dots; write other names in Punycode");
         }
         let has_domain = host.contains('.') && host.parse::<Ipv4Addr>().is_err();
-        if plain.is_none() && !has_domain && !is_catch_all && host != "localhost" {
+        if is_tls && !has_domain && !is_catch_all && host != "localhost" {
             return Err(
                 "a certificate needs a name in a domain, such as shop.internal; or put http:// before the host",
             );
@@ -131,7 +138,7 @@ impl Route {
             host,
             path: path.trim_end_matches('/').to_owned(),
             port,
-            is_tls: plain.is_none(),
+            is_tls,
         })
     }
 
@@ -252,6 +259,7 @@ pub fn normalize_path(path: &str) -> Cow<'_, str> {
     let mut parts = path.split('%');
     let mut decoded = parts.next().unwrap_or_default().to_owned();
     for part in parts {
+        // `from_str_radix` accepts a leading plus sign, which an escape cannot have.
         let digits = part.get(..2).filter(|digits| !digits.starts_with('+'));
         match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
             Some(byte) if is_unreserved(byte) => {
@@ -270,12 +278,14 @@ pub fn normalize_path(path: &str) -> Cow<'_, str> {
             _ => segments.push(segment),
         }
     }
+    // A path that ends in a slash or a dot segment names a directory, so the result ends in a slash.
     if matches!(decoded.rsplit('/').next(), Some("" | "." | "..")) {
         segments.push("");
     }
     format!("/{}", segments.join("/")).into()
 }
 
+/// Returns whether the path is already normalized, and has no escapes or pattern characters.
 pub(super) fn is_plain_path(path: &str) -> bool {
     path.bytes().all(|byte| is_unreserved(byte) || b"/@+=".contains(&byte)) && normalize_path(path) == path
 }
@@ -295,6 +305,7 @@ pub fn is_host_name(host: &str) -> bool {
     host.len() <= 253 && host.split('.').all(is_label)
 }
 
+/// Reads a label that lists subnets. A bare address stands for the subnet that contains only that address.
 pub(super) fn subnets(labels: &Labels, key: &str) -> Result<Vec<Cidr>, LabelError> {
     let parse = |text: &str| {
         let subnet = text.parse().map(Cidr::host).or_else(|_| text.parse());

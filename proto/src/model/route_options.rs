@@ -32,11 +32,15 @@ pub(super) struct Options {
     request_headers: BTreeMap<String, String>,
     response_headers: BTreeMap<String, String>,
     rate_burst: Option<u32>,
-    task_name: Option<String>,
+    /// The name that the tasks' certificates must have, or `unverified`.
+    task_tls_name: Option<String>,
     task_ca: Option<String>,
 }
 
-/// Returns whether the value cancels an inherited one. Earlier releases took `off` for the name of a secret or a host.
+/// Returns whether the value is `off` and so cancels an inherited value of the option.
+///
+/// For a header, `off` is an ordinary value. Earlier releases took `off` for the name of a secret or a host, so it
+/// cancels those options only with a selector, which those releases did not have.
 pub(super) fn is_off(option: &RouteOption<'_>, value: &str) -> bool {
     if value != "off" {
         return false;
@@ -49,6 +53,7 @@ pub(super) fn is_off(option: &RouteOption<'_>, value: &str) -> bool {
 }
 
 impl Options {
+    /// Returns the options that the swarm's labels set for all routes.
     pub(super) fn from_defaults(defaults: &Labels) -> Result<Self, LabelError> {
         let mut options = Self::default();
         for key in defaults.keys() {
@@ -67,12 +72,12 @@ impl Options {
             return Ok(());
         };
         let value = &labels[key];
-        // The readers return `None` for a label that is not set.
+        // To turn an option off, read it from an empty set of labels: every reader then returns the option's default.
         let unset = Labels::new();
         let labels = if is_off(&option, value) { &unset } else { labels };
-        let is_on = || label::boolean(labels, key).map(Option::unwrap_or_default);
-        let name = || label::exact(labels, key, |name| (!name.is_empty()).then(|| name.to_owned()));
-        let host = || {
+        let read_flag = || label::boolean(labels, key).map(Option::unwrap_or_default);
+        let read_name = || label::exact(labels, key, |name| (!name.is_empty()).then(|| name.to_owned()));
+        let read_host = || {
             label::exact(labels, key, |host| {
                 is_host_name(host).then(|| host.to_ascii_lowercase())
             })
@@ -82,13 +87,13 @@ impl Options {
             label::ROUTE_ALLOW => spec.allow = subnets(labels, key)?,
             label::ROUTE_BASIC_AUTH => spec.basic_auth = labels.get(key).cloned(),
             label::ROUTE_CERTIFICATE => spec.certificate = labels.get(key).cloned(),
-            label::ROUTE_H2C => spec.h2c = is_on()?,
+            label::ROUTE_H2C => spec.h2c = read_flag()?,
             label::ROUTE_MAX_BODY => spec.max_body = label::size(labels, key)?,
-            label::ROUTE_REDIRECT => spec.redirect = host()?,
-            label::ROUTE_STICKY => spec.sticky = is_on()?,
-            label::ROUTE_STRIP_PREFIX => spec.strip_prefix = is_on()?,
-            label::ROUTE_COMPRESS => middleware.compress = is_on()?,
-            label::ROUTE_ERROR_PAGE => middleware.error_page = name()?,
+            label::ROUTE_REDIRECT => spec.redirect = read_host()?,
+            label::ROUTE_STICKY => spec.sticky = read_flag()?,
+            label::ROUTE_STRIP_PREFIX => spec.strip_prefix = read_flag()?,
+            label::ROUTE_COMPRESS => middleware.compress = read_flag()?,
+            label::ROUTE_ERROR_PAGE => middleware.error_page = read_name()?,
             label::ROUTE_FORWARD_AUTH => middleware.forward_auth = label::trimmed(labels, key, forward_auth)?,
             label::ROUTE_IDENTITY_HEADERS => middleware.identity_headers = identity_headers(labels, key)?,
             label::ROUTE_RATE_BURST => self.rate_burst = label::trimmed(labels, key, count)?,
@@ -97,15 +102,16 @@ impl Options {
             label::ROUTE_REPLACE_PREFIX => middleware.replace_prefix = label::trimmed(labels, key, prefix)?,
             label::ROUTE_REQUEST_HEADER => self.request_headers.extend([header(key, option.header, value)?]),
             label::ROUTE_RESPONSE_HEADER => self.response_headers.extend([header(key, option.header, value)?]),
-            label::ROUTE_SECURITY_HEADERS => middleware.security_headers = is_on()?,
-            label::ROUTE_TASK_CA => self.task_ca = name()?,
-            label::ROUTE_TASK_TLS => self.task_name = host()?,
+            label::ROUTE_SECURITY_HEADERS => middleware.security_headers = read_flag()?,
+            label::ROUTE_TASK_CA => self.task_ca = read_name()?,
+            label::ROUTE_TASK_TLS => self.task_tls_name = read_host()?,
             label::ROUTE_TIMEOUT => middleware.timeout = label::duration(labels, key)?,
             _ => return Err(LabelError::new(key, "this option is not implemented: remove the label")),
         }
         Ok(())
     }
 
+    /// Combines the options that several labels set together, and returns the spec of these routes.
     pub(super) fn into_spec(self, routes: Vec<Route>) -> Result<RouteSpec, LabelError> {
         let mut middleware = self.middleware;
         middleware.request_headers = self.request_headers.into_iter().collect();
@@ -113,7 +119,7 @@ impl Options {
         if let (Some(limit), Some(burst)) = (&mut middleware.rate_limit, self.rate_burst) {
             limit.burst = burst;
         }
-        middleware.task_tls = match (self.task_name, self.task_ca) {
+        middleware.task_tls = match (self.task_tls_name, self.task_ca) {
             (None, _) => None,
             (Some(name), _) if name == "unverified" => Some(TaskTls::Unverified),
             (Some(name), Some(ca)) => Some(TaskTls::Verified { name, ca }),
@@ -145,6 +151,7 @@ fn header_name(key: &str, name: &str) -> Result<String, LabelError> {
     Err(LabelError::new(key, &format!("{name:?} {problem}")))
 }
 
+/// Checks a header that a route sets, and returns its name in lower case and its trimmed value.
 fn header(key: &str, name: &str, value: &str) -> Result<(String, String), LabelError> {
     let name = header_name(key, name)?;
     // A folded value in YAML ends with a line break.
@@ -166,10 +173,11 @@ fn header(key: &str, name: &str, value: &str) -> Result<(String, String), LabelE
     Ok((name, text.to_owned()))
 }
 
+/// Reads the names of the headers that only the forward authentication service may set.
 fn identity_headers(labels: &Labels, key: &str) -> Result<Vec<String>, LabelError> {
     let parse = |name: &str| {
-        let own = ["host", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
-        if own.contains(&name.to_ascii_lowercase().replace(['_', '.'], "-").as_str()) {
+        let set_by_proxy = ["host", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
+        if set_by_proxy.contains(&name.to_ascii_lowercase().replace(['_', '.'], "-").as_str()) {
             return Err(LabelError::invalid(
                 key,
                 name,
@@ -253,8 +261,8 @@ fn redirect(text: &str) -> Option<Redirect> {
         // A browser takes what follows two slashes for a host.
         None => target.starts_with('/') && !target.starts_with("//") && is_url_tail(location),
     };
-    let would_append_after_path = keeps_path && location.contains(['?', '#']);
-    if !is_valid || would_append_after_path {
+    let would_append_to_query_or_fragment = keeps_path && location.contains(['?', '#']);
+    if !is_valid || would_append_to_query_or_fragment {
         return None;
     }
     Some(Redirect {
@@ -264,6 +272,7 @@ fn redirect(text: &str) -> Option<Redirect> {
     })
 }
 
+/// Parses the path that replaces a route's prefix, and removes its final slash.
 fn prefix(text: &str) -> Option<String> {
     (text.starts_with('/') && is_plain_path(text)).then(|| text.trim_end_matches('/').to_owned())
 }

@@ -9,11 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{HostPause, NodeId, ProxySettings, RouteSpec, SensitiveBytes, ServiceId, Share, TaskId, Version};
 
-/// It is empty unless a route exists.
+/// Everything that a proxy needs: the swarm's settings, and a record for each routed service and each host. The table
+/// is empty unless a route exists.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RouteTable(pub BTreeMap<RouteKey, RouteRecord>);
 
-/// `None` removes a record.
+/// The changes between two tables. `None` removes a record.
 pub type RouteDiff = BTreeMap<RouteKey, Option<RouteRecord>>;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -30,6 +31,7 @@ pub enum RouteRecord {
     Host(Arc<HostRecord>),
 }
 
+/// A service's routes, and the tasks to which they lead.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceRecord {
     pub name: String,
@@ -37,7 +39,8 @@ pub struct ServiceRecord {
     /// The htpasswd file. If it is missing, nobody is admitted.
     pub users: SensitiveBytes,
     pub backends: BTreeMap<TaskId, RouteBackend>,
-    /// An older node ignores it, and so sends the canary nothing.
+    /// The canary's tasks and their share of the requests. An older node ignores this field, and so sends the canary
+    /// nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<CanaryRoute>,
     /// The leader wants the number of open requests.
@@ -46,13 +49,14 @@ pub struct ServiceRecord {
     /// Requests wait for a task to be started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_sleep: bool,
-    /// Unless it is empty, it has all routes, grouped by their options, and `spec` only closes them on older proxies.
+    /// All routes, grouped by their options. It is used if an older proxy, which reads only `spec`, would ignore a
+    /// restriction. `spec` then lists the same routes but admits nobody. If this is empty, `spec` applies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overrides: Vec<Arc<RouteSpec>>,
     /// The htpasswd files that only `overrides` name. If one is missing, nobody is admitted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secrets: BTreeMap<String, SensitiveBytes>,
-    /// The error pages and the tasks' roots, by the names in the options.
+    /// The contents of the configs that the options name: error pages, and the root certificates for TLS to the tasks.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub configs: BTreeMap<String, String>,
     /// The services for forward authentication, by the names in the options. If one is missing, nobody is admitted.
@@ -74,7 +78,7 @@ pub struct RouteBackend {
     /// On the ingress network.
     pub address: IpAddr,
     pub node: NodeId,
-    /// Maps a route's port to the one that this task still listens on.
+    /// Maps a route's port to the earlier port on which this task still listens, if the route's port has changed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ports: BTreeMap<u16, u16>,
 }
@@ -83,7 +87,8 @@ pub struct RouteBackend {
 pub struct HostRecord {
     /// The chain and the key. Empty until there is a certificate.
     pub pem: SensitiveBytes,
-    /// The ACME account's thumbprint while a certificate is being obtained. It answers any HTTP-01 token.
+    /// The ACME account's thumbprint, while a certificate is being obtained. With it, the proxy can answer any HTTP-01
+    /// challenge.
     pub thumbprint: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<HostPause>,
@@ -99,6 +104,7 @@ impl RouteTable {
         }
     }
 
+    /// Returns whether the task is a stable or a canary backend of the service.
     #[must_use]
     pub fn routes_to(&self, service: ServiceId, task: TaskId) -> bool {
         let Some(RouteRecord::Service(record)) = self.0.get(&RouteKey::Service(service)) else {

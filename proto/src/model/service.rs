@@ -39,7 +39,7 @@ pub struct Service {
     /// A deploy waits for other services before it starts or replaces tasks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
-    /// While it is set, `previous_spec` is the stable version.
+    /// The canary release in progress. While it is set, `spec` is the canary and `previous_spec` is the stable version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<Box<Canary>>,
     /// Set for an autoscaled service.
@@ -75,13 +75,15 @@ impl Service {
     /// Returns the spec's mode, with the current number of replicas if the service is autoscaled.
     #[must_use]
     pub fn mode(&self) -> ServiceMode {
-        self.scale
-            .as_ref()
-            .map_or(self.spec.mode.clone(), |scale| ServiceMode::Replicated {
+        match &self.scale {
+            Some(scale) => ServiceMode::Replicated {
                 replicas: scale.replicas,
-            })
+            },
+            None => self.spec.mode.clone(),
+        }
     }
 
+    /// Returns the autoscaling settings, or `None` if the service is not autoscaled or its labels are invalid.
     #[must_use]
     pub fn autoscale(&self) -> Option<AutoscaleSettings> {
         self.scale
@@ -89,11 +91,13 @@ impl Service {
             .and_then(|_| AutoscaleSettings::from_labels(&self.spec.labels).ok()?)
     }
 
+    /// Returns whether the autoscaler may scale the service to zero until a request arrives.
     #[must_use]
     pub fn can_sleep(&self) -> bool {
         self.autoscale().is_some_and(|settings| settings.min == 0) && !self.spec.is_stopped()
     }
 
+    /// Returns whether the autoscaler has ever stopped the service's last task.
     #[must_use]
     pub fn has_slept(&self) -> bool {
         self.scale.as_ref().is_some_and(|scale| scale.last_slot.is_some())
@@ -111,12 +115,12 @@ impl Service {
             .iter()
             .flat_map(|cron_state| &cron_state.runs)
             .filter(|run| run.end.is_none());
-        let only = if self.cron_state.is_none() {
+        let without_schedule = if self.cron_state.is_none() {
             self.job_iteration
         } else {
             None
         };
-        only.into_iter().chain(runs.map(|run| run.iteration))
+        without_schedule.into_iter().chain(runs.map(|run| run.iteration))
     }
 
     /// Returns whether an update or a rollback is in progress.
@@ -272,14 +276,16 @@ pub struct Resources {
 impl Resources {
     /// Returns the number of reserved units of each kind of generic resource, including the named ones.
     pub fn generic_counts(&self) -> impl Iterator<Item = (&String, u64)> {
-        let named = |kind: &String| self.named_generic.get(kind).map_or(0, |names| names.len() as u64);
-        let only_named = self
+        let kinds_with_count = self.generic.iter().map(|(kind, count)| (kind, *count));
+        let kinds_with_only_names = self
             .named_generic
             .keys()
-            .filter(|kind| !self.generic.contains_key(*kind));
-        let counted = self.generic.iter().map(|(kind, count)| (kind, *count));
-        let all = counted.chain(only_named.map(|kind| (kind, 0)));
-        all.map(move |(kind, count)| (kind, count.saturating_add(named(kind))))
+            .filter(|kind| !self.generic.contains_key(*kind))
+            .map(|kind| (kind, 0));
+        kinds_with_count.chain(kinds_with_only_names).map(move |(kind, count)| {
+            let named_count = self.named_generic.get(kind).map_or(0, |names| names.len() as u64);
+            (kind, count.saturating_add(named_count))
+        })
     }
 }
 
@@ -421,7 +427,8 @@ pub struct UpdateStatus {
     /// Why the update was rolled back or promoted. Read it with [`Self::cause`].
     #[serde(default, rename = "cause", skip_serializing_if = "Option::is_none")]
     pub stored_cause: Option<UpdateCause>,
-    /// A release has returned the service to a command that has already completed. No task runs until the next update.
+    /// A release has returned the service to an earlier spec whose command has already run to completion. So that the
+    /// command does not run again, the service has no task until the next update.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skips_tasks: bool,
 }

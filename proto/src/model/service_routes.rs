@@ -15,9 +15,10 @@ use shoal_syntax::label::{self, LabelError, Object, ROUTE, ROUTE_OPTION_PREFIX, 
 use super::route_options::{Options, is_off};
 use super::{Cidr, ForwardAuth, Labels, Middleware, Route, RouteSpec, ServiceRecord};
 
-/// The different sets of options in one service. Every node that serves gets each of them in full.
+/// The most sets of options that one service may have. It is bounded because every serving node gets each set in full.
 const GROUPS_MAX: usize = 64;
-/// The keys and values of the options of one service, or of the swarm. Headers are added to every request.
+/// The most bytes in the keys and values of the options of one service, or of the swarm. It is bounded because the
+/// headers among them are added to every request.
 const OPTION_BYTES_MAX: usize = 32 << 10;
 
 /// The routes of one service.
@@ -26,7 +27,8 @@ pub struct ServiceRoutes {
     pub routes: Vec<Route>,
     /// The same routes, grouped by their options.
     pub groups: Vec<Arc<RouteSpec>>,
-    /// Whether a manager before format version 16 would refuse labels whose options it knows.
+    /// Whether the labels use syntax that needs format version 16: a selector, the value `off`, the catch-all host, or
+    /// a wildcard host whose certificate Shoal must obtain.
     pub has_new_syntax: bool,
 }
 
@@ -42,6 +44,7 @@ struct Selector {
 struct Selectors<'a>(BTreeMap<Selector, BTreeMap<String, &'a str>>);
 
 impl Selector {
+    /// Parses `HOST`, `/PATH` or `HOST/PATH`, and normalizes them as [`Route::parse`] does.
     fn parse(text: &str) -> Self {
         let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
         Self {
@@ -75,6 +78,19 @@ impl<'a> Selectors<'a> {
         Ok(parsed)
     }
 
+    /// Groups the routes by the keys of the options that apply to them.
+    fn group_routes(&self, routes: &[Route]) -> Result<BTreeMap<Vec<&'a str>, Vec<Route>>, LabelError> {
+        let mut groups: BTreeMap<Vec<&'a str>, Vec<Route>> = BTreeMap::new();
+        for route in routes {
+            groups.entry(self.keys_for(route)).or_default().push(route.clone());
+            if groups.len() > GROUPS_MAX {
+                let problem = format!("the routes have more than {GROUPS_MAX} sets of options: use fewer selectors");
+                return Err(LabelError::new(ROUTE, &problem));
+            }
+        }
+        Ok(groups)
+    }
+
     /// Returns the keys of the options that apply to the route. The most specific come last.
     fn keys_for(&self, route: &Route) -> Vec<&'a str> {
         let mut keys = Vec::new();
@@ -84,7 +100,9 @@ impl<'a> Selectors<'a> {
                     host: host.cloned(),
                     path: path.cloned(),
                 });
-                keys.extend(selected.into_iter().flat_map(|options| options.values().copied()));
+                if let Some(options) = selected {
+                    keys.extend(options.values().copied());
+                }
             }
         }
         keys
@@ -101,7 +119,8 @@ fn option_name(key: &str) -> String {
 
 fn check_size(labels: &Labels) -> Result<(), LabelError> {
     let options = || labels.iter().filter(|(key, _)| key.starts_with(ROUTE_OPTION_PREFIX));
-    // Earlier releases had no limit for one list of subnets.
+    // Earlier releases had no limit for the list of allowed subnets, so that list counts only if the labels have a
+    // selector, which those releases did not support.
     let has_selectors = options().any(|(key, _)| key.contains('@'));
     let counted = options().filter(|(key, _)| has_selectors || *key != label::ROUTE_ALLOW);
     let bytes: usize = counted.map(|(key, value)| key.len() + value.len()).sum();
@@ -137,7 +156,8 @@ impl ServiceRoutes {
         parse_routes(labels)
     }
 
-    /// Like [`Self::from_labels`]. Defaults that have passed [`Self::check_defaults`] cause no error.
+    /// Like [`Self::from_labels`], but the options start from the swarm's `defaults`. Defaults that have passed
+    /// [`Self::check_defaults`] cause no error.
     pub fn with_defaults(labels: &Labels, defaults: &Labels) -> Result<Option<Self>, LabelError> {
         if !labels.contains_key(ROUTE) {
             return Ok(None);
@@ -148,14 +168,7 @@ impl ServiceRoutes {
         };
         check_size(labels)?;
         let selectors = Selectors::parse(labels)?;
-        let mut groups: BTreeMap<Vec<&str>, Vec<Route>> = BTreeMap::new();
-        for route in &parsed.routes {
-            groups.entry(selectors.keys_for(route)).or_default().push(route.clone());
-            if groups.len() > GROUPS_MAX {
-                let problem = format!("the routes have more than {GROUPS_MAX} sets of options: use fewer selectors");
-                return Err(LabelError::new(ROUTE, &problem));
-            }
-        }
+        let groups = selectors.group_routes(&parsed.routes)?;
         let applied: BTreeSet<&str> = groups.keys().flatten().copied().collect();
         for (keys, routes) in groups {
             let mut options = Options::from_defaults(defaults)?;
@@ -178,8 +191,8 @@ impl ServiceRoutes {
             }
             parsed.has_new_syntax |= option.selector.is_some() || is_off(&option, value);
         }
-        // Unknown options are checked after the values. Admission excuses one that is already stored, and its error
-        // must not hide that of a new invalid value.
+        // Unknown options are checked after the values. Admission tolerates an unknown option that is already stored,
+        // so that error must not hide the error of a new invalid value.
         label::check_known(labels, ROUTE_OPTION_PREFIX)?;
         if parsed
             .wildcards_without_certificate()
@@ -196,14 +209,14 @@ impl ServiceRoutes {
 
     /// Checks the swarm's labels that have the prefix of options, and returns the middleware that they add.
     pub fn check_defaults(defaults: &Labels) -> Result<Middleware, LabelError> {
-        let is_default = |row: &&label::Label| row.objects.contains(&Object::Swarm);
+        let can_be_swarm_default = |row: &&label::Label| row.objects.contains(&Object::Swarm);
         for key in defaults.keys() {
-            let is_allowed =
-                RouteOption::parse(key).is_some_and(|option| option.selector.is_none() && is_default(&option.row));
+            let is_allowed = RouteOption::parse(key)
+                .is_some_and(|option| option.selector.is_none() && can_be_swarm_default(&option.row));
             if !is_allowed {
                 let names: Vec<&str> = label::ROUTE_LABELS
                     .iter()
-                    .filter(is_default)
+                    .filter(can_be_swarm_default)
                     .map(|row| row.key)
                     .collect();
                 let names = names.join(", ").replace(ROUTE_OPTION_PREFIX, "");
@@ -286,8 +299,11 @@ impl ServiceRoutes {
             .is_none_or(|middleware| middleware.is_optional())
     }
 
-    /// Returns a record with only the options. An older proxy reads only its `spec`, which admits nobody if that proxy
-    /// would ignore an option or a pause. Leaving routes out would give their requests to those with shorter paths.
+    /// Returns the proxy's record with only the routes and their options filled in.
+    ///
+    /// An older proxy reads only `spec`. If it would ignore an option or a pause, the real options go into `overrides`,
+    /// and `spec` admits nobody. `spec` still lists the routes, because their requests would otherwise go to routes
+    /// with shorter paths.
     #[must_use]
     pub fn record(&self, has_paused_host: bool) -> ServiceRecord {
         if self.suits_older_nodes() && !has_paused_host {
@@ -296,6 +312,7 @@ impl ServiceRoutes {
                 ..ServiceRecord::default()
             };
         }
+        // An empty list would allow everyone. No client has the broadcast address.
         let nobody = Cidr::host(Ipv4Addr::BROADCAST.into());
         let closed = RouteSpec {
             routes: self.routes.clone(),

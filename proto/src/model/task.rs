@@ -63,7 +63,7 @@ impl Task {
         self.spec.container.mounts.iter().any(Mount::is_cluster)
     }
 
-    /// Returns the routes that led to its service's tasks when the task was created.
+    /// Returns the routes that led to the service's tasks when this task was created. Invalid route labels yield none.
     #[must_use]
     pub fn original_routes(&self) -> Vec<Route> {
         let routes = ServiceRoutes::from_labels(&self.service_labels)
@@ -75,7 +75,7 @@ impl Task {
     /// Returns the slot number shown to users. It starts at 1, or at 0 for a replicated job.
     #[must_use]
     pub fn display_slot(&self) -> u64 {
-        // A one-off task stands in for the first slot of its service.
+        // A one-off task is a job too, but stands in for the first slot of its service, so it keeps that slot's number.
         if self.job_iteration.is_some() && !self.service_labels.contains_key(super::ONE_OFF_OF) {
             self.slot.saturating_sub(1)
         } else {
@@ -243,7 +243,8 @@ pub struct PortStatus {
     pub host_address: Option<IpAddr>,
     /// The address families on which the task listens, for published ports of either mode.
     pub listening: Listening,
-    /// For each port of its original and its current routes, whether it had a listener. An older worker reports none.
+    /// Whether the task was listening, for each port of the service's routes, both at the task's creation and now. An
+    /// older worker reports no ports.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub routed: BTreeMap<u16, bool>,
 }

@@ -1,23 +1,28 @@
 //! How one proxy divides requests between a canary and the stable version, and counts the results. It does no I/O, so
 //! that the simulator runs it too. The leader gives the verdict.
 //!
-//! Whether a request is counted, and whether an error begins a burst, depends only on earlier requests. With equal versions,
-//! a burst therefore begins on the canary with a probability equal to its share.
+//! Until the canary's first success, its requests are *probes*, which are sent sparingly. A canary is *suspect* when it
+//! has just had an error or a stall, and has these at more than twice the stable version's rate. It is then paused.
+//!
+//! A *burst* is a run of faults of one kind that closely follow each other, on either version. Whether a request is
+//! counted, and whether a fault begins a burst, depends only on earlier requests. If the versions are equally good, a
+//! burst therefore begins on the canary with a probability equal to its share.
 
 use std::time::Duration;
 
 use super::{CanaryCounts, FaultCounts, RequestCounts, RequestFault, Share};
 
-/// How long a suspect canary gets no request. It bounds the errors at any request rate, and lets the verdict arrive.
+/// How long the canary gets no request after a probe, or after it has become suspect. The pause bounds the errors at
+/// any request rate, and gives the leader's verdict time to arrive.
 const PAUSE: Duration = Duration::from_millis(400);
 
-/// The open requests of a canary that has never succeeded, and may hang.
+/// The most probes that may be open at once. A canary that has never succeeded may hang on every request.
 const PROBES_MAX: u32 = 4;
 
 /// A version's burst ends with this many requests in a row that do not have the fault.
 const BURST_GAP: u32 = 5;
 
-/// Errors that go on for this many requests of the canary count again.
+/// The longest burst, in requests to the canary. A fault after that many requests begins a new burst.
 pub const BURST_REQUESTS_MAX: u64 = 40;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,26 +40,27 @@ pub enum RequestOutcome {
     Unknown,
 }
 
-/// Times are measured from any fixed point.
+/// One proxy's state for one canary. Times are measured from any fixed point.
 #[derive(Debug, Default)]
 pub struct TrafficSplit {
     total: CanaryCounts,
     unreported: CanaryCounts,
     paused_until: Duration,
     open_probes: u32,
-    /// By [`RequestFault`].
+    /// The latest burst of each kind of fault, indexed by [`RequestFault`].
     bursts: [Burst; 3],
 }
 
 #[derive(Debug, Default)]
 struct Burst {
-    /// By side, the good requests that would end it.
+    /// For each [`Side`], how many more requests without the fault it needs. The burst has ended when both are zero.
     gaps: [u32; 2],
-    /// The canary's requests when it began.
+    /// The number of requests that the canary had got when the burst began.
     start: u64,
 }
 
 impl Burst {
+    /// Records a fault, and returns its counts: one fault, and one burst if the fault begins a new burst.
     fn add_fault(&mut self, side: Side, canary_requests: u64) -> FaultCounts {
         let is_new = self.gaps == [0; 2] || canary_requests >= self.start + BURST_REQUESTS_MAX;
         if is_new {
@@ -69,7 +75,8 @@ impl Burst {
 }
 
 impl TrafficSplit {
-    /// Draws lots. `None` means that the request goes to the stable version, and must not be recorded.
+    /// Chooses the version for a request at random. Returns `None` while the canary is paused or has too many open
+    /// probes. The request then goes to the stable version, and must not be recorded.
     pub fn choose(&mut self, share: Share, random: u64, now: Duration) -> Option<Side> {
         let is_probing = self.total.canary.successes() == 0;
         if now < self.paused_until || (is_probing && self.open_probes >= PROBES_MAX) {
@@ -85,7 +92,8 @@ impl TrafficSplit {
         Some(Side::Canary)
     }
 
-    /// Returns whether the leader should get the counts at once.
+    /// Records the outcome of a request. Returns whether the canary is suspect, in which case the leader should get the
+    /// counts at once.
     pub fn record(&mut self, side: Side, outcome: RequestOutcome, now: Duration) -> bool {
         let counts = self.count(side, outcome);
         let mut change = CanaryCounts::default();
@@ -96,7 +104,9 @@ impl TrafficSplit {
                 self.open_probes = self.open_probes.saturating_sub(1);
             }
         }
-        if self.total.canary.successes() == 0 && change.canary.successes() > 0 {
+        let is_first_success = self.total.canary.successes() == 0 && change.canary.successes() > 0;
+        if is_first_success {
+            // Probing is over, so end the pause that followed the last probe.
             self.paused_until = now;
         }
         self.total.add(&change);
@@ -109,27 +119,34 @@ impl TrafficSplit {
         is_suspect
     }
 
+    /// Updates the bursts, and returns the counts that this one outcome adds.
     fn count(&mut self, side: Side, outcome: RequestOutcome) -> RequestCounts {
         let mut counts = RequestCounts::default();
         match outcome {
             RequestOutcome::Unknown => return counts,
             RequestOutcome::Success(time) => counts.micros = time.as_micros().try_into().unwrap_or(u64::MAX),
             RequestOutcome::Failure(fault) => {
-                let new = self.bursts[fault as usize].add_fault(side, self.total.canary.requests);
+                let fault_counts = self.bursts[fault as usize].add_fault(side, self.total.canary.requests);
                 match fault {
                     RequestFault::Error => {
                         counts = RequestCounts {
                             errors: 1,
-                            bursts: new.bursts,
+                            bursts: fault_counts.bursts,
                             ..counts
                         }
                     }
-                    RequestFault::ClientError => counts.client_errors = new,
-                    // The request is still open.
-                    RequestFault::Stall => return RequestCounts { stalls: new, ..counts },
+                    RequestFault::ClientError => counts.client_errors = fault_counts,
+                    // The request is still open, so it is counted as a request only when it ends.
+                    RequestFault::Stall => {
+                        return RequestCounts {
+                            stalls: fault_counts,
+                            ..counts
+                        };
+                    }
                 }
             }
         }
+        // The request brings the burst of every fault that it did not have closer to its end.
         for fault in RequestFault::ALL
             .into_iter()
             .filter(|fault| outcome != RequestOutcome::Failure(*fault))

@@ -31,17 +31,16 @@ impl Volume {
     /// Creates the object for a volume that the plugin has not created yet.
     #[must_use]
     pub fn new(id: VolumeId, spec: VolumeSpec) -> Self {
-        let (meta, users, publications, error) = Default::default();
         Self {
             id,
-            meta,
+            meta: Meta::default(),
             spec,
             info: None,
             may_exist: false,
-            users,
-            publications,
+            users: BTreeMap::new(),
+            publications: BTreeMap::new(),
             removed: false,
-            error,
+            error: String::new(),
         }
     }
 }

@@ -10,7 +10,8 @@ use shoal_syntax::label::{self, LabelError};
 
 use super::{Labels, Meta, NodeId, ServiceId, Timestamp, VolumeRecordId};
 
-/// When a task may start on a node that does not have its local volumes. Later variants are stricter.
+/// When a task may start on a node that does not have its local volumes. Later variants are stricter. Each variant
+/// names the label's value, and the condition under which the task may start elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WaitForVolumes {
     /// `false`: if their node is down or drained, or the task no longer fits there.
@@ -107,10 +108,11 @@ pub struct VolumeUser {
     pub slot: u64,
 }
 
-/// A volume record, with what follows from the rest of the swarm's state.
+/// A volume record, with the details that the leader derives from the rest of the swarm's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeRecordView {
-    /// Has the node's present host name. A record without a user is current only if the volume has no other copy.
+    /// The record, with the node's present host name. A record without a user is shown as current only if the volume
+    /// has no other copy.
     pub record: VolumeRecord,
     /// The user as task lists name it, such as `db.1`, or the name of a global service. Empty if there is none.
     pub user_name: String,
@@ -143,7 +145,8 @@ pub struct RecordedVolume {
 }
 
 impl RecordedVolume {
-    /// Compares what the node has found, which is `None` if the volume is missing.
+    /// Returns the fault if the node has not found the recorded data. `found` is `None` if the volume is missing. A
+    /// volume without a recorded identity never has a fault.
     #[must_use]
     pub fn fault(&self, found: Option<DataIdentity>) -> Option<VolumeFault> {
         match (self.identity?, found) {
@@ -181,11 +184,12 @@ impl VolumeStorage {
     }
 }
 
-/// The most volumes in one report, in which one with an identity counts twice. With the longest names, it stays below the limit of a message from a worker.
+/// The most volumes in one report. A volume with an identity counts twice. Even with the longest names, a report of
+/// this size stays below the size limit of a message from a worker.
 pub const REPORTED_VOLUMES_MAX: usize = 50_000;
 
-/// The removals that a node remembers. The managers take an earlier one that they have missed for a loss of data, and ask
-/// the user.
+/// The most removals that a node remembers. If the managers have missed an older removal, they treat it as a loss of
+/// data, and ask the user.
 const REPORTED_REMOVALS_MAX: usize = 4096;
 
 /// The named volumes that a node has.
@@ -197,7 +201,7 @@ pub struct VolumeReport {
     /// What the node found when it last examined each volume: after its start, and for each task and snapshot.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub identities: DataIdentities,
-    /// The volumes that were removed or set aside on purpose since the daemon started, oldest first.
+    /// The identities of the volumes that were removed or set aside on purpose since the daemon started, oldest first.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
     pub removed: VecDeque<DataIdentity>,
 }
@@ -222,7 +226,9 @@ impl VolumeReport {
     /// Sets the identity of a listed volume. Returns whether the report has changed.
     pub fn identify(&mut self, name: &str, identity: DataIdentity) -> bool {
         let known = self.identities.get(name);
-        if known == Some(&identity) || !self.volumes.contains_key(name) || (known.is_none() && !self.has_room()) {
+        let is_unchanged = known == Some(&identity);
+        let would_overflow = known.is_none() && !self.has_room();
+        if is_unchanged || would_overflow || !self.volumes.contains_key(name) {
             return false;
         }
         // A move or a restore can bring a removed volume back.
@@ -233,7 +239,9 @@ impl VolumeReport {
 
     /// Drops a volume that was removed on purpose. Returns whether it was listed.
     pub fn remove(&mut self, name: &str) -> bool {
-        self.removed.extend(self.identities.remove(name));
+        if let Some(identity) = self.identities.remove(name) {
+            self.removed.push_back(identity);
+        }
         if self.removed.len() > REPORTED_REMOVALS_MAX {
             self.removed.pop_front();
         }

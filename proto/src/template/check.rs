@@ -11,17 +11,21 @@ use super::functions::Function;
 use super::value::ContextPath;
 
 pub(super) fn check(template: &Template) -> Result<(), TemplateError> {
-    let check = |nodes, dot| {
-        Checker {
-            variables: vec![("", dot)],
-        }
-        .nodes(nodes, dot)
+    check_body(&template.nodes, ContextPath::Root)?;
+    // A defined template gets its dot from each caller, so the dot's type is not known here.
+    for nodes in template.defined.values() {
+        check_body(nodes, ContextPath::Unknown)?;
+    }
+    Ok(())
+}
+
+/// Checks the main template or a defined one.
+fn check_body(nodes: &[Node], dot: ContextPath) -> Result<(), TemplateError> {
+    // Names are stored without their `$`, so the empty name is the variable `$`, which starts as the dot.
+    let mut checker = Checker {
+        variables: vec![("", dot)],
     };
-    check(&template.nodes, ContextPath::Root)?;
-    template
-        .defined
-        .values()
-        .try_for_each(|nodes| check(nodes, ContextPath::Unknown))
+    checker.nodes(nodes, dot)
 }
 
 pub(super) fn unknown_field(path: &[String]) -> TemplateError {
@@ -63,6 +67,8 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
+    /// Checks an `if`, `with` or `range` block. Its variables get the type `assigned`, its body is checked with
+    /// `body_dot`, and its `else` branch with the enclosing `dot`.
     fn block(
         &mut self,
         block: &'a Block,
@@ -78,6 +84,7 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
+    /// Declares the target's variables with the type `value`, or updates the types of existing variables.
     fn assign(&mut self, target: &'a Target, value: ContextPath) -> Result<(), TemplateError> {
         for name in &target.names {
             if target.declares {
@@ -89,13 +96,14 @@ impl<'a> Checker<'a> {
             }
             let at = self.find_variable(name)?;
             if self.variables[at].1 != value {
-                // The assignment may or may not be executed.
+                // The assignment may or may not be executed, so the variable can have either type.
                 self.variables[at].1 = ContextPath::Unknown;
             }
         }
         Ok(())
     }
 
+    /// Returns the index of the innermost variable with this name.
     fn find_variable(&self, name: &str) -> Result<usize, TemplateError> {
         let at = self.variables.iter().rposition(|(declared, _)| *declared == name);
         at.ok_or_else(|| TemplateError::UnknownVariable(name.to_owned()))

@@ -56,6 +56,7 @@ impl TaskContext {
             node_os: node.platform.os.clone(),
             task_id: task.id.to_string(),
             task_name: task.name(),
+            // Slot 0 means that the service is global.
             task_slot: if task.slot == 0 {
                 node_id.clone()
             } else {
@@ -160,6 +161,7 @@ impl<'a> Environment for Expansion<'a> {
     }
 }
 
+/// Returns the label or the struct member `name` of a value. `path` is the whole field path, for the error message.
 fn field<'a>(value: &Value<'a>, name: &str, path: &[String]) -> Result<Value<'a>, TemplateError> {
     match value {
         Value::Labels(labels) => match labels.get(name) {

@@ -44,6 +44,7 @@ const fn function(name: &'static str, kind: Kind, arguments: RangeInclusive<usiz
     }
 }
 
+/// The upper bound for a function that takes any number of arguments.
 const ANY: usize = usize::MAX;
 const PAIR: &str = "two strings or two numbers";
 
@@ -108,12 +109,11 @@ const LOOKUP_FUNCTIONS: usize = 3;
 
 impl Function {
     fn available(scope: Scope) -> impl Iterator<Item = &'static Self> {
-        FUNCTIONS[if scope == Scope::SecretOrConfig {
-            0
-        } else {
-            LOOKUP_FUNCTIONS
-        }..]
-            .iter()
+        let first_available = match scope {
+            Scope::SecretOrConfig => 0,
+            Scope::Spec => LOOKUP_FUNCTIONS,
+        };
+        FUNCTIONS[first_available..].iter()
     }
 
     pub(super) fn lookup(name: &str, scope: Scope) -> Option<&'static Self> {
@@ -155,7 +155,7 @@ impl Function {
         lookup: &dyn TaskLookup,
         budget: &mut Budget,
     ) -> Result<Value<'a>, TemplateError> {
-        let (first, others) = arguments.split_first().map_or((&Value::Nil, arguments), |split| split);
+        let (first, others) = arguments.split_first().unwrap_or((&Value::Nil, arguments));
         Ok(match self.kind {
             // Evaluation stops at the deciding argument, so that argument is the last one.
             Kind::And | Kind::Or => arguments.last().cloned().unwrap_or(Value::Nil),
@@ -214,6 +214,7 @@ impl Function {
         })
     }
 
+    /// Returns whether the comparison holds between `first` and any of `others`. Only `eq` accepts several others.
     fn compare(&self, first: &Value<'_>, others: &[Value<'_>], budget: &mut Budget) -> Result<bool, TemplateError> {
         let mut holds = false;
         for other in others {
@@ -289,6 +290,7 @@ pub(super) fn render(value: &Value<'_>, budget: &mut Budget) -> Result<Rc<str>, 
 /// Like Go's `Sprint`, adds a space between two operands if neither is a string.
 fn print(values: &[Value<'_>], budget: &mut Budget) -> Result<String, TemplateError> {
     let mut out = String::new();
+    // This starts as true so that the first operand gets no space.
     let mut was_text = true;
     for value in values {
         let is_text = matches!(value, Value::Text(_));
@@ -301,7 +303,8 @@ fn print(values: &[Value<'_>], budget: &mut Budget) -> Result<String, TemplateEr
     Ok(out)
 }
 
-/// Returns `None` if the value is not a string or the bounds are invalid.
+/// Implements `slice TEXT [START [END]]`, whose bounds are byte offsets. Returns `None` if the value is not a string or
+/// the bounds are invalid.
 fn slice<'v>(value: &'v Value<'_>, bounds: &[Value<'_>]) -> Option<&'v str> {
     let Value::Text(text) = value else { return None };
     let bound = |at: usize, default: usize| match bounds.get(at) {
@@ -309,7 +312,9 @@ fn slice<'v>(value: &'v Value<'_>, bounds: &[Value<'_>]) -> Option<&'v str> {
         Some(_) => None,
         None => Some(default),
     };
-    text.get(bound(0, 0)?..bound(1, text.len())?)
+    let start = bound(0, 0)?;
+    let end = bound(1, text.len())?;
+    text.get(start..end)
 }
 
 /// Applies printf flags: `-` to left-align, `0` to pad with zeros, a width, and a maximum number of characters after a

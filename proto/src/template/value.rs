@@ -30,7 +30,7 @@ pub(super) enum ContextPath {
     Unknown,
 }
 
-/// The fields of each Go struct, in declaration order.
+/// The fields of each Go struct, in declaration order. Each row has the struct, the field's name and the field's type.
 const MEMBERS: &[(ContextPath, &str, ContextPath)] = &[
     (ContextPath::Root, "Service", ContextPath::Service),
     (ContextPath::Root, "Node", ContextPath::Node),

@@ -45,7 +45,7 @@ pub enum Right {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Rights {
-    /// By stack, or [`WHOLE_SWARM`].
+    /// The user's role in each scope. A scope is the name of a stack, or [`WHOLE_SWARM`].
     pub roles: BTreeMap<String, UserRole>,
     pub build: bool,
 }
@@ -64,7 +64,8 @@ impl Rights {
         self.roles.get(WHOLE_SWARM) == Some(&UserRole::Admin)
     }
 
-    /// Returns the role for an object. One that is in no stack needs a role for the whole swarm.
+    /// Returns the role for an object in `stack`: the higher of the roles for that stack and for the whole swarm. For
+    /// an object that is in no stack, only the role for the whole swarm counts.
     #[must_use]
     pub fn role(&self, stack: Option<&str>) -> Option<UserRole> {
         self.roles
@@ -73,6 +74,7 @@ impl Rights {
             .copied()
     }
 
+    /// Returns whether the user has the right for an object in `stack`, or for an object in no stack if that is `None`.
     #[must_use]
     pub fn has(&self, right: Right, stack: Option<&str>) -> bool {
         match right.least_role() {
@@ -81,6 +83,7 @@ impl Rights {
         }
     }
 
+    /// Returns whether the user has the right for the whole swarm, or for at least one stack.
     #[must_use]
     pub fn has_anywhere(&self, right: Right) -> bool {
         self.has(right, None)
@@ -91,6 +94,7 @@ impl Rights {
 }
 
 impl Right {
+    /// Returns the lowest role that gives this right, or `None` if no role for a stack gives it.
     fn least_role(self) -> Option<UserRole> {
         match self {
             Self::View => Some(UserRole::Viewer),
@@ -152,8 +156,9 @@ pub struct OidcTrust {
     pub roots: String,
 }
 
-/// The claims of common issuers whose value a stranger cannot choose. Any other, such as `ref`, `environment`,
-/// `repository_visibility` or the `job_workflow_ref` of a shared workflow, can be the same in another's repository.
+/// The claims of common issuers whose value a stranger cannot choose. Any other claim, such as `ref`, `environment`,
+/// `repository_visibility` or the `job_workflow_ref` of a shared workflow, can have the same value in a stranger's
+/// repository.
 const OWNER_CLAIMS: &str = "sub repo repository repository_id repository_owner repository_owner_id workflow_ref \
     project project_id project_path namespace_id namespace_path job_project_id job_project_path \
     repositoryUuid workspaceUuid organization_id organization_slug pipeline_id \
@@ -161,7 +166,8 @@ const OWNER_CLAIMS: &str = "sub repo repository repository_id repository_owner r
     terraform_organization_id terraform_organization_name terraform_workspace_id email oid tid";
 
 impl OidcTrust {
-    /// Returns whether the claims say whose jobs may sign in. An issuer serves all of its customers.
+    /// Returns whether the claims say whose jobs may sign in. An issuer signs tokens for all of its customers, so
+    /// without such a claim any of them could sign in.
     #[must_use]
     pub fn names_owner(&self) -> bool {
         OWNER_CLAIMS.split(' ').any(|name| self.claims.contains_key(name))

@@ -7,7 +7,7 @@ pub const SPELLINGS: [&str; 12] = [
 /// The spellings of true.
 pub const TRUE: [&str; 6] = ["true", "1", "t", "T", "TRUE", "True"];
 
-/// Returns `None` for any other text.
+/// Parses a boolean. Returns `None` if the text is not one of [`SPELLINGS`].
 pub fn parse(text: &str) -> Option<bool> {
     SPELLINGS.contains(&text).then(|| TRUE.contains(&text))
 }

@@ -22,7 +22,7 @@ pub enum DurationError {
 /// # Errors
 /// Fails if the text is malformed or the result does not fit.
 pub fn parse_nanos(text: &str) -> Result<i64, DurationError> {
-    i64::try_from(nanos(text, false)?).map_err(|_| DurationError::TooLong(text.to_owned()))
+    i64::try_from(total_nanos(text, false)?).map_err(|_| DurationError::TooLong(text.to_owned()))
 }
 
 /// Parses a duration that is not negative.
@@ -30,7 +30,7 @@ pub fn parse_nanos(text: &str) -> Result<i64, DurationError> {
 /// # Errors
 /// Fails if the text is malformed, or the result is negative or does not fit.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
-    to_duration(nanos(text, false)?, text)
+    to_duration(total_nanos(text, false)?, text)
 }
 
 /// Like [`parse`], but also accepts the unit `d` for 24 hours, as Shoal's own labels do.
@@ -38,7 +38,7 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
 /// # Errors
 /// See [`parse`].
 pub fn parse_with_days(text: &str) -> Result<Duration, DurationError> {
-    to_duration(nanos(text, true)?, text)
+    to_duration(total_nanos(text, true)?, text)
 }
 
 fn to_duration(nanos: i128, text: &str) -> Result<Duration, DurationError> {
@@ -49,8 +49,9 @@ fn to_duration(nanos: i128, text: &str) -> Result<Duration, DurationError> {
     }
 }
 
-/// Saturates on overflow, which every caller's range check then rejects.
-fn nanos(text: &str, allow_days: bool) -> Result<i128, DurationError> {
+/// Parses a sign and a sequence of numbers with units into nanoseconds. The result saturates on overflow, which every
+/// caller's range check then rejects.
+fn total_nanos(text: &str, allow_days: bool) -> Result<i128, DurationError> {
     let sign = if text.starts_with('-') { -1 } else { 1 };
     let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
     if rest == "0" {
@@ -66,6 +67,7 @@ fn nanos(text: &str, allow_days: bool) -> Result<i128, DurationError> {
         let (whole, fraction) = split_number(number).ok_or_else(|| DurationError::NoNumber(text.to_owned()))?;
         let unit = match unit {
             "ns" => 1,
+            // Like Go, accept both the micro sign and the Greek letter mu.
             "us" | "\u{b5}s" | "\u{3bc}s" => 1_000,
             "ms" => 1_000_000,
             "s" => SECOND,

@@ -52,8 +52,9 @@ pub fn decode<T: DeserializeOwned>(value: &mut Value, case: KeyCase) -> Result<T
     .map_err(|source| cursor.locate(source))
 }
 
-/// Decodes the reply of a registry or a plugin, which is usually tested only against Go's decoder. That also reads
-/// just the first value, takes `null` for a missing field, and replaces invalid UTF-8.
+/// Decodes the reply of a registry or a plugin. These are usually tested only against Go's decoder, so this is as
+/// lenient as Go: it ignores the case of keys, reads just the first value, takes `null` for a missing field, and
+/// replaces invalid UTF-8.
 pub fn decode_reply<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     let text = String::from_utf8_lossy(bytes);
     let first = Option::<Value>::deserialize(&mut serde_json::Deserializer::from_str(&text))?;
@@ -101,6 +102,7 @@ fn match_keys(members: &mut Map<String, Value>, fields: &[&str]) {
     }
 }
 
+/// Inserts a member. If the key exists and both values are objects, they are merged. Otherwise the new value wins.
 fn merge(members: &mut Map<String, Value>, key: String, value: Value) {
     match (members.entry(key).or_insert(Value::Null), value) {
         (Value::Object(earlier), Value::Object(later)) => {
@@ -248,7 +250,8 @@ impl<'de> SeqAccess<'de> for Elements<'de, '_> {
     }
 }
 
-/// Returns serde_json's "invalid type" error, which names the value and what the visitor expects.
+/// Returns serde_json's "invalid type" error, which names the value and what the visitor expects. serde_json does not
+/// export that error's constructor, so this provokes the error by asking for a unit.
 fn wrong_type<'de, V: Visitor<'de>>(value: &'de Value, visitor: V) -> Result<V::Value, Error> {
     value.deserialize_unit(visitor)
 }

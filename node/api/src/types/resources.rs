@@ -55,6 +55,7 @@ pub struct GenericResource {
     pub discrete_resource_spec: Option<DiscreteGenericResource>,
 }
 
+/// One individually named unit of a resource, such as the GPU with a certain UUID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NamedGenericResource {
@@ -64,6 +65,7 @@ pub struct NamedGenericResource {
     pub value: String,
 }
 
+/// A number of interchangeable units of a resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DiscreteGenericResource {

@@ -1,4 +1,7 @@
-//! HTTP routes, their certificates, their traffic and their access log.
+//! Requests and responses of the endpoints for HTTP routes, their certificates, their traffic and their access log.
+//!
+//! A route sends the requests for one host and path to the tasks of a service. The proxy on each serving node counts
+//! the traffic and keeps the access log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,13 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use super::Timestamp;
 
+/// A list of routes, with the tasks and the nodes that serve them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RouteList {
     pub routes: Vec<Route>,
     /// The ready tasks of those routes.
     pub tasks: Vec<RouteTask>,
-    /// The nodes that should serve, if they were asked.
+    /// The nodes that should serve the routes. Empty unless the nodes were asked for their state.
     pub nodes: Vec<ProxyNode>,
     #[serde(rename = "HTTPPort")]
     pub http_port: u16,
@@ -20,7 +24,7 @@ pub struct RouteList {
     pub https_port: u16,
     /// The bounds of `RouteTraffic::latencies`, in milliseconds.
     pub latency_bounds: Vec<u32>,
-    /// The options of those routes, and the swarm's defaults, that cannot take effect.
+    /// Describes the route options, of these routes or among the swarm's defaults, that cannot take effect.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -36,7 +40,8 @@ pub struct Route {
     pub ready_tasks: usize,
     /// The service has no task until a request arrives.
     pub asleep: bool,
-    /// The `shoal.route.*` labels of the service or the swarm that apply to it, without that prefix and a selector.
+    /// The `shoal.route.*` labels of the service or the swarm that apply to the route. The keys have neither that
+    /// prefix nor the `@HOST/PATH` suffix that selects routes.
     pub options: BTreeMap<String, String>,
     /// Set while its host is paused.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -66,7 +71,7 @@ pub struct RouteCertificate {
     pub not_after: Option<Timestamp>,
     /// When Shoal next tries to obtain or renew it.
     pub next_attempt: Option<Timestamp>,
-    /// What needs attention. A valid certificate has this if its renewal fails.
+    /// Describes what needs attention. It is set for a valid certificate too, if the renewal fails.
     pub problem: String,
 }
 
@@ -92,9 +97,10 @@ pub struct RouteTraffic {
     /// The number of responses by the time until their headers. The last bucket has no upper bound.
     pub latencies: [u64; 13],
     pub total_microseconds: u64,
-    /// The last ten requests of each node within five minutes, without those that the proxy redirected or refused.
+    /// The number of recent requests: each node's last ten within five minutes. Requests that the proxy redirected or
+    /// refused do not count.
     pub recent_requests: u64,
-    /// Those of them that got a 5xx response.
+    /// The number of recent requests that got a 5xx response.
     pub recent_errors: u64,
 }
 
@@ -114,6 +120,8 @@ pub struct ProxyNode {
 /// One node's traffic, by service and then by the route's URL or the task's name.
 pub type NodeTraffic = BTreeMap<String, BTreeMap<String, RouteTraffic>>;
 
+/// A client's request for the access logs of the nodes. To follow the logs, the client repeats the request with the
+/// [`AccessLog::cursor`] that each node has returned.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AccessLogRequest {
@@ -126,7 +134,7 @@ pub struct AccessLogRequest {
     pub selection: AccessLogSelection,
 }
 
-/// The conditions that a request must meet. An empty one selects all.
+/// The conditions that a logged request must meet. A field that is empty or `None` matches every request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct AccessLogSelection {
@@ -154,10 +162,12 @@ pub struct NodeLogRequest {
 #[serde(rename_all = "PascalCase", default)]
 pub struct AccessLog {
     pub entries: Vec<AccessLogEntry>,
+    /// The position in the node's log from which the next request continues.
     pub cursor: u64,
     /// At least this many requests after the given cursor are not returned: lost, no longer kept, or beyond the tail.
     pub missed: u64,
-    /// Confirms that the selection was applied. Older releases ignore it.
+    /// Confirms that the node has applied the [`AccessLogSelection`]. An older release ignores the selection, and
+    /// leaves this false.
     pub selected: bool,
 }
 
@@ -173,7 +183,7 @@ pub struct AccessLogEntry {
     pub microseconds: u64,
     pub service: String,
     pub task: String,
-    /// The tasks of the earlier attempts.
+    /// The tasks that the proxy tried without success before it tried `task`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failed_tasks: Vec<String>,
 }
@@ -185,12 +195,12 @@ pub struct RouteCa {
     pub certificate: String,
 }
 
-/// A certificate whose wait was ended.
+/// An entry of the response to `POST /shoal/routes/retry`: a certificate whose back-off the request has cut short.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RouteRetry {
     /// The host, or the directory's URL for the ACME account.
     pub name: String,
-    /// `None` means now.
+    /// When Shoal next tries to obtain the certificate. `None` means immediately.
     pub next_attempt: Option<Timestamp>,
 }

@@ -1,4 +1,4 @@
-//! Secrets and configs.
+//! Types for secrets and configs, in the JSON form of the Docker Engine API.
 
 use serde::{Deserialize, Serialize};
 

@@ -30,10 +30,10 @@ pub struct Service {
     /// Jobs only.
     #[serde(skip_serializing_if = "unset")]
     pub job_status: Option<JobStatus>,
-    /// A Shoal extension. The message of the update status has the evidence.
+    /// A Shoal extension, set during a canary release. The message in `update_status` says how the versions compare.
     #[serde(skip_serializing_if = "unset")]
     pub canary: Option<CanaryStatus>,
-    /// A Shoal extension. The spec has the current number of replicas.
+    /// A Shoal extension, set for an autoscaled service. The current number of replicas is in `spec`.
     #[serde(skip_serializing_if = "unset")]
     pub autoscale: Option<AutoscaleStatus>,
 }

@@ -169,7 +169,8 @@ pub struct JoinRequest {
     pub availability: NodeAvailability,
 }
 
-/// A request may leave out the listen address, but may not send an empty one.
+/// Returns the listen address of a request that leaves the field out. An empty string is an error, so the field cannot
+/// default to one.
 fn default_listen_addr() -> String {
     "0.0.0.0:2377".to_owned()
 }

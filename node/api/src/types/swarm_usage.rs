@@ -38,7 +38,7 @@ pub struct NodeStats {
     /// The size of the file system that holds the data root.
     pub disk_total: u64,
     pub disk_used: u64,
-    /// Counts all of the node's running tasks, whichever of them `tasks` lists.
+    /// The number of all running tasks on the node, including those that `tasks` leaves out.
     pub running_tasks: u64,
     #[serde(skip_serializing_if = "unset")]
     pub tasks: Vec<TaskStats>,
@@ -56,13 +56,14 @@ pub struct TaskStats {
     pub name: String,
     #[serde(rename = "ContainerID")]
     pub container_id: String,
+    /// The CPU time that the task has used, in nanoseconds.
     #[serde(rename = "CPUUsage")]
     pub cpu_usage: u64,
     /// Without inactive page cache, as in `docker stats`.
     pub memory_used: u64,
     /// Zero without a limit.
     pub memory_limit: u64,
-    /// Zero for a task on the host's network, like `network_sent`.
+    /// Bytes received. This and `network_sent` are zero for a task on the host's network.
     pub network_received: u64,
     pub network_sent: u64,
     pub block_read: u64,
@@ -112,7 +113,8 @@ pub struct NodeVolume {
     pub size: Option<u64>,
     #[serde(skip_serializing_if = "unset")]
     pub records: Vec<VolumeRecord>,
-    /// Only the records know this copy, for example because its node is down.
+    /// The node has not listed this volume, for example because it is down. It is known only from the managers'
+    /// records.
     #[serde(skip_serializing_if = "unset")]
     pub unlisted: bool,
 }

@@ -138,12 +138,13 @@ pub struct DiskUsage {
     pub containers: Option<Vec<ContainerSummary>>,
     pub volumes: Option<Vec<Volume>>,
     pub build_cache: Option<Vec<BuildCacheRecord>>,
-    /// Shoal extension, measured with the containers.
+    /// A Shoal extension: the size of the log files. It is measured when the containers are requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub logs: Option<Vec<LogUsage>>,
 }
 
-/// The log files of one container or, without an ID and a name, those that the node keeps of removed tasks.
+/// The size of one container's log files. An entry with an empty ID and name stands for the logs that the node keeps of
+/// removed tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct LogUsage {

@@ -1,11 +1,12 @@
-//! The recorded usage of a node, a service or a route.
+//! Responses of the endpoints that return the recorded resource usage of a node, a service or a route.
 
 use serde::{Deserialize, Serialize};
 
 use super::Timestamp;
 use super::json::unset;
 
-/// `GET /shoal/history`, with one of `node`, `service` and `route`, and with `since` and `until`.
+/// The response to `GET /shoal/history`. The query selects a subject with `node`, `service` or `route`, and a period
+/// with `since` and `until`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct UsageHistory {
@@ -18,7 +19,8 @@ pub struct UsageHistory {
     pub warnings: Vec<String>,
 }
 
-/// One interval, summed over the nodes. What does not apply to the subject is zero.
+/// The usage in one interval, summed over the nodes. A field that does not apply to the subject is zero, such as
+/// `disk_used` for a route.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct UsagePoint {
@@ -29,7 +31,7 @@ pub struct UsagePoint {
     pub cpu: f64,
     /// The mean memory in use, in bytes.
     pub memory: u64,
-    /// The most that the node, or any one task, used.
+    /// The most memory that the node, or any one task, used.
     pub memory_peak: u64,
     /// The node's memory, or the limit of one task. Zero without a limit.
     pub memory_limit: u64,
@@ -51,10 +53,10 @@ pub struct UsagePoint {
     pub latency_p95_millis: f64,
 }
 
-/// `GET /shoal/node/history`, which is for managers.
+/// The response to `GET /shoal/node/history`, with which a manager collects the samples of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeHistory {
-    /// One for each interval, in the encoding of the node's files.
+    /// One sample for each interval, encoded as in the node's history files.
     pub samples: Vec<String>,
 }

@@ -106,7 +106,7 @@ pub struct NodeHostPaths {
     /// Why the node has not answered.
     #[serde(skip_serializing_if = "unset")]
     pub error: String,
-    /// Those that exist. Symlinks are followed, as a bind mount does.
+    /// The requested paths that exist on the node. Symlinks are followed, as a bind mount does.
     pub paths: BTreeMap<String, HostPath>,
 }
 
@@ -115,6 +115,7 @@ pub struct NodeHostPaths {
 pub struct HostPath {
     /// It is a directory without entries other than `lost+found`.
     pub is_empty: bool,
-    /// Its inode number and birth time. Nodes that see one directory on a shared file system report the same.
+    /// The path's inode number and birth time. Nodes that see the same directory on a shared file system report the
+    /// same value.
     pub identity: String,
 }

@@ -1,4 +1,7 @@
 //! Responses of the endpoints for the managers' records of local volumes.
+//!
+//! A local volume can exist under one name on several nodes. Each of these is a *copy*. The *user* of a copy is the
+//! service slot whose tasks have mounted it.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +24,8 @@ pub struct VolumeRecord {
     pub slot: u64,
     /// The service exists, and its spec mounts the volume.
     pub in_use: bool,
-    /// The slot has not been assigned to another node since. Without a user: the volume has no other copy.
+    /// The slot still uses this copy: it has not been assigned to another node since. In a record without a user, it
+    /// means that the volume has no other copy.
     pub current: bool,
     /// The slot has mounted the copy writable, or its history is unknown.
     pub written: bool,
@@ -37,7 +41,8 @@ pub struct VolumeRecord {
     /// The slot waits for the copy even if its node is removed.
     #[serde(skip_serializing_if = "unset")]
     pub always_waits: bool,
-    /// Set if the data is missing, or the slot was started without it. It includes the commands that resolve that.
+    /// Describes the problem and the commands that resolve it, if the data is missing or the slot was started without
+    /// it.
     #[serde(skip_serializing_if = "unset")]
     pub problem: String,
     /// What the loss of the node would cost: `everything`, or the writes since a time. Empty unless the copy is current.
@@ -52,6 +57,6 @@ pub struct VolumeRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VolumeForgetResponse {
-    /// Which copy each slot gets instead.
+    /// Says for each slot which copy it gets in place of the forgotten one.
     pub notes: Vec<String>,
 }
