@@ -1,4 +1,5 @@
-//! Sends the notifications that the core's planner returns, and reports the results to the leader.
+//! Sends the notifications that the core's planner returns, and reports the results to the leader. A channel is a
+//! destination for notifications, such as a chat, a mailbox or a webhook.
 //!
 //! A channel's URL and secret appear in no error and no log. A response's body can repeat them, so it is never read.
 
@@ -93,7 +94,8 @@ async fn relevant_change(changes: &mut broadcast::Receiver<Arc<ChangeSet>>) {
 async fn plan(manager: &ManagerHandle, planner: &mut Planner, status: &LocalStatus, clock: &mut Clock) -> Option<Due> {
     let mut tables = manager.tables().await?;
     let standing = if status.is_leader && tables.alert_channels().next().is_some() {
-        // A read confirms the quorum, and makes a new leader apply its predecessor's last entries.
+        // A read confirms the quorum, and makes a new leader apply its predecessor's last entries. If it fails, the
+        // tables may be stale, so send nothing and try again shortly.
         if manager.call_locally(ControlRequest::GetCluster, None).await.is_err() {
             return Some(Due {
                 wake: Some(clock.now() + ALERT_PASS_INTERVAL),
@@ -128,6 +130,7 @@ async fn deliver(message: Message) -> Finished {
     Finished::Sent(message, result)
 }
 
+/// Asks the leader to store what was sent or has failed.
 async fn report(manager: ManagerHandle, request: AlertRequest) -> Finished {
     let request = Box::new(request);
     let change = ControlRequest::Alert {
@@ -142,7 +145,7 @@ async fn report(manager: ManagerHandle, request: AlertRequest) -> Finished {
     }
 }
 
-/// Sends a test message from this manager. Success ends the channel's failure.
+/// Sends a test message from this manager to the channel `name`. Success clears the channel's recorded failure.
 ///
 /// # Errors
 /// Fails with a message for the user.
@@ -166,7 +169,7 @@ pub async fn test(manager: &ManagerHandle, name: &str) -> Result<(), String> {
 
 async fn send(message: &Message) -> Result<(), SendError> {
     let spec = &message.channel.spec;
-    // The heartbeat channel of a restored swarm has no URL, and its failure explains why.
+    // The heartbeat channel of a restored swarm has no URL. Its recorded failure explains why, so return that.
     if spec.url.0.is_empty()
         && let Some(failure) = &message.channel.failure
     {
@@ -178,8 +181,8 @@ async fn send(message: &Message) -> Result<(), SendError> {
             _ => send_http(message).await,
         }
     };
-    let late = |_| format!("{} did not respond within {ALERT_SEND_TIMEOUT:?}", spec.destination);
-    timeout(ALERT_SEND_TIMEOUT, sending).await.map_err(late)?
+    let timed_out = |_| format!("{} did not respond within {ALERT_SEND_TIMEOUT:?}", spec.destination);
+    timeout(ALERT_SEND_TIMEOUT, sending).await.map_err(timed_out)?
 }
 
 async fn send_http(message: &Message) -> Result<(), SendError> {
@@ -193,6 +196,7 @@ async fn send_http(message: &Message) -> Result<(), SendError> {
     let advice = match status.as_u16() {
         200..300 => return Ok(()),
         300..400 => ": redirects are not followed, so add the channel with the final URL",
+        // A rate limit or a server error is nothing that the user can fix.
         429 | 500.. => "",
         _ => ": check the channel's URL, password and kind",
     };

@@ -131,23 +131,24 @@ pub fn write(snapshot: &StoreSnapshot, now: Timestamp, passphrase: Option<&Sensi
         engine_version,
         encryption,
     };
-    let text = serde_json::to_vec(&header)
+    let header_json = serde_json::to_vec(&header)
         .map_err(std::io::Error::other)
         .map_err(BackupError::Write)?;
     if let (Some(encryption), Some(passphrase)) = (&header.encryption, passphrase) {
-        let encrypted = encryption
-            .key(passphrase)?
-            .seal_in_place_append_tag(nonce(), Aad::from(&text), &mut body);
+        let encrypted =
+            encryption
+                .key(passphrase)?
+                .seal_in_place_append_tag(nonce(), Aad::from(&header_json), &mut body);
         encrypted.map_err(|_| BackupError::Write(std::io::Error::other("the swarm state is too large to encrypt")))?;
     }
-    let length = u32::try_from(text.len())
+    let length = u32::try_from(header_json.len())
         .map_err(std::io::Error::other)
         .map_err(BackupError::Write)?;
-    let mut file = Vec::with_capacity(PREFIX_BYTES + text.len() + body.len() + CHECKSUM_BYTES);
+    let mut file = Vec::with_capacity(PREFIX_BYTES + header_json.len() + body.len() + CHECKSUM_BYTES);
     file.extend_from_slice(MAGIC);
     file.extend_from_slice(&VERSION.to_le_bytes());
     file.extend_from_slice(&length.to_le_bytes());
-    file.extend_from_slice(&text);
+    file.extend_from_slice(&header_json);
     file.append(&mut body);
     let checksum: [u8; CHECKSUM_BYTES] = Sha256::digest(&file).into();
     file.extend_from_slice(&checksum);
@@ -156,12 +157,15 @@ pub fn write(snapshot: &StoreSnapshot, now: Timestamp, passphrase: Option<&Sensi
 
 /// Verifies a backup's checksum, decrypts it and decodes its snapshot.
 pub fn read(file: &[u8], passphrase: Option<&Sensitive>) -> Result<Backup, BackupError> {
-    let Sections { header: text, body } = verify_and_split(file)?;
-    let header: BackupHeader = serde_json::from_slice(text).map_err(|_| damaged("its header is invalid"))?;
+    let Sections {
+        header: header_json,
+        body,
+    } = verify_and_split(file)?;
+    let header: BackupHeader = serde_json::from_slice(header_json).map_err(|_| damaged("its header is invalid"))?;
     let snapshot = match (&header.encryption, passphrase) {
         (None, _) => Bytes::copy_from_slice(body),
         (Some(_), None) => return Err(BackupError::PassphraseRequired),
-        (Some(encryption), Some(passphrase)) => decrypt(encryption, passphrase, text, body)?,
+        (Some(encryption), Some(passphrase)) => decrypt(encryption, passphrase, header_json, body)?,
     };
     let tables = StoreSnapshot::decode(&snapshot)
         .map_err(BackupError::Tables)?

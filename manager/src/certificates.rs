@@ -1,4 +1,8 @@
 //! Obtains and renews the certificates of routes while this manager leads. The core decides what is due.
+//!
+//! A `Certificate` record holds a host's certificate, the swarm's own CA for routes, or an ACME account. Its `issuer`
+//! is the URL of an ACME directory, or empty for the swarm's own CA. A job performs one action on one record. In a
+//! self-test, the leader fetches a host's HTTP-01 challenge as the CA would, to learn whether a validation can succeed.
 
 mod acme;
 mod dns_challenge;
@@ -23,7 +27,7 @@ use crate::limits::{CERTIFICATE_JOBS_MAX, CERTIFICATE_PASS_INTERVAL, CERTIFICATE
 use crate::log_broker::now;
 use job::{Job, JobError};
 
-/// Returns when the manager exits.
+/// Maintains the certificates whenever this manager is the leader. Returns when the manager exits.
 pub async fn maintain(manager: &ManagerHandle) {
     while manager.wait_for_status(|status| status.is_leader).await.is_some() {
         tokio::select! {
@@ -51,14 +55,15 @@ async fn run(manager: &ManagerHandle) {
         }
         let mut due = plan.due;
         due.retain(|(_, certificate)| !running.contains(&certificate.subject));
-        // The swarm's own CA goes first, because it needs no other server.
+        // Jobs are taken from the end. Those of the swarm's own CA are sorted there, because they need no other server.
         due.sort_by_key(|(_, certificate)| certificate.issuer.is_empty());
-        // The copy of the store is kept only while there is work.
+        // Release the copy of the store before the long wait below, unless a job needs it.
         let tables = (!due.is_empty()).then_some(tables);
         let pause = plan
             .wake
             .map_or(CERTIFICATE_SLEEP_MAX, |at| at.since(now()).min(CERTIFICATE_SLEEP_MAX));
-        let mut is_stale = false;
+        let mut has_job_finished = false;
+        // Resolves after a change that calls for a new plan. The first sleep limits the rate of plans.
         let changed = async {
             sleep(CERTIFICATE_PASS_INTERVAL).await;
             while let Ok(set) = changes.recv().await {
@@ -66,6 +71,7 @@ async fn run(manager: &ManagerHandle) {
                     break;
                 }
             }
+            // Skip the queued changes, because the next plan covers them.
             changes = changes.resubscribe();
         };
         let mut changed = std::pin::pin!(timeout(pause, changed));
@@ -81,13 +87,14 @@ async fn run(manager: &ManagerHandle) {
                 };
                 jobs.push(perform(action, job));
             }
-            if is_stale && due.is_empty() {
+            // A finished job outdates the plan, but the plan's remaining jobs are started first.
+            if has_job_finished && due.is_empty() {
                 break;
             }
             tokio::select! {
                 _ = &mut changed => break,
                 Some(()) = tests.next() => break,
-                Some(subject) = jobs.next() => is_stale = running.remove(&subject),
+                Some(subject) = jobs.next() => has_job_finished = running.remove(&subject),
             }
         }
     }
@@ -100,7 +107,8 @@ fn affects_certificates(change: &Change) -> bool {
     )
 }
 
-/// Tests the challenges of certificates that wait, and ends the wait of those that get further than before.
+/// Repeats the self-test of the certificates that are waiting after a failed one. If a test gets further than the
+/// previous one, for example because the name now resolves, the certificate's wait ends.
 async fn test_again(manager: &ManagerHandle, waiting: Vec<Certificate>) {
     sleep(SELF_TEST_INTERVAL).await;
     let Some(tables) = manager.tables().await else { return };
@@ -110,7 +118,8 @@ async fn test_again(manager: &ManagerHandle, waiting: Vec<Certificate>) {
             return;
         };
         let (result, _) = self_test::run(tables, &host).await;
-        // An attempt that is due may be running, and could not store its result after this write.
+        // If the wait has ended meanwhile, a job may be running. A write here would change the record's version, and
+        // the job could then not store its result.
         if certificate.retry_at <= now() {
             return;
         }
@@ -130,8 +139,9 @@ async fn test_again(manager: &ManagerHandle, waiting: Vec<Certificate>) {
         .await;
 }
 
-/// Ends the wait of the hosts' certificates, as far as the CA's rate limit allows. Returns the next attempt of each that was
-/// waiting, by its host, or by its directory for the account. `None` means now.
+/// Ends the wait of the hosts' certificates, as far as the CA's rate limit allows. Returns a name and the time of the
+/// next attempt for each record that was waiting. The name is the host, or the ACME directory for an account. A time of
+/// `None` means now.
 ///
 /// # Errors
 /// Fails with a message for the user.
@@ -147,10 +157,13 @@ pub async fn retry(
         } else {
             &certificate.issuer
         };
-        attempts.push((
-            name.clone(),
-            (certificate.retry_at > now()).then_some(certificate.retry_at),
-        ));
+        let must_still_wait = certificate.retry_at > now();
+        let next_attempt = if must_still_wait {
+            Some(certificate.retry_at)
+        } else {
+            None
+        };
+        attempts.push((name.clone(), next_attempt));
         let stored = manager
             .call(ControlRequest::PutCertificate {
                 certificate: Box::new(certificate),
@@ -161,6 +174,7 @@ pub async fn retry(
     Ok(attempts)
 }
 
+/// Performs an action and stores its result. Returns the subject, so that the caller knows which job has finished.
 async fn perform(action: Action, mut job: Job<'_>) -> CertificateSubject {
     let stored = match action {
         Action::Obtain => {
@@ -184,12 +198,14 @@ async fn perform(action: Action, mut job: Job<'_>) -> CertificateSubject {
     };
     if let Err(error) = stored {
         tracing::warn!(subject = ?job.certificate.subject, error = error.message, "failed to store a certificate");
-        // The back-off could not be stored either.
+        // The record's backoff was not stored either, so the next plan would repeat the job at once. Pause here
+        // instead.
         sleep(CERTIFICATE_PASS_INTERVAL * 50).await;
     }
     job.certificate.subject
 }
 
+/// Obtains what the job's subject names, and notes the success or failure in the record without storing it.
 async fn obtain(job: &mut Job<'_>) {
     let subject = job.certificate.subject.clone();
     let outcome = match &subject {
@@ -228,7 +244,7 @@ pub async fn swarm_ca(manager: &ManagerHandle, tables: crate::Tables) -> Result<
     if job.certificate.issued.is_none() {
         obtain(&mut job).await;
         if let Err(error) = job.save().await {
-            // The leader may have created it at the same time.
+            // The leader may have created the CA at the same time. In that case, use the stored one.
             let stored = manager
                 .tables()
                 .await

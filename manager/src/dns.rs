@@ -1,4 +1,5 @@
-//! Changes DNS records through a provider, for ACME challenges and for published hosts. The core decides which and when.
+//! Changes DNS records through a provider: the TXT records of ACME challenges, and the address records of the hosts
+//! that the swarm publishes. The core decides which records to change, and when.
 //!
 //! Every change can be repeated, because a new leader does not know how far its predecessor got. Errors are shown to
 //! users, so they contain no credentials.
@@ -25,10 +26,11 @@ type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 /// A change of one name's records.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Change<'a> {
-    /// Adds a TXT record. Other values stay, because a wildcard and its parent have their challenges at one name.
+    /// Adds a TXT record and keeps the name's other values, because `*.example.com` and `example.com` have their
+    /// challenges at the same name.
     AddText(&'a str),
     RemoveText(&'a str),
-    /// Replaces the records of one family with at least one address.
+    /// Replaces the A or the AAAA records. The addresses are all of that family, and there is at least one.
     SetAddresses(&'a [IpAddr]),
 }
 
@@ -66,6 +68,7 @@ pub(crate) async fn apply(provider: &Provider, name: &str, change: Change<'_>) -
 pub(crate) async fn publish(records: &AddressRecords) -> Result<(), String> {
     let updates = records.hosts.iter().map(|(host, provider)| async move {
         let provider = provider.as_ref().map_err(String::clone)?;
+        // The addresses are sorted, so there is at most one chunk for IPv4 and one for IPv6.
         for family in records
             .addresses
             .chunk_by(|address, next| address.is_ipv4() == next.is_ipv4())

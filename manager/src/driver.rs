@@ -53,7 +53,9 @@ pub(crate) struct Driver {
     pub(crate) log: Box<dyn LogStore>,
     pub(crate) peers: Peers,
     pub(crate) plugins: Plugins,
+    /// The run of the floating command that the control plane is waiting for.
     pub(crate) floating_command: watch::Sender<WantedRun>,
+    /// The update of the DNS address records that the control plane is waiting for.
     pub(crate) address_records: watch::Sender<WantedRun>,
     pub(crate) inbox: Inbox,
     pub(crate) events: mpsc::Receiver<PeerEvent>,
@@ -79,11 +81,13 @@ pub(crate) struct DriverState {
     saving: Option<oneshot::Receiver<SnapshotWriteResult>>,
     /// Set if the [`SwarmInfo`] sent to workers may have changed.
     swarm_info_changed: bool,
+    /// Whether this manager has been among the Raft members. A joining manager is not yet, which is no demotion.
     was_member: bool,
     /// When a leader first reported that this manager is not a Raft member. Cleared when leadership changes.
     removed_since: Option<Instant>,
     /// Set once those reports have continued for long enough.
     removed: bool,
+    /// Set by a graceful stop: the deadline for the leadership transfer.
     stop_by: Option<Instant>,
     /// Time spent writing the log in this iteration.
     writing: Duration,
@@ -111,7 +115,7 @@ impl Driver {
             // Batch the previous iteration's feedback with new messages, so that a chain of follow-up work cannot
             // starve them.
             let mut inputs = std::mem::take(&mut self.state.feedback);
-            let mut is_due = false;
+            let mut is_tick_due = false;
             tokio::select! {
                 // Handle messages before ticks, so that a heartbeat queued behind a slow disk write does not count as
                 // missed.
@@ -130,13 +134,13 @@ impl Driver {
                         return DriverExit::Log(error);
                     }
                 },
-                _ = ticks.tick() => is_due = true,
+                _ = ticks.tick() => is_tick_due = true,
                 // Yielding also lets timers advance.
                 () = tokio::task::yield_now(), if !inputs.is_empty() || self.core.has_more() => {}
             }
             self.drain(&mut inputs);
             // Tick even under constant load, because ticks drive the leader's heartbeats.
-            if is_due || ticks.tick().now_or_never().is_some() {
+            if is_tick_due || ticks.tick().now_or_never().is_some() {
                 self.push_tick_inputs(&mut inputs);
             }
             let started = Instant::now();
@@ -193,8 +197,12 @@ impl Driver {
         self.publish_swarm_info();
     }
 
+    /// Adds a tick to the batch, preceded by any change of the wall clock or of a member's address. Also forgets the
+    /// requests whose callers have stopped waiting.
     fn push_tick_inputs(&mut self, inputs: &mut Vec<Input>) {
-        inputs.extend(self.state.clock.wall_clock_change().map(|at| Input::WallClock { at }));
+        if let Some(at) = self.state.clock.wall_clock_change() {
+            inputs.push(Input::WallClock { at });
+        }
         inputs.extend(self.peers.moved().cloned().map(Input::MemberAddress));
         self.state.pending.retain(|_, reply| !reply.is_closed());
         inputs.push(Input::Tick);
@@ -208,6 +216,7 @@ impl Driver {
         let mut counted = 0;
         let mut weight = 0;
         loop {
+            // One message can add several inputs, so weigh all that were added since the last round.
             weight += inputs[counted..].iter().map(weight_of).sum::<usize>();
             counted = inputs.len();
             if weight >= INPUT_BATCH_MAX {
@@ -221,11 +230,11 @@ impl Driver {
     fn accept_message(&mut self, message: Message, inputs: &mut Vec<Input>) {
         match message {
             Message::Inputs(batch) => inputs.extend(batch),
-            Message::Request { request: ask, reply } => {
+            Message::Request { request, reply } => {
                 self.state.next_request += 1;
                 let id = RequestId(self.state.next_request);
                 self.state.pending.insert(id, reply);
-                inputs.push(ask.into_input(id));
+                inputs.push(request.into_input(id));
             }
             Message::OpenSession { opened, events } => {
                 if let Input::SessionOpened { node, session, .. } = &*opened {
@@ -376,7 +385,12 @@ impl Driver {
             Output::Assign { node, session, diff } => self.notify(node, session, SessionEvent::Assign(Box::new(diff))),
             Output::Renewed { node, session, number } => self.notify(node, session, SessionEvent::Renewed(number)),
             Output::ImagePlan { node, session, plan } => self.notify(node, session, SessionEvent::ImagePlan(plan)),
-            Output::AskDriver(request) => self.state.feedback.extend(self.plugins.submit(request)),
+            // This output is for a secret driver plugin.
+            Output::AskDriver(request) => {
+                if let Some(rejection) = self.plugins.submit(request) {
+                    self.state.feedback.push(rejection);
+                }
+            }
             Output::RunFloatingCommand { started, command } => {
                 self.floating_command
                     .send_replace(Some((started, Work::Command(command))));
@@ -407,6 +421,7 @@ impl Driver {
         Ok(())
     }
 
+    /// Queues an event for a worker's session. If the session is gone, the control plane is told so.
     fn notify(&mut self, node: NodeId, session: SessionId, event: SessionEvent) {
         if self.state.sessions.send(session, event).is_err() {
             self.state.feedback.push(Input::SessionClosed { node, session });
@@ -477,11 +492,12 @@ impl Driver {
     /// Publishes the cluster object and sends any changed [`SwarmInfo`] to workers.
     fn publish_swarm_info(&mut self) {
         let tables = self.core.tables();
-        let since = |node: &Arc<Node>| (node.id, node.description.certificate.since);
-        self.peers.set_certificates(tables.managers().map(since).collect());
+        let certificate_since = |node: &Arc<Node>| (node.id, node.description.certificate.since);
+        self.peers
+            .set_certificates(tables.managers().map(certificate_since).collect());
         let cluster = tables.cluster();
-        let known = self.view.borrow().cluster.as_ref().map(|cluster| cluster.meta.version);
-        if known != cluster.map(|cluster| cluster.meta.version) {
+        let published_version = self.view.borrow().cluster.as_ref().map(|cluster| cluster.meta.version);
+        if published_version != cluster.map(|cluster| cluster.meta.version) {
             self.view.send_modify(|view| view.cluster = cluster.cloned());
         }
         let Some(cluster) = cluster else { return };
@@ -523,13 +539,21 @@ impl Driver {
         }
         let deadline = self.state.stop_by?;
         let view = self.view.borrow();
-        let leads_others = matches!(view.leadership, Leadership::Leader) && !view.reachable.is_empty();
-        (!leads_others || Instant::now() >= deadline).then_some(DriverExit::Stopped)
+        // A graceful stop waits only while there is a peer that can take over the leadership.
+        let awaits_transfer = view.is_leader() && !view.reachable.is_empty();
+        if awaits_transfer && Instant::now() < deadline {
+            return None;
+        }
+        Some(DriverExit::Stopped)
     }
 
     fn is_member(&self) -> bool {
-        let own = self.core.config().raft_id;
-        self.view.borrow().members.iter().any(|member| member.raft_id == own)
+        let own_raft_id = self.core.config().raft_id;
+        self.view
+            .borrow()
+            .members
+            .iter()
+            .any(|member| member.raft_id == own_raft_id)
     }
 }
 

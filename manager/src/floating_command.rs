@@ -1,4 +1,6 @@
-//! Runs the swarm's floating command on this host. The control plane decides when, and with which facts.
+//! Runs the swarm's floating command on this host. The user sets this shell command in the label
+//! `shoal.floating.command`, and the leader runs it when the holder of a floating address or the set of serving nodes
+//! changes. The control plane decides when it runs, and with which environment.
 //!
 //! The command and its output may contain secrets. The output goes only to the daemon's log.
 
@@ -48,7 +50,8 @@ async fn execute(command: &FloatingCommand, output: &mut Vec<u8>) -> io::Result<
         .current_dir("/")
         .process_group(0);
     let mut group = ProcessGroup(shell.spawn()?);
-    // A process that the command leaves behind may keep the pipe open, so only the exit ends the run.
+    // Output beyond the limit is read and discarded, so that the command never blocks on a full pipe. A process that
+    // the command leaves behind may keep the pipe open, so the run ends with the shell's exit, not with the output.
     let reading = async {
         (&mut reader).take(FLOATING_OUTPUT_BYTES).read_to_end(output).await?;
         tokio::io::copy(&mut reader, &mut sink()).await

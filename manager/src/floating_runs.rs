@@ -1,4 +1,6 @@
-//! Performs the floating command or the updates of address records in the background, one run at a time.
+//! Performs the control plane's slow work for floating addresses in the background: running the floating command, and
+//! updating DNS address records. The driver starts one task for each, which performs one run at a time and reports its
+//! result as an input.
 
 use shoal_manager_core::{AddressRecords, FloatingCommand, Input};
 use shoal_proto::model::Timestamp;
@@ -14,7 +16,8 @@ pub(crate) enum Work {
     Records(AddressRecords),
 }
 
-/// The run that the control plane waits for, with its start. Any change cancels the previous run.
+/// The run that the control plane is waiting for, if any. Its start time identifies it in the result. Any change of
+/// this value cancels the previous run.
 pub(crate) type WantedRun = Option<(Timestamp, Work)>;
 
 /// Starts a task that ends when the sender is dropped.
@@ -34,6 +37,7 @@ async fn serve(mut wanted: watch::Receiver<WantedRun>, mailbox: Mailbox) {
                 // Fails only if the driver has exited.
                 let _ = mailbox.send(Message::Inputs(vec![ended])).await;
             }
+            // Stay idle until the wanted run changes, so that a finished run is not repeated.
             std::future::pending().await
         };
         tokio::select! {

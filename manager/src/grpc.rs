@@ -101,7 +101,7 @@ impl GrpcServer {
             stop: stop.clone(),
         };
         let Connections { managers, others } = self.connections;
-        // If either server exits, stop the other.
+        // Managers and other callers have a server each. If either exits, its guard is dropped, which stops the other.
         let serve = |connections, keep_alive| {
             let served = services.clone().serve(connections, keep_alive);
             let stop = stop.clone().drop_guard();
@@ -114,7 +114,7 @@ impl GrpcServer {
         let serving = async {
             let (worker_server, manager_server) =
                 tokio::join!(serve(others, WORKER_KEEP_ALIVE_INTERVAL), manager_server);
-            // The panic hook has already reported a panic.
+            // The join fails only if the task panicked, which the panic hook has already reported.
             worker_server.and(manager_server.unwrap_or(Ok(())))
         };
         let drain_timeout = async {
@@ -217,7 +217,11 @@ impl Services {
             .peer_cert(self.manager.cluster())
             .map_err(|status| self.reject(&caller, status))?;
         let node = cert.holder.node;
-        if !cert.is_expired || self.node_auth(node, &caller).await?.certificate_since <= cert.not_before {
+        if !cert.is_expired {
+            return Ok((cert, caller));
+        }
+        let newest_not_before = self.node_auth(node, &caller).await?.certificate_since;
+        if cert.not_before >= newest_not_before {
             return Ok((cert, caller));
         }
         let text = format!("the certificate of node {node} has expired, and the node has since presented a newer one");
@@ -241,6 +245,7 @@ impl Services {
         }
     }
 
+    /// Logs a rejection, and returns its status.
     fn reject(&self, caller: &Caller, status: Status) -> Status {
         self.rejections
             .log(caller.remote.ip(), status.message(), "rejected a call");

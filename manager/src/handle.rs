@@ -123,7 +123,8 @@ impl ManagerHandle {
             }
         });
         match (result.await, delete_reply) {
-            // The object existed and is now gone, so an attempt whose reply was lost deleted it.
+            // The object existed and is now gone, so an attempt whose reply was lost deleted it. The log index of that
+            // deletion is unknown, so zero is returned.
             (Err(failure), Some(reply)) if failure.lost && failure.error.kind == ControlErrorKind::NotFound => {
                 Ok((reply, 0))
             }
@@ -131,7 +132,8 @@ impl ManagerHandle {
         }
     }
 
-    /// Returns whether the swarm's format version guarantees that the leader checks a client's rights.
+    /// Returns whether the swarm's format version guarantees that the leader checks a client's rights. Version 10
+    /// introduced users, and an older leader would ignore the actor and grant everything.
     fn does_swarm_enforce_rights(&self) -> bool {
         let view = self.0.view.borrow();
         view.cluster
@@ -143,7 +145,10 @@ impl ManagerHandle {
     async fn reply_if_deleting(&self, request: &ControlRequest) -> Option<ControlReply> {
         let reply = removal_reply(request)?;
         let exists = self.0.mailbox.deletes_existing(request.clone()).await;
-        exists.is_ok_and(|exists| exists).then_some(reply)
+        match exists {
+            Ok(true) => Some(reply),
+            Ok(false) | Err(_) => None,
+        }
     }
 
     /// Returns whether a node has ever had a session with this swarm, according to this manager's store. After a
@@ -154,13 +159,15 @@ impl ManagerHandle {
             .is_some_and(|node| !node.status.address.is_empty())
     }
 
-    /// Looks up a node in this manager's store. Works without a leader.
+    /// Looks up a node in this manager's store. Works without a leader. Returns `None` if the node is unknown or the
+    /// manager has exited.
     pub async fn known_node(&self, node: NodeId) -> Option<Arc<Node>> {
-        self.0.mailbox.node(node).await.ok().flatten()
+        self.0.mailbox.node(node).await.ok()?
     }
 
     /// Returns this manager's copy of the store, which may lag behind the leader's. Works without a leader.
     pub async fn tables(&self) -> Option<Tables> {
+        // Every store has reached index 0, so this accepts the store however far it lags.
         let snapshot = self.0.mailbox.snapshot(0).await.ok()?;
         snapshot.map(StoreSnapshot::into_tables)
     }
@@ -181,8 +188,8 @@ impl ManagerHandle {
             }
         };
         let behind = "this manager has not caught up with the leader: back up on another manager, or try again";
-        let late = |_| ControlError::new(ControlErrorKind::Unavailable, behind);
-        timeout(max_wait, caught_up).await.map_err(late)?
+        let timed_out = |_| ControlError::new(ControlErrorKind::Unavailable, behind);
+        timeout(max_wait, caught_up).await.map_err(timed_out)?
     }
 
     /// Re-encrypts this manager's write-ahead log with `key`, after which the previous keys are no longer needed.
@@ -231,13 +238,15 @@ impl ManagerHandle {
     /// Fails if nothing at the address presents a certificate of this swarm.
     pub async fn probe_discovered_manager(&self, address: &str) -> Result<(), ConnectError> {
         let view = self.view();
-        let is_at = |member: &Member| member.address == address && view.reachable.contains(&member.raft_id);
-        if view.members.iter().any(is_at) {
+        let is_connected_at_address =
+            |member: &Member| member.address == address && view.reachable.contains(&member.raft_id);
+        if view.members.iter().any(is_connected_at_address) {
             return Ok(());
         }
         let found = self.0.expired_ok_connector.identify(address).await?;
-        let is_found = |member: &&Member| member.node == found.node && !view.reachable.contains(&member.raft_id);
-        if let Some(member) = view.members.iter().find(is_found) {
+        let is_found_and_unreachable =
+            |member: &&Member| member.node == found.node && !view.reachable.contains(&member.raft_id);
+        if let Some(member) = view.members.iter().find(is_found_and_unreachable) {
             let moved = Member {
                 address: address.to_owned(),
                 ..member.clone()
@@ -370,15 +379,15 @@ impl ManagerHandle {
     }
 
     fn status_of(&self, view: View) -> LocalStatus {
-        let own = self.0.raft_id;
+        let own_raft_id = self.0.raft_id;
         let leader = match &view.leadership {
-            Leadership::Leader => Some(own),
+            Leadership::Leader => Some(own_raft_id),
             Leadership::Follower { leader } => leader.as_ref().map(|leader| leader.raft_id),
         };
         let status = |member: Member| MemberStatus {
             is_leader: Some(member.raft_id) == leader,
             is_voter: view.voters.contains(&member.raft_id),
-            reachability: if member.raft_id == own || view.reachable.contains(&member.raft_id) {
+            reachability: if member.raft_id == own_raft_id || view.reachable.contains(&member.raft_id) {
                 Reachability::Reachable
             } else {
                 Reachability::Unreachable
@@ -386,8 +395,8 @@ impl ManagerHandle {
             member,
         };
         LocalStatus {
-            raft_id: own,
-            is_leader: leader == Some(own),
+            raft_id: own_raft_id,
+            is_leader: leader == Some(own_raft_id),
             members: view.members.into_iter().map(status).collect(),
         }
     }
@@ -473,6 +482,7 @@ impl ManagerHandle {
     {
         let until = Instant::now() + REQUEST_TIMEOUT;
         let mut leadership = self.0.leadership.clone();
+        // Set once an attempt has ended without a reply, and so may have taken effect.
         let mut lost = false;
         let mut leaderless_since = None;
         loop {
@@ -488,7 +498,7 @@ impl ManagerHandle {
                 leaderless_since = Some(Instant::now());
             }
             let mut watched = leadership.clone();
-            let changed = async move {
+            let leader_changed = async move {
                 // Fails only if the driver has exited, which also ends the attempt.
                 let _ = watched.changed().await;
                 // The old leader's reply may still be in flight.
@@ -497,7 +507,7 @@ impl ManagerHandle {
             let outcome = match leader {
                 Some(leader) => tokio::select! {
                     outcome = attempt(leader, remaining) => outcome,
-                    () = changed => Attempt::Lost(unavailable("the leader changed during the request")),
+                    () = leader_changed => Attempt::Lost(unavailable("the leader changed during the request")),
                 },
                 None => match self.view().halted.as_deref() {
                     Some(reason) => Attempt::NotApplied(unavailable(reason)),

@@ -1,4 +1,6 @@
-//! HTTP/1.1 clients: one JSON request on a given connection, and HTTPS with the system's roots and the daemon's proxy.
+//! The manager's outgoing HTTP/1.1. The connectors reach ACME servers, OIDC issuers, DNS providers and notification
+//! channels, with the system's root certificates and the daemon's proxy. [`Post`] and [`exchange`] send one request
+//! over a connection that the caller has opened.
 
 use std::error::Error;
 use std::io;
@@ -42,7 +44,7 @@ pub fn set_outgoing_proxy(choose: impl Fn(&Uri) -> Option<Intercept> + Send + Sy
     CHOOSE_PROXY.get_or_init(|| Box::new(choose));
 }
 
-/// `extra_roots` is PEM.
+/// Like [`http_connector`], but refuses plain HTTP.
 pub(crate) async fn https_connector(extra_roots: &str) -> io::Result<Connector> {
     let mut connector = http_connector(extra_roots).await?;
     connector.enforce_https();
@@ -56,7 +58,8 @@ pub(crate) fn add_roots(roots: &mut RootCertStore, pem: &str) -> io::Result<()> 
     Ok(())
 }
 
-/// Also allows plain HTTP, which the receivers of notifications on a LAN often use.
+/// Returns a connector that trusts the system's root certificates and those in the PEM text `extra_roots`. It also
+/// allows plain HTTP, which the receivers of notifications on a LAN often use.
 pub(crate) async fn http_connector(extra_roots: &str) -> io::Result<Connector> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(spawn_blocking(rustls_native_certs::load_native_certs).await?.certs);
@@ -78,7 +81,8 @@ pub(crate) async fn http_connector(extra_roots: &str) -> io::Result<Connector> {
         .wrap_connector(transport))
 }
 
-/// Connects directly if the proxy fails: it may have been set only for registries, and not reach an internal server.
+/// Opens a connection to `server`, through the proxy if there is one. If the proxy fails, it connects directly, because
+/// the proxy may have been set only for registries and be unable to reach an internal server.
 async fn connect(server: Uri, proxy: Option<Intercept>, proxy_tls: Arc<ClientConfig>) -> io::Result<Stream> {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);

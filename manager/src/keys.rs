@@ -275,7 +275,8 @@ impl KeyFile {
     }
 }
 
-/// Returns a random salt followed by the ciphertext, encrypted with the key derived from that salt.
+/// Returns a random salt followed by the ciphertext, encrypted with the key derived from that salt. That key encrypts
+/// only this one record, whose number is 0.
 fn encrypt(key: &DataKey, kind: &'static [u8], plain: &[u8]) -> io::Result<Vec<u8>> {
     let salt = new_salt()?;
     let mut encrypted = [&salt[..], plain].concat();
@@ -284,6 +285,7 @@ fn encrypt(key: &DataKey, kind: &'static [u8], plain: &[u8]) -> io::Result<Vec<u
     Ok(encrypted)
 }
 
+/// Reverses [`encrypt`]. Returns `None` if the key is wrong or the data is damaged.
 fn decrypt(key: &DataKey, kind: &'static [u8], encrypted: &[u8]) -> Option<Vec<u8>> {
     let (salt, encrypted) = encrypted.split_first_chunk::<SALT_BYTES>()?;
     let key = FileKey::new(key, salt, kind).ok()?;

@@ -66,7 +66,8 @@ impl LeaderClient {
         }
     }
 
-    /// Forwards a control API request.
+    /// Forwards a control API request. The outer error means that no reply arrived. The inner result is the leader's
+    /// reply with its log index, or the leader's refusal.
     pub(crate) async fn call(
         &self,
         address: &str,
@@ -74,6 +75,7 @@ impl LeaderClient {
         actor: Option<&Actor>,
         deadline: Duration,
     ) -> Result<Result<(ControlReply, u64), ControlError>, ForwardError> {
+        // An empty field means that the request has no actor.
         let actor = actor.map(encode).transpose()?.unwrap_or_default().into();
         let call = ControlCall {
             request: encode(request)?.into(),

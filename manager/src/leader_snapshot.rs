@@ -18,7 +18,7 @@ use crate::handle::ManagerHandle;
 pub struct LeaderSnapshot {
     /// The services, with the task counts that `service ls` shows.
     pub services: Vec<ServiceView>,
-    /// The current problems. A request without a caller gets each one, even if another explains it.
+    /// All current problems, including those that another problem explains.
     pub problems: Vec<ProblemView>,
     tables: Tables,
     members: MembersView,
@@ -98,6 +98,7 @@ impl LeaderSnapshot {
         if self.tables.task_count() > DRY_RUN_TASKS_MAX {
             return None;
         }
+        // No label is given to group the nodes by, so each node is its own failure domain.
         dry_run::survive(&self.tables, &self.members, now, "").ok()
     }
 }

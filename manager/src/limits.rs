@@ -250,7 +250,7 @@ pub const ROOT_LIFE_LEFT_MIN: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The maximum number of certificates that are obtained at once.
 pub(crate) const CERTIFICATE_JOBS_MAX: usize = 8;
 
-/// The shortest time between two looks at all certificates.
+/// The shortest time between two plans of the certificate jobs. Each plan reads all certificates.
 pub(crate) const CERTIFICATE_PASS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The longest sleep until a certificate is due, because the wall clock can be stepped.
@@ -263,15 +263,17 @@ pub(crate) const ACME_RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// How long an outgoing proxy may take to open a tunnel. It leaves time for a direct connection.
 pub(crate) const OUTGOING_PROXY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the leader tests the challenge of a host that waits, and how long the lookup and each request may take.
+/// How often the leader fetches the HTTP-01 challenge of a host whose last self-test failed.
 pub(crate) const SELF_TEST_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the DNS lookup and each request of a self-test may take.
 pub(crate) const SELF_TEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The addresses of a host that are tested at once. Any others are left out.
+/// The maximum number of a host's addresses that a self-test tries. Any others are left out.
 pub(crate) const SELF_TEST_ADDRESSES_MAX: usize = 16;
 
-/// How long a DNS server may take for one query, and a provider for one change.
+/// How long a DNS server may take to answer one query.
 pub(crate) const DNS_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a DNS provider may take for one change of a name's records.
 pub(crate) const DNS_CHANGE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The size of a DNS provider's response. It holds a page of Cloudflare's records.
@@ -280,8 +282,9 @@ pub(crate) const DNS_API_RESPONSE_BYTES_MAX: usize = 512 << 10;
 /// The CNAMEs that are followed from a challenge's name. A longer chain is probably a loop.
 pub(crate) const CNAME_CHAIN_MAX: usize = 8;
 
-/// How often the authoritative servers are asked for a challenge's record, and how long until the CA is asked anyway.
+/// How often the authoritative servers are asked whether they have a DNS-01 challenge's record.
 pub(crate) const PROPAGATION_INTERVAL: Duration = Duration::from_secs(2);
+/// How long to wait for a challenge's record to appear. After that, the CA is asked to validate anyway.
 pub(crate) const PROPAGATION_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The TTL of the records that Shoal writes, in seconds. It is the shortest that Cloudflare accepts.
@@ -290,8 +293,10 @@ pub(crate) const DNS_RECORD_TTL: u32 = 60;
 /// The seconds by which a name server's clock may differ, as RFC 8945 recommends.
 pub(crate) const TSIG_CLOCK_SKEW: u16 = 300;
 
-/// The pause after a rate limit that states none, and the longest that a CA can ask for.
+/// The pause after an ACME server's rate limit that has no `Retry-After`. It also spaces out checks of the renewal
+/// time.
 pub(crate) const ACME_PAUSE: Duration = Duration::from_secs(3600);
+/// The longest pause that an ACME server can ask for.
 pub(crate) const ACME_PAUSE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The lifetimes of the swarm's CA for routes, and of its certificates.
@@ -329,8 +334,9 @@ pub(crate) const DISCORD_TEXT_BYTES: usize = 1990;
 /// The length of a mail's text, which fits all items of a message.
 pub(crate) const MAIL_TEXT_BYTES: usize = 40_000;
 
-/// How long the floating command may run. A cloud's CLI waits for its action, and a hung run delays the next failover.
+/// How long the floating command may run. It must allow for a cloud's CLI, which waits until its action is complete,
+/// but a hung run delays the next failover.
 pub const FLOATING_COMMAND_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How much of that command's output is logged.
+/// How much of the floating command's output is logged.
 pub const FLOATING_OUTPUT_BYTES: u64 = 8 << 10;

@@ -131,8 +131,8 @@ impl Manager {
         launch(&config, inputs)
     }
 
-    /// Removes this node from the swarm after its first [`Manager::join`] failed, so that the record that came with its
-    /// certificate is not left behind. A failure is only logged.
+    /// Removes this node from the swarm after its first [`Manager::join`] failed. The leader created the node's record
+    /// when it issued the certificate, and that record would otherwise be left behind. A failure is only logged.
     pub async fn withdraw(config: &ManagerConfig, remotes: &[String]) {
         for remote in remotes {
             match request_removal(config, remote).await {
@@ -239,12 +239,12 @@ fn open_empty_log(config: &ManagerConfig) -> Result<(FileLog, Restored), Manager
 }
 
 async fn bind_server(config: &ManagerConfig) -> Result<BoundServer, ManagerError> {
-    let listen = |cause| ManagerError::Listen {
+    let listen_error = |cause| ManagerError::Listen {
         address: config.listen,
         cause,
     };
-    let listener = TcpListener::bind(config.listen).await.map_err(listen)?;
-    let address = listener.local_addr().map_err(listen)?;
+    let listener = TcpListener::bind(config.listen).await.map_err(listen_error)?;
+    let address = listener.local_addr().map_err(listen_error)?;
     let stop = CancellationToken::new();
     let grpc = GrpcServer::open(listener, config, stop.clone()).map_err(ManagerError::Thread)?;
     Ok(BoundServer { grpc, address, stop })
@@ -270,6 +270,7 @@ fn advertised(config: &ManagerConfig, bound: SocketAddr) -> String {
     }
 }
 
+/// Returns a random Raft ID that fits in 63 bits. It is never zero, which Raft uses for "no member".
 fn new_raft_id() -> u64 {
     rand::random_range(1..=u64::MAX >> 1)
 }

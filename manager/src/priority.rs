@@ -14,6 +14,7 @@ pub(crate) fn raise() {
 
 /// Restores normal priority for a thread that was started by a high-priority thread.
 pub(crate) fn lower() {
+    // The process ID names the main thread, whose priority was never raised.
     set(getpriority_process(Some(getpid())).map_err(Into::into));
 }
 

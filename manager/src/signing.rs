@@ -115,6 +115,7 @@ impl<'a> Signer<'a> {
             }
             last_error = Some(SigningError::Altered(external_ca.url.clone()));
         }
+        // The local key is used only if no external CA is configured for this root, and not as a fallback.
         if let Some(error) = last_error {
             return Err(error);
         }
@@ -125,13 +126,13 @@ impl<'a> Signer<'a> {
     }
 
     /// Validates new CA settings and returns the root change for `target`, if any. External CAs are contacted only if
-    /// they or the root differ from the settings in `before`.
+    /// they or the root differ from the settings in `previous_spec`.
     ///
     /// # Errors
     /// Fails if no CA could sign afterwards. The messages are meant for the user who supplied the settings.
     pub async fn plan_change(
         &self,
-        before: &ClusterSpec,
+        previous_spec: &ClusterSpec,
         target: Option<RotationTarget>,
         now: Timestamp,
     ) -> Result<Option<RootChange>, SigningError> {
@@ -139,6 +140,8 @@ impl<'a> Signer<'a> {
             Some(target) => Some(self.rotate(target, now).await?),
             None => None,
         };
+        // Find the root that signs after the change: the new root, the current root if the change keeps it, or, without
+        // a change, whichever root signs now.
         let (root_pem, key_pem) = match &change {
             Some(RootChange { to: Some(next), .. }) => (&*next.certificate_pem, &next.key_pem),
             Some(_) => (&*self.authority.certificate_pem, &self.authority.key_pem),
@@ -149,7 +152,7 @@ impl<'a> Signer<'a> {
         };
         // External CAs of a previous root may stay configured; they are not used.
         for external_ca in self.external {
-            let is_new = !before.ca.external.contains(external_ca);
+            let is_new = !previous_spec.ca.external.contains(external_ca);
             if is_new && external_ca.root_pem.trim() != root_pem.trim() {
                 return Err(SigningError::OtherRoot(external_ca.url.clone()));
             }
@@ -157,7 +160,7 @@ impl<'a> Signer<'a> {
         if key_pem.0.is_empty() && self.external_cas_for(root_pem).next().is_none() {
             return Err(SigningError::NoSigner);
         }
-        if change.is_some() || before.ca.external != self.external {
+        if change.is_some() || previous_spec.ca.external != self.external {
             for external_ca in self.external_cas_for(root_pem) {
                 Cfssl::new(external_ca, self.client_cert.clone())?
                     .check_reachable()

@@ -213,7 +213,9 @@ impl ExpectedPeer {
                 holder.node, self.node
             )));
         }
-        if self.now > validity.not_after && validity.not_before < self.since {
+        let is_expired = self.now > validity.not_after;
+        let is_superseded = validity.not_before < self.since;
+        if is_expired && is_superseded {
             let text = format!(
                 "the certificate of node {} has expired, and the node has since presented a newer one",
                 self.node
@@ -252,6 +254,7 @@ fn uri(address: &str) -> Result<Uri, AddressError> {
     }
 }
 
+/// Splits host:port. An IPv6 host loses its brackets.
 fn parse(address: &str) -> Result<(String, u16), AddressError> {
     let uri = uri(address)?;
     let host = uri

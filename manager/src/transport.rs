@@ -101,7 +101,8 @@ impl Peers {
         }
     }
 
-    /// Requires future connections to present these certificates or newer ones.
+    /// Records the `not_before` time of each manager's newest known certificate. Future connections reject an older
+    /// certificate once it has expired.
     pub(crate) fn set_certificates(&self, since: BTreeMap<NodeId, Timestamp>) {
         *self.certificates.since.lock().unwrap_or_else(PoisonError::into_inner) = since;
     }
@@ -118,7 +119,7 @@ impl Peers {
         self.sync_with_address_book();
     }
 
-    /// See [`AddressBook::moved`].
+    /// Returns the members whose address differs from the one in the Raft log. See [`AddressBook::moved`].
     pub(crate) fn moved(&self) -> impl Iterator<Item = &Member> {
         self.book.moved()
     }

@@ -1,4 +1,5 @@
-//! How users prove who they are: certificates from the swarm's CA for users, and OIDC tokens.
+//! Authenticates users, by certificates from the swarm's CA for users or by OIDC tokens. The core decides what an
+//! authenticated user may do.
 
 mod certificate;
 mod issuers;

@@ -42,6 +42,7 @@ pub(crate) struct Line {
 pub(crate) async fn logs(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
     let service = fetch(&app.client, checked_id(&id)?).await?;
     let tasks = app.hub.model().count_tasks(&service.id);
+    // The daemon applies `tail` to each task, so divide the page's lines among the tasks.
     let tail = (LOG_LINES / tasks.max(1)).clamp(1, LOG_LINES_PER_TASK_MAX);
     let call = logs_call(&app.client, &service.id)
         .query("tail", tail.to_string())
@@ -106,7 +107,8 @@ impl LogReader {
     }
 }
 
-/// Splits the daemon's stream into lines. It has no frames if the tasks have a terminal.
+/// Splits the daemon's stream into lines. The stream consists of Docker's multiplexed frames, or of plain text if the
+/// tasks have a terminal.
 enum Decoder {
     Multiplexed(Frames),
     Terminal(BytesMut),
@@ -137,7 +139,8 @@ impl Decoder {
     }
 }
 
-/// Converts `TIMESTAMP DETAILS TEXT`. Anything else is the daemon's own message.
+/// Parses a line of the form `TIMESTAMP DETAILS TEXT`, where the details are `key=value` pairs separated by commas. Any
+/// other line is a message from the daemon itself, and becomes a notice.
 fn convert(channel: Channel, line: &str) -> Entry {
     let line = line.trim_end_matches(['\n', '\r']);
     let mut parts = line.splitn(3, ' ');

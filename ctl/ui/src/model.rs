@@ -21,7 +21,7 @@ pub(crate) struct Model {
     services: Table<Service>,
     tasks: Table<Task>,
     history: History,
-    /// The sequence of the last event that was part of a delta.
+    /// The sequence number of the last event that was sent in a delta.
     sent_sequence: u64,
     revision: u64,
     pub(crate) stale: Stale,
@@ -105,8 +105,9 @@ impl Model {
         self.history.record(event);
     }
 
-    /// The daemon derives two things from a node's state, without events: tasks on a down node do not count as running,
-    /// and those of global services are shown as orphaned.
+    /// Marks what changes together with a node's state, for which the daemon sends no events. All services are marked,
+    /// because tasks on a down node do not count as running. So are the tasks of global services, because those on a
+    /// down node are shown as orphaned.
     fn mark_node_dependents(&mut self) {
         self.stale.services = Selection::All;
         for service in self
@@ -120,8 +121,9 @@ impl Model {
         }
     }
 
-    /// Marks what can change without an event: the leader's view of the other managers, the evidence of canaries, and
-    /// the error and readiness of the newest tasks that are not running yet.
+    /// Marks the objects that can change without an event, and must therefore be polled: the managers, for their
+    /// reachability; services with a canary, for its status; and the newest tasks that are not running yet, for their
+    /// error and readiness.
     pub(crate) fn mark_polled(&mut self) {
         let managers: Vec<&Node> = self
             .nodes
@@ -173,7 +175,7 @@ impl Model {
     pub(crate) fn set_tasks(&mut self, selection: &TaskSelection, tasks: Vec<Task>, services: &mut Selection) {
         let kept = tasks
             .into_iter()
-            .filter(|task| task.state.min(task.desired) <= TaskState::Running);
+            .filter(|task| task.state <= TaskState::Running || task.desired <= TaskState::Running);
         let is_selected = |task: &Task| selection.ids.contains(&task.id) && selection.services.contains(&task.service);
         self.tasks
             .replace(is_selected, kept.map(|task| (task.id.clone(), task)));
@@ -232,9 +234,9 @@ impl Model {
     pub(crate) fn take_delta(&mut self) -> Option<Bytes> {
         let has_changed_objects =
             !self.nodes.changed.is_empty() || !self.services.changed.is_empty() || !self.tasks.changed.is_empty();
-        let after = self.sent_sequence;
+        let previously_sent = self.sent_sequence;
         self.sent_sequence = self.history.last_sequence();
-        if !has_changed_objects && after == self.sent_sequence {
+        if !has_changed_objects && previously_sent == self.sent_sequence {
             return None;
         }
         if has_changed_objects {
@@ -243,7 +245,7 @@ impl Model {
         let nodes = self.nodes.take();
         let services = self.services.take();
         let tasks = self.tasks.take();
-        let events = self.history.between(after, self.sent_sequence);
+        let events = self.history.between(previously_sent, self.sent_sequence);
         Some(json_line(&Message::Delta {
             removed: Removed {
                 nodes: nodes.removed,

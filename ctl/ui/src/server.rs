@@ -80,6 +80,7 @@ fn router(app: Arc<App>) -> Router {
         .with_state(app)
 }
 
+/// Rejects a request that fails [`check`], and adds the security headers to every response.
 async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
     let checked = check(&app, &request);
     let mut response = match checked {
@@ -92,6 +93,7 @@ async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Res
     response
 }
 
+/// Checks the request's origin, the credentials of an API request, and that a read-only dashboard changes nothing.
 fn check(app: &App, request: &Request) -> Result<(), Failure> {
     check_origin(request.method(), request.headers())?;
     if request.uri().path().starts_with("/api/") {
@@ -106,6 +108,8 @@ fn check(app: &App, request: &Request) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Exchanges a single-use sign-in link for the two credentials that API requests need: a cookie, and a key that the
+/// page reads from the URL's fragment.
 async fn sign_in(State(app): State<Arc<App>>, request: Request) -> Response {
     // An error status makes the browser discard a prefetched response, and request the link again when it is opened.
     if request.method() != Method::GET || is_prefetch(request.headers()) {

@@ -39,7 +39,8 @@ impl Selection {
         matches!(self, Self::Ids(ids) if ids.is_empty())
     }
 
-    /// Returns the list filter `key` for these objects. The daemon reads an empty selection as all of them.
+    /// Returns a filter on `key` that lists these objects. An empty selection must not be listed, because the daemon
+    /// ignores a filter without values and returns all objects.
     pub(crate) fn filter(&self, key: &str) -> Filters {
         match self {
             Self::Ids(ids) => Filters::from([(key.to_owned(), ids.iter().map(|id| (id.clone(), true)).collect())]),
@@ -48,7 +49,8 @@ impl Selection {
     }
 }
 
-/// The tasks that match both selections. If a flood of events overflows `ids`, only their services' tasks are listed.
+/// The tasks that match both selections. If a flood of events turns `ids` into "all", `services` still limits the list
+/// to the tasks of the affected services.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TaskSelection {
     pub(crate) ids: Selection,
@@ -70,6 +72,7 @@ impl TaskSelection {
     }
 }
 
+/// The objects to refetch, by kind.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stale {
     pub(crate) nodes: Selection,

@@ -39,7 +39,8 @@ type Stdin = Mutex<WriteHalf<Connection>>;
 /// The open terminals of all browsers.
 pub(crate) struct Terminals {
     slots: Arc<Semaphore>,
-    /// By exec ID.
+    /// The input of each shell, by exec ID. The references are weak, so a shell ends with the response that streams its
+    /// output.
     inputs: Mutex<BTreeMap<String, Weak<Stdin>>>,
 }
 
@@ -116,6 +117,7 @@ pub(crate) async fn open(
     app.stream(iter([first]).chain(output))
 }
 
+/// Sends keystrokes or a new window size to an open terminal.
 pub(crate) async fn input(
     State(app): State<Arc<App>>,
     Extension(terminals): Extension<Arc<Terminals>>,
@@ -147,6 +149,7 @@ impl Shell {
         let (id, connection) = exec(&client, &container, SHELL_SCRIPT, Some(size)).await?;
         let (output, stdin) = tokio::io::split(connection);
         let mut output = BufReader::new(output);
+        // The first line of output is the shell's PID. Anything else is an error message.
         let mut greeting = String::new();
         (&mut output)
             .take(TERMINAL_GREETING_BYTES_MAX)
@@ -169,7 +172,8 @@ impl Shell {
         })
     }
 
-    /// Returns the next output, or an empty line after a silence, so that a dead connection to the browser fails.
+    /// Returns the shell's next output as a JSON line, or `None` once the shell has ended. While the shell is silent,
+    /// it returns empty lines, because only a write reveals that the browser has disconnected.
     async fn next_line(&mut self) -> Option<Bytes> {
         let Ok(read) = timeout(HEARTBEAT_INTERVAL, self.output.fill_buf()).await else {
             return Some(Bytes::from_static(b"\n"));
@@ -195,7 +199,7 @@ async fn exec(
         attach_stdin: true,
         attach_stdout: true,
         attach_stderr: true,
-        // Detaching cannot be turned off, and the default keys would hold back Ctrl-P.
+        // Detaching cannot be turned off, so use keys that nobody types. The default would hold back Ctrl-P.
         detach_keys: "ctrl-@,ctrl-^,ctrl-_".to_owned(),
         cmd: vec!["sh".to_owned(), "-c".to_owned(), script.to_owned()],
         ..ExecCreateRequest::default()

@@ -22,6 +22,7 @@ pub(crate) fn milliseconds(time: Timestamp) -> i64 {
     i64::try_from(time.unix_nanos().max(0) / 1_000_000).unwrap_or_default()
 }
 
+/// The facts about this `shoal ui` process that the page shows.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Session {
@@ -138,6 +139,7 @@ pub(crate) enum Mode {
 pub(crate) struct Update {
     state: UpdateState,
     message: String,
+    /// The number of running tasks with the new spec. The conversion leaves it at zero, and `feed` counts them.
     pub(crate) done: usize,
     started_at: Option<i64>,
 }
@@ -202,26 +204,6 @@ impl From<types::Service> for Service {
             Some(status) if service.job_status.is_some() => (None, status.message),
             status => (status, String::new()),
         };
-        let update = |status: types::UpdateStatus| {
-            let started_at = status.started_at.map(milliseconds);
-            Some(Update {
-                state: status.state?,
-                message: status.message,
-                done: 0,
-                started_at,
-            })
-        };
-        let port = |port: types::PortConfig| Port {
-            published: port.published_port,
-            target: port.target_port,
-            protocol: port.protocol,
-            mode: port.publish_mode,
-        };
-        let mount = |mount: types::Mount| Mount {
-            kind: mount.kind.unwrap_or(MountType::Bind),
-            source: mount.source,
-            target: mount.target,
-        };
         Self {
             id: service.id,
             version: service.version.index,
@@ -237,10 +219,10 @@ impl From<types::Service> for Service {
             completed: status.completed_tasks,
             next_run: service.job_status.and_then(|job| job.next_execution).map(milliseconds),
             schedule_status,
-            update: update_status.and_then(update),
+            update: update_status.and_then(convert_update),
             canary: service.canary,
             autoscale: service.autoscale,
-            ports: service.endpoint.ports.into_iter().map(port).collect(),
+            ports: service.endpoint.ports.into_iter().map(convert_port).collect(),
             constraints: task.placement.unwrap_or_default().constraints,
             labels,
             reservations: Resources::new(reservations.nano_cpus, reservations.memory_bytes),
@@ -248,9 +230,37 @@ impl From<types::Service> for Service {
             networks: networks.into_iter().map(|network| network.target).collect(),
             secrets: container.secrets.into_iter().map(|secret| secret.secret_id).collect(),
             configs: container.configs.into_iter().map(|config| config.config_id).collect(),
-            mounts: container.mounts.into_iter().map(mount).collect(),
+            mounts: container.mounts.into_iter().map(convert_mount).collect(),
             updated_at: milliseconds(service.updated_at),
         }
+    }
+}
+
+/// Returns `None` if the status has no state.
+fn convert_update(status: types::UpdateStatus) -> Option<Update> {
+    let started_at = status.started_at.map(milliseconds);
+    Some(Update {
+        state: status.state?,
+        message: status.message,
+        done: 0,
+        started_at,
+    })
+}
+
+fn convert_port(port: types::PortConfig) -> Port {
+    Port {
+        published: port.published_port,
+        target: port.target_port,
+        protocol: port.protocol,
+        mode: port.publish_mode,
+    }
+}
+
+fn convert_mount(mount: types::Mount) -> Mount {
+    Mount {
+        kind: mount.kind.unwrap_or(MountType::Bind),
+        source: mount.source,
+        target: mount.target,
     }
 }
 
@@ -365,17 +375,17 @@ impl From<TaskRecord> for Task {
             state: task.status.state,
             desired: task.desired_state,
             error: task.status.err,
-            image: task
-                .spec
-                .container_spec
-                .image
-                .split('@')
-                .next()
-                .unwrap_or_default()
-                .to_owned(),
+            image: without_digest(&task.spec.container_spec.image).to_owned(),
             since: milliseconds(task.status.timestamp),
             created_at: milliseconds(task.created_at),
         }
+    }
+}
+
+fn without_digest(image: &str) -> &str {
+    match image.split_once('@') {
+        Some((name, _digest)) => name,
+        None => image,
     }
 }
 
@@ -402,6 +412,7 @@ impl From<types::NetworkResource> for Network {
             subnets: network.ipam.config.into_iter().map(|config| config.subnet).collect(),
             ingress: network.ingress,
             attachable: network.attachable,
+            // The option turns encryption on with any value, even an empty one, that does not mean "false".
             encrypted: network.options.get("encrypted").is_some_and(|value| {
                 !["false", "f", "0", "no", "n", "off"].contains(&value.to_ascii_lowercase().as_str())
             }),

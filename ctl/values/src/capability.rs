@@ -27,8 +27,8 @@ pub fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) 
     (add, drop)
 }
 
-/// Returns the add and drop lists after a service update. Adding a dropped capability only cancels the drop, and vice
-/// versa. `RESET` clears a list first.
+/// Returns the add and drop lists after a service update, given the service's `current` add and drop lists. Adding a
+/// dropped capability only cancels the drop, and vice versa. `RESET` clears a list first.
 pub fn updated(current: (&[String], &[String]), add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
     let (current_add, current_drop) = current;
     let mut added = normalize(current_add);
@@ -55,6 +55,7 @@ pub fn updated(current: (&[String], &[String]), add: &[String], drop: &[String])
     (collapse(added), collapse(dropped))
 }
 
+/// Converts a set to the API's list: `RESET` is left out, and `ALL` replaces every other name.
 fn collapse(mut names: Capabilities) -> Vec<String> {
     names.remove(RESET);
     if names.contains(ALL) {

@@ -22,7 +22,7 @@ pub fn fields(line: &str) -> Result<Vec<String>, CsvError> {
     let mut fields = Vec::new();
     let mut rest = line;
     loop {
-        let (field, left) = match rest.strip_prefix('"') {
+        let (field, after_field) = match rest.strip_prefix('"') {
             Some(quoted) => quoted_field(quoted)?,
             None => {
                 let end = rest.find(',').unwrap_or(rest.len());
@@ -30,9 +30,9 @@ pub fn fields(line: &str) -> Result<Vec<String>, CsvError> {
             }
         };
         fields.push(field);
-        match left.strip_prefix(',') {
-            Some(left) => rest = left,
-            None if left.is_empty() => return Ok(fields),
+        match after_field.strip_prefix(',') {
+            Some(next_fields) => rest = next_fields,
+            None if after_field.is_empty() => return Ok(fields),
             None => return Err(CsvError::OpenQuote),
         }
     }
@@ -65,6 +65,8 @@ pub fn invalid_value(key: &str, value: &str, expected: &'static str) -> CsvError
     }
 }
 
+/// Reads a quoted field from `text`, which starts after the opening quote. Two quotes in a row stand for one. Returns
+/// the field and the text after its closing quote.
 fn quoted_field(text: &str) -> Result<(String, &str), CsvError> {
     let mut field = String::new();
     let mut rest = text;
@@ -73,9 +75,9 @@ fn quoted_field(text: &str) -> Result<(String, &str), CsvError> {
         field.push_str(&rest[..quote]);
         rest = &rest[quote + 1..];
         match rest.strip_prefix('"') {
-            Some(left) => {
+            Some(after_escape) => {
                 field.push('"');
-                rest = left;
+                rest = after_escape;
             }
             None => return Ok((field, rest)),
         }

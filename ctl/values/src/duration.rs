@@ -63,6 +63,7 @@ impl fmt::Display for Nanoseconds {
     }
 }
 
+/// Formats `value / unit` without trailing zeros, so that 1,500 and 1,000 give `1.5`. `unit` is a power of ten.
 fn decimal(value: u64, unit: u64) -> String {
     let whole = value / unit;
     let digits = unit.ilog10() as usize;

@@ -14,9 +14,12 @@ pub fn parse_enum<T: DeserializeOwned>(text: &str) -> Result<T, EnumValueError> 
 
 /// Extracts the valid values from serde's error, omitting the empty string, which the API treats as the default.
 fn choices(error: &serde_json::Error) -> String {
+    // The error reads: unknown variant `x`, expected one of ``, `a`, `b`
     let text = error.to_string().replace("``, ", "").replace(", ``", "");
-    text.rsplit_once(", expected ")
-        .map_or_else(|| text.clone(), |(_, values)| format!("use {values}"))
+    match text.rsplit_once(", expected ") {
+        Some((_, values)) => format!("use {values}"),
+        None => text,
+    }
 }
 
 #[cfg(test)]

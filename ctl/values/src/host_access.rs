@@ -29,7 +29,7 @@ pub fn merge_devices(labels: &mut StringMap, add: &[Device], remove: &[String]) 
         devices.retain(|known| known.key() != device.key());
         devices.push(device.clone());
     }
-    // Sort, so that the same set gives the same label and replaces no task.
+    // Sort, so that the same devices always give the same label. A changed label would replace the service's tasks.
     devices.sort_by(|left, right| left.key().cmp(right.key()));
     let list: Vec<String> = devices.iter().map(ToString::to_string).collect();
     set_label(labels, DEVICES, (!list.is_empty()).then(|| list.join(",")));

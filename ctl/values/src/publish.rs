@@ -60,8 +60,11 @@ impl FromStr for PublishedPorts {
     }
 }
 
+/// The value of a port that was not given. For a published port, it lets the swarm choose.
+const UNSET_PORT: u16 = 0;
+
 fn parse_long_syntax(text: &str) -> Result<PublishedPorts, PublishError> {
-    let mut port = config(0, 0, PortProtocol::Tcp);
+    let mut port = config(UNSET_PORT, UNSET_PORT, PortProtocol::Tcp);
     for field in fields(text)? {
         let (key, value) = key_value(&field);
         let value = value.ok_or_else(|| PublishError::Field(field.clone()))?;
@@ -77,13 +80,14 @@ fn parse_long_syntax(text: &str) -> Result<PublishedPorts, PublishError> {
             _ => return Err(PublishError::Key(key)),
         }
     }
+    // Every node serves an ingress port on all of its addresses, so only a wildcard address is accepted, and dropped.
     if port.publish_mode != PublishMode::Host {
         let address = std::mem::take(&mut port.host_ip);
         if !matches!(address.as_str(), "" | "0.0.0.0" | "::") {
             return Err(PublishError::HostAddress(address));
         }
     }
-    if port.target_port == 0 {
+    if port.target_port == u32::from(UNSET_PORT) {
         Err(PublishError::NoTarget)
     } else {
         Ok(PublishedPorts(vec![port]))
@@ -99,6 +103,7 @@ fn parse_short_syntax(text: &str) -> Result<PublishedPorts, PublishError> {
         Some((published, target)) => (published, target),
         None => ("", ports),
     };
+    // These characters mean that an IPv4 or IPv6 address precedes the port, as in `127.0.0.1:8080:80`.
     if published.contains([':', '.', '[']) {
         return Err(PublishError::HostAddress(published.to_owned()));
     }
@@ -108,7 +113,9 @@ fn parse_short_syntax(text: &str) -> Result<PublishedPorts, PublishError> {
     let targets = range("container", target)?;
     // Port 0, like an omitted port, lets the swarm choose.
     if matches!(published, "" | "0") {
-        return Ok(PublishedPorts(targets.map(|target| config(0, target, proto)).collect()));
+        return Ok(PublishedPorts(
+            targets.map(|target| config(UNSET_PORT, target, proto)).collect(),
+        ));
     }
     let publishes = range("host", published)?;
     if publishes.len() != targets.len() && targets.len() != 1 {

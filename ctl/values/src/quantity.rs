@@ -65,14 +65,15 @@ impl FromStr for NanoCpus {
             return Err(QuantityError::Negative);
         }
         let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-        let digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
-        if whole.len() + fraction.len() == 0 || !digits(whole) || !digits(fraction) {
+        let is_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
+        if whole.len() + fraction.len() == 0 || !is_digits(whole) || !is_digits(fraction) {
             return Err(QuantityError::Cpus(text.to_owned()));
         }
         let fraction = fraction.trim_end_matches('0');
         if fraction.len() > 9 {
             return Err(QuantityError::TooPrecise);
         }
+        // Padding the fraction to nine digits and leaving out the point multiplies the number by a billion.
         let digits = format!("{whole}{fraction:0<9}");
         digits.parse().map(Self).map_err(|_| QuantityError::TooLarge)
     }

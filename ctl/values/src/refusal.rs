@@ -1,4 +1,5 @@
-//! Why a command must not go on. The planners return this, because they know nothing of the client's other errors.
+//! The error with which the client's planning crates, which do no I/O, refuse a command. They cannot use the client's
+//! main error type, because it is defined in a crate above them.
 
 /// A problem that only the user can resolve.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -19,24 +19,21 @@ impl FromStr for ShellWords {
 
     fn from_str(text: &str) -> Result<Self, ShellWordsError> {
         let mut words = Vec::new();
+        // The word in progress. It is `None` between words, which differs from the empty word that `''` gives.
         let mut word: Option<String> = None;
         let mut chars = text.chars();
         while let Some(character) = chars.next() {
             match character {
-                ' ' | '\t' | '\r' | '\n' => words.extend(word.take()),
+                ' ' | '\t' | '\r' | '\n' => {
+                    if let Some(finished) = word.take() {
+                        words.push(finished);
+                    }
+                }
                 '#' if word.is_none() => {
                     // A comment runs to the end of its line.
                     chars.by_ref().find(|next| *next == '\n');
                 }
-                '\'' => {
-                    let word = word.get_or_insert_default();
-                    loop {
-                        match chars.next().ok_or(ShellWordsError::OpenQuote)? {
-                            '\'' => break,
-                            inner => word.push(inner),
-                        }
-                    }
-                }
+                '\'' => single_quoted(&mut chars, word.get_or_insert_default())?,
                 '"' => double_quoted(&mut chars, word.get_or_insert_default())?,
                 '\\' => word
                     .get_or_insert_default()
@@ -44,11 +41,24 @@ impl FromStr for ShellWords {
                 other => word.get_or_insert_default().push(other),
             }
         }
-        words.extend(word);
+        if let Some(finished) = word {
+            words.push(finished);
+        }
         Ok(Self(words))
     }
 }
 
+/// Appends the characters up to the closing single quote to `word`.
+fn single_quoted(chars: &mut std::str::Chars<'_>, word: &mut String) -> Result<(), ShellWordsError> {
+    loop {
+        match chars.next().ok_or(ShellWordsError::OpenQuote)? {
+            '\'' => return Ok(()),
+            inner => word.push(inner),
+        }
+    }
+}
+
+/// Appends the characters up to the closing double quote to `word`. A backslash escapes the next character.
 fn double_quoted(chars: &mut std::str::Chars<'_>, word: &mut String) -> Result<(), ShellWordsError> {
     loop {
         match chars.next().ok_or(ShellWordsError::OpenQuote)? {

@@ -1,4 +1,4 @@
-//! `--ulimit name=soft[:hard]`.
+//! Parses `--ulimit name=soft[:hard]`. Without a hard limit, the soft limit is used for both.
 
 use std::str::FromStr;
 
@@ -28,12 +28,12 @@ impl FromStr for UlimitFlag {
     type Err = UlimitError;
 
     fn from_str(text: &str) -> Result<Self, UlimitError> {
-        let form = || UlimitError::Form(text.to_owned());
-        let (name, limits) = text.split_once('=').ok_or_else(form)?;
+        let malformed = || UlimitError::Form(text.to_owned());
+        let (name, limits) = text.split_once('=').ok_or_else(malformed)?;
         if !NAMES.contains(&name) {
             return Err(UlimitError::Name(name.to_owned()));
         }
-        let number = |text: &str| text.parse::<i64>().map_err(|_| form());
+        let number = |text: &str| text.parse::<i64>().map_err(|_| malformed());
         let (soft, hard) = match limits.split_once(':') {
             Some((_, rest)) if rest.contains(':') => return Err(UlimitError::TooMany(limits.to_owned())),
             Some((soft, hard)) => (number(soft)?, number(hard)?),

@@ -1,4 +1,5 @@
-//! Checks a new channel, whose URL tells its kind. No error repeats the URL.
+//! Validates a new notification channel, and infers its kind from its URL. No error repeats the URL, which may hold a
+//! secret.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -30,7 +30,7 @@ pub(super) fn request(message: &Message, now: Timestamp) -> Result<Request<Full<
     if !url.username().is_empty() || url.password().is_some() {
         let credentials = decode(&format!("{}:{}", url.username(), url.password().unwrap_or_default()));
         head = head.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(credentials)));
-        // These fail only for a URL without a host.
+        // Remove the credentials from the URL. Both calls fail only for a URL without a host.
         let _ = url.set_password(None).and(url.set_username(""));
     }
     // Without this, Discord answers before it knows whether it accepts the message.
@@ -38,6 +38,7 @@ pub(super) fn request(message: &Message, now: Timestamp) -> Result<Request<Full<
         url.query_pairs_mut().append_pair("wait", "true");
     }
     head = head.uri(url.as_str());
+    // A message without items, such as a heartbeat, is a GET request without a body.
     let Some(item) = message.items.first() else {
         return finish(head, String::new());
     };
@@ -53,6 +54,7 @@ pub(super) fn request(message: &Message, now: Timestamp) -> Result<Request<Full<
     };
     let body = document.to_string();
     if spec.kind == ChannelKind::Webhook {
+        // The Standard Webhooks specification defines these headers and the signed text.
         let seconds = now.0 / NANOS_PER_SECOND;
         let signature = sign(&spec.secret.0, &format!("{}.{seconds}.{body}", message.id))?;
         head = head
@@ -68,7 +70,8 @@ fn finish(head: Builder, body: String) -> Result<Request<Full<Bytes>>, String> {
         .map_err(|error| format!("the channel's URL or secret is invalid: {error}"))
 }
 
-/// Puts a zero-width space after each `@` that starts a word. One inside a word, as in an image's digest, can be copied.
+/// Prevents mentions by putting a zero-width space after each `@` that starts a word. An `@` inside a word stays as it
+/// is, so that text such as an image's digest can still be copied.
 fn without_mentions(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars() {
@@ -114,7 +117,8 @@ fn telegram(message: &Message, url: &Url) -> Value {
     })
 }
 
-/// Builds an Adaptive Card. Each line is a `TextRun`, which is not parsed as Markdown, unlike a `TextBlock`.
+/// Builds an Adaptive Card. Each line is a `TextRun`, which is not parsed as Markdown, unlike a `TextBlock`. Zero-width
+/// spaces break up `<` and `{{`, so that they cannot start a tag or a function.
 fn teams(message: &Message) -> Value {
     let escape = |text: &str| {
         without_mentions(text)
@@ -144,10 +148,12 @@ fn ntfy(mut head: Builder, message: &Message, item: &Item) -> Result<Request<Ful
         head = head.header(AUTHORIZATION, format!("Bearer {token}"));
     }
     let mut title = message.subject();
-    // ntfy decodes the encoded words of RFC 2047.
+    // ntfy decodes the encoded words of RFC 2047 in this header. Encode a title that is not ASCII, or that ntfy would
+    // mistake for an encoded word.
     if !title.is_ascii() || title.contains("=?") {
         title = format!("=?UTF-8?B?{}?=", STANDARD.encode(title));
     }
+    // On ntfy's scale, 3 is the default, 4 is high and 5 is urgent.
     let priority = match (item.resolution(), item.problem.severity) {
         (None, Severity::Critical) => 5,
         (None, Severity::Warning) => 4,
@@ -162,7 +168,8 @@ fn ntfy(mut head: Builder, message: &Message, item: &Item) -> Result<Request<Ful
 
 fn pager_duty(message: &Message, item: &Item) -> Value {
     let problem = &item.problem;
-    // Managers that announce the same outage have no record in common.
+    // PagerDuty merges the events that have the same key, which normally names the problem's record. Without a leader,
+    // several managers may announce the outage with different records, so the problem's own key is used instead.
     let occurrence = match message.records.first() {
         Some((record, _)) if problem.rule != Rule::NoLeader => record.to_string(),
         Some(_) | None => problem.key(),

@@ -41,7 +41,10 @@ impl Account {
     /// Parses a mail URL. `secret` is the password if the URL has none.
     pub(super) fn new(url: &Url, secret: &str) -> Result<Self, String> {
         let user = decode(url.username());
-        let password = url.password().map_or_else(|| secret.to_owned(), decode);
+        let password = match url.password() {
+            Some(encoded) => decode(encoded),
+            None => secret.to_owned(),
+        };
         let is_smtps = url.scheme() == "smtps";
         let mut security = if is_smtps {
             Security::ImplicitTls
@@ -52,7 +55,7 @@ impl Account {
         };
         let mut from = None;
         let mut to = Vec::new();
-        // This is not form encoding, because `+` is common in addresses.
+        // The query is split by hand, because form decoding would turn a `+` in an address into a space.
         for pair in url.query().unwrap_or_default().split_terminator('&') {
             match pair.split_once('=') {
                 Some(("from", address)) if from.is_none() => from = Some(parse_mailbox(address)?),
@@ -79,6 +82,7 @@ impl Account {
             Some(from) if !to.is_empty() => from,
             Some(_) | None => return Err(invalid_url("from or to is missing")),
         };
+        // `host_str` would keep the brackets around an IPv6 address.
         let host = match url.host() {
             Some(Host::Ipv6(address)) => address.to_string(),
             _ => url.host_str().unwrap_or_default().to_owned(),
@@ -153,7 +157,7 @@ pub(super) async fn send(message: &Message) -> Result<(), String> {
     let (reply, result) = oneshot::channel();
     let submit = move || {
         let result = account.submit(&mail, &spec.ca_pem).map_err(|error| {
-            // After a login, the server's own words could repeat the credentials.
+            // After a login, the server's reply could repeat the credentials, so only its code is reported.
             match error.status() {
                 Some(code) if !account.user.is_empty() => {
                     format!(
@@ -167,7 +171,8 @@ pub(super) async fn send(message: &Message) -> Result<(), String> {
         // Fails only if the caller has stopped waiting.
         let _ = reply.send(result);
     };
-    // The mail gets a thread of its own, because a daemon that stops waits for the runtime's blocking threads.
+    // Use a separate thread instead of `spawn_blocking`. A stopping daemon waits for the runtime's blocking threads, so
+    // a slow mail server would delay it.
     std::thread::Builder::new()
         .name("mail".to_owned())
         .spawn(submit)

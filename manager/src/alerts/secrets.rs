@@ -1,4 +1,4 @@
-//! Takes a channel's URL and secret apart. No error repeats them.
+//! Parses a notification channel's URL and secret. Both are confidential, so no error repeats them.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -108,11 +108,11 @@ impl Validity {
     /// Parses the validity period of a DER certificate.
     pub fn from_der(der: &[u8]) -> Result<Self, CaError> {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).map_err(|_| CaError::Certificate)?;
-        let at = |seconds: i64| Timestamp(seconds.saturating_mul(1_000_000_000));
+        let timestamp = |seconds: i64| Timestamp(seconds.saturating_mul(1_000_000_000));
         let validity = certificate.validity();
         Ok(Self {
-            not_before: at(validity.not_before.timestamp()),
-            not_after: at(validity.not_after.timestamp()),
+            not_before: timestamp(validity.not_before.timestamp()),
+            not_after: timestamp(validity.not_after.timestamp()),
         })
     }
 
@@ -120,7 +120,8 @@ impl Validity {
     /// do not all renew at once.
     #[must_use]
     pub fn renew_at(self, random: u64) -> Timestamp {
-        // An external CA may backdate certificates by less than Shoal does.
+        // The lifetime counts from the time of issue, which is later than the backdated `not_before`. An external CA
+        // may backdate by less than Shoal does, so assume at most half of the validity period.
         let issued = self.not_before + CERTIFICATE_BACKDATE.min(self.not_after.since(self.not_before) / 2);
         let life = self.not_after.since(issued);
         let share = 0.5 + 0.05 * (random as f64 / u64::MAX as f64);
@@ -169,8 +170,8 @@ pub fn fingerprint(pem: &str) -> Result<String, CaError> {
     Ok(shoal_syntax::hex::encode(digest))
 }
 
-/// Returns the fingerprint of the root CA that issued a node certificate: the second certificate in the chain if there
-/// is one, otherwise the node's trusted root.
+/// Returns the fingerprint of the root CA that issued a node certificate. If the chain has a second certificate, that
+/// is the issuing root, cross-signed in a rotation. Otherwise the issuer is the node's trusted root.
 pub fn issuer_fingerprint(chain_pem: &str, trusted_pem: &str) -> Result<String, CaError> {
     let intermediate = chain_pem
         .match_indices(PEM_BEGIN)

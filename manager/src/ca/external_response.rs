@@ -36,8 +36,9 @@ pub(crate) fn matches_request(
     } = *expected;
     let der = first_certificate(signed_pem)?;
     let (_, signed) = x509_parser::parse_x509_certificate(&der).map_err(|_| CaError::Certificate)?;
-    let (_, request) = x509_parser::pem::parse_x509_pem(request_pem.as_bytes()).map_err(|_| CaError::Certificate)?;
-    let (_, request) = X509CertificationRequest::from_der(&request.contents).map_err(|_| CaError::Certificate)?;
+    let (_, request_block) =
+        x509_parser::pem::parse_x509_pem(request_pem.as_bytes()).map_err(|_| CaError::Certificate)?;
+    let (_, request) = X509CertificationRequest::from_der(&request_block.contents).map_err(|_| CaError::Certificate)?;
     let IssueParams {
         node, role, cluster, ..
     } = *issuance;
@@ -52,9 +53,9 @@ pub(crate) fn matches_request(
 pub(crate) fn is_cross_signed(root_pem: &str, cross_signed_pem: &str, other_pem: &str) -> Result<bool, CaError> {
     let der = first_certificate(cross_signed_pem)?;
     let (_, cross_signed) = x509_parser::parse_x509_certificate(&der).map_err(|_| CaError::Certificate)?;
-    // Chain building compares names byte for byte.
-    let is_other = Issuer::from_pem(cross_signed_pem)? == Issuer::from_pem(other_pem)?;
-    Ok(is_other && cross_signed.is_ca() && is_signed_by(&cross_signed, root_pem)?)
+    // The subject must be identical in DER, because TLS libraries compare names byte for byte when they build a chain.
+    let has_same_name_and_key = Issuer::from_pem(cross_signed_pem)? == Issuer::from_pem(other_pem)?;
+    Ok(has_same_name_and_key && cross_signed.is_ca() && is_signed_by(&cross_signed, root_pem)?)
 }
 
 fn is_signed_by(signed: &X509Certificate<'_>, root_pem: &str) -> Result<bool, CaError> {

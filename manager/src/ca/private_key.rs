@@ -13,6 +13,7 @@ use super::CaError;
 /// Fails if there is no key or its type is unsupported.
 pub(super) fn read_private_key(pem: &str) -> Result<KeyPair, CaError> {
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| CaError::Key)?;
+    // rcgen is given PKCS#8, so the older formats are wrapped in it.
     let der = match &key {
         PrivateKeyDer::Pkcs8(key) => key.secret_pkcs8_der().to_vec(),
         PrivateKeyDer::Sec1(key) => {
@@ -39,6 +40,7 @@ fn pkcs8(algorithm: &[u8], key: &[u8]) -> Vec<u8> {
 
 /// Encodes a DER tag, length and value. The content must be shorter than 64 KiB, which holds for keys.
 fn der(tag: u8, content: &[u8]) -> Vec<u8> {
+    // A length below 128 takes one byte. A greater one follows a byte that holds 0x80 plus the number of length bytes.
     let [.., high, low] = content.len().to_be_bytes();
     let head = match (high, low) {
         (0, low @ 0..0x80) => vec![tag, low],

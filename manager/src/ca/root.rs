@@ -24,7 +24,8 @@ pub const SWARM_CA_NAME: &str = "swarm-ca";
 pub struct RootSigner {
     certificate_pem: String,
     key_pem: Sensitive,
-    /// Appended to every certificate that this root signs.
+    /// This root's certificate as signed by the previous root, or empty. It is appended to every certificate that this
+    /// root signs, so that nodes that still trust the previous root accept them.
     cross_signed_pem: String,
     issuer: RcgenIssuer<'static, KeyPair>,
 }
@@ -134,10 +135,10 @@ impl RootSigner {
         (params.not_before, params.not_after) = lifetime(now, ROOT_LIFETIME)?;
         let key = SubjectPublicKeyInfo::from_der(certificate.public_key().raw).map_err(create_error)?;
         let cross_signed = params.signed_by(&key, &self.issuer).map_err(create_error)?.pem();
-        // Chain building compares names byte for byte.
-        let theirs = Issuer::from_pem(other_pem)?;
-        let ours = Issuer::from_pem(&cross_signed)?;
-        if theirs == ours {
+        // TLS libraries compare names byte for byte when they build a chain, so the copied subject must be identical.
+        let original = Issuer::from_pem(other_pem)?;
+        let copy = Issuer::from_pem(&cross_signed)?;
+        if original == copy {
             Ok(cross_signed)
         } else {
             Err(CaError::Name)
@@ -243,6 +244,7 @@ impl std::fmt::Debug for RootSigner {
 fn lifetime(now: Timestamp, life: Duration) -> Result<(OffsetDateTime, OffsetDateTime), CaError> {
     let at = |nanos: i128| OffsetDateTime::from_unix_timestamp_nanos(nanos).map_err(|_| CaError::Time { nanos });
     let now = i128::from(now.0);
+    // A duration always fits. The fallback only has to keep the sum below from overflowing.
     let life = i128::try_from(life.as_nanos()).unwrap_or(i128::MAX / 2);
     Ok((at(now - CERTIFICATE_BACKDATE.as_nanos() as i128)?, at(now + life)?))
 }

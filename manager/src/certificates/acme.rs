@@ -29,11 +29,17 @@ fn settings<'a>(job: &'a Job<'_>) -> Result<AcmeSettings<'a>, JobError> {
     AcmeSettings::of(&job.tables).ok_or_else(|| JobError::refusal("ACME is turned off"))
 }
 
+/// Registers an ACME account. The result holds the key's thumbprint as its public part and the credentials as its
+/// private part, and never expires.
 pub(super) async fn create_account(job: &Job<'_>) -> Result<Issued, JobError> {
     let settings = settings(job)?;
     let http = Http::new(settings.roots).await?;
     let address = format!("mailto:{}", settings.email);
-    let contact = Vec::from_iter((!settings.email.is_empty()).then_some(address.as_str()));
+    let contact = if settings.email.is_empty() {
+        Vec::new()
+    } else {
+        vec![address.as_str()]
+    };
     let new = NewAccount {
         contact: &contact,
         terms_of_service_agreed: true,
@@ -68,6 +74,7 @@ fn needs_external_account(problem: &Problem) -> bool {
         .is_some_and(|kind| kind.ends_with("externalAccountRequired"))
 }
 
+/// Opens the stored ACME account. Also returns its HTTP client, which classifies the account's errors.
 async fn sign_in(job: &Job<'_>) -> Result<(Account, Http), JobError> {
     let settings = settings(job)?;
     let http = Http::new(settings.roots).await?;
@@ -89,7 +96,7 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
     }
     let (account, http) = sign_in(job).await?;
     let opened = open_order(&account, &mut job.certificate, host).await;
-    // The CA has lost or deactivated the account. Without its record, another is created.
+    // If the CA has lost or deactivated the account, remove its record, so that the next plan creates a new account.
     if let Err(Error::Api(problem)) = &opened
         && is_account_gone(problem)
         && let Some(stored) = job.tables.certificate_of(&settings(job)?.subject())
@@ -99,6 +106,7 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
             .await?;
     }
     let mut order = opened.map_err(|error| http.classify(error))?;
+    // A resumed order keeps its stored key. A new order is stored with a new key before the CA validates anything.
     let new_key = Sensitive(KeyPair::generate()?.serialize_pem());
     let stored_order = job.certificate.order.get_or_insert_with(|| AcmeOrder {
         url: order.url().to_owned(),
@@ -106,6 +114,7 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
     });
     let key = stored_order.key.clone();
     job.save().await?;
+    // Prepare the challenge. `advice` is what the user is told to check if the validation fails.
     let mut advice = DNS_ADVICE.to_owned();
     if kind == ChallengeType::Dns01 {
         advice = match dns_value(&mut order).await.map_err(|error| http.classify(error))? {
@@ -113,8 +122,10 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
             None => "check the domain's DNS provider and name servers".to_owned(),
         };
     } else if order.state().status == OrderStatus::Pending {
+        // Failed validations count toward the CA's rate limits, so the leader tests the challenge first.
         let (result, reason) = self_test::run(&job.tables, host).await;
-        if record_test(&job.tables, &mut job.certificate, result) {
+        let must_postpone = record_test(&job.tables, &mut job.certificate, result);
+        if must_postpone {
             let message = format!("the leader's own test of the challenge failed: {reason}; {DNS_ADVICE}");
             return Err(JobError {
                 failure: Failure::SelfTest,
@@ -126,7 +137,7 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
     let chain = match finish(&mut order, kind, request.der()).await {
         Ok(chain) => chain,
         Err(error) if order.state().status == OrderStatus::Invalid => {
-            let message = reason(&account, order.url())
+            let message = challenge_error(&account, order.url())
                 .await
                 .map(|detail| format!("validation failed: {detail}; {advice}"));
             return Err(JobError::refusal(message.unwrap_or_else(|| error.to_string())));
@@ -148,7 +159,8 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
     })
 }
 
-/// `unauthorized` also has causes that a new account must not work around, such as a revocation by the CA.
+/// Returns whether the CA has lost or deactivated the account. `unauthorized` alone is not enough, because it also has
+/// causes that a new account must not work around, such as a revocation by the CA.
 fn is_account_gone(problem: &Problem) -> bool {
     let kind = problem.r#type.as_deref().unwrap_or_default();
     let is_deactivated = problem
@@ -158,15 +170,19 @@ fn is_account_gone(problem: &Problem) -> bool {
     kind.ends_with("accountDoesNotExist") || (kind.ends_with("unauthorized") && is_deactivated)
 }
 
+/// Resumes the certificate's stored order, or places a new one.
 async fn open_order(account: &Account, certificate: &mut Certificate, host: &str) -> Result<Order, Error> {
     if let Some(open) = &certificate.order {
         return account.order(open.url.clone()).await;
     }
     let names = [Identifier::Dns(host.to_owned())];
     let mut new = NewOrder::new(&names);
-    // A renewal that names its predecessor is exempt from rate limits. The CA refuses that once it has been tried.
-    if certificate.check_at.is_some()
-        && certificate.error.is_empty()
+    // A renewal that names the certificate that it replaces is exempt from rate limits (RFC 9773). The CA accepts only
+    // one such order for a certificate, so an attempt after a failure does not name it.
+    let supports_renewal_info = certificate.check_at.is_some();
+    let is_first_attempt = certificate.error.is_empty();
+    if supports_renewal_info
+        && is_first_attempt
         && let Some(id) = identifier(certificate)
     {
         new = new.replaces(id);
@@ -176,7 +192,8 @@ async fn open_order(account: &Account, certificate: &mut Certificate, host: &str
     Ok(order)
 }
 
-/// Returns the content of the TXT record, unless the CA needs none any more. An order has one name.
+/// Returns the content of the challenge's TXT record, or `None` if no DNS-01 challenge is pending. An order has one
+/// name, so only its first authorization is read.
 async fn dns_value(order: &mut Order) -> Result<Option<String>, Error> {
     let mut authorizations = order.authorizations();
     let Some(mut authorization) = authorizations.next().await.transpose()? else {
@@ -190,7 +207,8 @@ async fn dns_value(order: &mut Order) -> Result<Option<String>, Error> {
         .map(|challenge| challenge.key_authorization().dns_value()))
 }
 
-/// Has the CA validate the order's challenges and sign `request`, as far as it has not yet. Returns the chain in PEM.
+/// Asks the CA to validate the order's challenges and to sign the CSR `request`, skipping the steps that are already
+/// done. Returns the chain in PEM.
 async fn finish(order: &mut Order, kind: ChallengeType, request: &[u8]) -> Result<String, Error> {
     if order.state().status == OrderStatus::Pending {
         let mut authorizations = order.authorizations();
@@ -215,7 +233,7 @@ async fn finish(order: &mut Order, kind: ChallengeType, request: &[u8]) -> Resul
 }
 
 /// Returns what the CA says about a failed challenge.
-async fn reason(account: &Account, url: &str) -> Option<String> {
+async fn challenge_error(account: &Account, url: &str) -> Option<String> {
     let mut order = account.order(url.to_owned()).await.ok()?;
     let mut authorizations = order.authorizations();
     let authorization = authorizations.next().await?.ok()?;
@@ -225,6 +243,7 @@ async fn reason(account: &Account, url: &str) -> Option<String> {
         .find_map(|challenge| challenge.error.as_ref()?.detail.clone())
 }
 
+/// Returns the identifier by which the CA knows the issued certificate (RFC 9773).
 fn identifier(certificate: &Certificate) -> Option<CertificateIdentifier<'static>> {
     let leaf = CertificateDer::from_pem_slice(certificate.issued.as_ref()?.public.as_bytes()).ok()?;
     CertificateIdentifier::try_from(&leaf)
@@ -232,7 +251,8 @@ fn identifier(certificate: &Certificate) -> Option<CertificateIdentifier<'static
         .map(CertificateIdentifier::into_owned)
 }
 
-/// Moves the time of renewal into the window that the CA suggests (RFC 9773). A failure leaves it as it is.
+/// Moves the time of renewal into the window that the CA suggests (RFC 9773), and schedules the next check. If the CA
+/// cannot be asked, the time of renewal stays.
 pub(super) async fn check_renewal(job: &mut Job<'_>) {
     job.certificate.check_at = Some(now() + ACME_PAUSE);
     let (Ok((account, http)), Some(id)) = (sign_in(job).await, identifier(&job.certificate)) else {
@@ -243,7 +263,8 @@ pub(super) async fn check_renewal(job: &mut Job<'_>) {
         Ok((info, pause)) => {
             let [start, end] = [info.suggested_window.start, info.suggested_window.end].map(timestamp);
             let chosen = start + end.since(start).mul_f64(rand::random());
-            // A window that is always in the past must not cause one order after another.
+            // A window that is always in the past must not cause one order after another. A renewal that moves into the
+            // past therefore waits for a pause after the last order, unless it was due sooner anyway.
             let earliest = certificate
                 .ordered_at
                 .last()
@@ -256,6 +277,7 @@ pub(super) async fn check_renewal(job: &mut Job<'_>) {
             if !is_in_window && is_before_expiry {
                 certificate.renew_at = if chosen < now() { chosen.max(earliest) } else { chosen };
             }
+            // Check again when the CA asks for it, but after no less than a minute and no more than a day.
             certificate.check_at = Some(now() + pause.clamp(Duration::from_secs(60), 24 * ACME_PAUSE));
         }
         Err(Error::Unsupported(_)) => certificate.check_at = None,

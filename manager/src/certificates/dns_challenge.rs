@@ -18,10 +18,11 @@ use crate::log_broker::now;
 /// A timeout of that wait is not an error, because the leader may reach other name servers than the CA does, or none.
 pub(super) async fn present(job: &mut Job<'_>, host: &str, value: &str) -> Result<String, JobError> {
     let provider = provider(&job.tables, host).map_err(JobError::outage)?;
-    let start = format!("_acme-challenge.{}", host.trim_start_matches("*."));
-    let name = follow_cnames(&provider, &start).await;
-    let name = name.map_err(|error| JobError::outage(format!("failed to look up {start}: {error}")))?;
-    // An earlier record gets one last try, so that a provider that cannot remove records still renews certificates.
+    let challenge_name = format!("_acme-challenge.{}", host.trim_start_matches("*."));
+    let name = follow_cnames(&provider, &challenge_name).await;
+    let name = name.map_err(|error| JobError::outage(format!("failed to look up {challenge_name}: {error}")))?;
+    // Only one TXT record is tracked. Try once more to remove that of an earlier attempt, and then forget it whatever
+    // the result, so that a provider that cannot remove records can still renew certificates.
     let earlier = job.certificate.challenge_record.as_ref();
     if earlier.is_some_and(|earlier| earlier.name != name || earlier.value != value) {
         clean_up(job).await;

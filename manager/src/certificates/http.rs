@@ -21,6 +21,7 @@ use crate::limits::{ACME_PAUSE, ACME_PAUSE_MAX, ACME_REQUEST_TIMEOUT, ACME_RESPO
 #[derive(Clone)]
 pub(super) struct Http {
     client: Client<Connector, BodyWrapper<Bytes>>,
+    /// The first pause that the server has asked for, through a rate limit or an overload. Clones share it.
     pause: Arc<OnceLock<Duration>>,
 }
 
@@ -57,14 +58,15 @@ impl Http {
         let url = request.uri().clone();
         let is_post = request.method() == Method::POST;
         let (parts, body) = self.client.request(request).await?.into_parts();
-        let asked = parts.headers.get(RETRY_AFTER).and_then(retry_after);
-        let is_overloaded = parts.status.is_server_error() && asked.is_some();
+        let requested_pause = parts.headers.get(RETRY_AFTER).and_then(retry_after);
+        let is_overloaded = parts.status.is_server_error() && requested_pause.is_some();
         if parts.status == StatusCode::TOO_MANY_REQUESTS || is_overloaded {
             self.pause
-                .get_or_init(|| asked.unwrap_or(ACME_PAUSE).min(ACME_PAUSE_MAX));
+                .get_or_init(|| requested_pause.unwrap_or(ACME_PAUSE).min(ACME_PAUSE_MAX));
         }
         let body = Limited::new(body, ACME_RESPONSE_BYTES_MAX).collect().await?.to_bytes();
-        // The library would report any other body as invalid JSON.
+        // Of the error responses, pass on only ACME problem documents. `instant_acme` would report any other body as
+        // invalid JSON, and hide the status.
         let is_problem = is_post && serde_json::from_slice::<Problem>(&body).is_ok();
         if !parts.status.is_success() && !is_problem {
             return Err(format!("{url} returned {}", parts.status).into());

@@ -1,4 +1,5 @@
-//! Fetches a host's HTTP-01 challenge as the CA would. The proxies answer any token, so it needs no order of its own.
+//! Tests whether a host's HTTP-01 challenge can be fetched as the CA would fetch it. The proxies answer for any token,
+//! so the test uses a random one and needs no ACME order.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! The swarm's CA for routes.
+//! Creates the swarm's own CA for routes, and issues certificates from it for private names that no public CA can sign.
 
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ pub(super) fn create_ca(cluster: ClusterId) -> Result<Issued, JobError> {
         permitted_subtrees: PRIVATE_DOMAINS
             .map(|domain| GeneralSubtree::DnsName(domain.to_owned()))
             .into(),
+        // 0.0.0.0/0 and ::/0 exclude every IP address.
         excluded_subtrees: [CidrSubnet::V4([0; 4], [0; 4]), CidrSubnet::V6([0; 16], [0; 16])]
             .map(GeneralSubtree::IpAddress)
             .into(),
@@ -59,7 +60,7 @@ pub(super) fn sign(tables: &Tables, host: &str) -> Result<Issued, JobError> {
 pub(super) fn for_host(host: &str) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new([host.to_owned()])?;
     params.distinguished_name = DistinguishedName::new();
-    // A common name cannot be longer.
+    // X.509 limits a common name to 64 characters. A longer host is only a subject alternative name.
     if host.len() <= 64 {
         params.distinguished_name.push(DnType::CommonName, host);
     }

@@ -1,4 +1,5 @@
-//! Cloudflare's API, version 4. New records are created before old ones are deleted, so a name always has some.
+//! Changes records through version 4 of Cloudflare's API. New records are created before old ones are deleted, so a
+//! name is never left without records.
 
 use std::net::IpAddr;
 
@@ -44,7 +45,8 @@ pub(super) async fn apply(api: &HttpApi, name: &str, change: Change<'_>) -> Outc
         Change::SetAddresses(addresses) => addresses.iter().map(IpAddr::to_string).collect(),
     };
 
-    // A record without this flag would reveal the address of a site that the user has hidden.
+    // If the user has put the name behind Cloudflare's proxy, new records must be proxied too. Otherwise they would
+    // reveal the address that the proxy hides.
     let proxied = existing.iter().any(|record| record.proxied);
     let ttl = if proxied { AUTOMATIC_TTL } else { DNS_RECORD_TTL };
     for content in &wanted {
@@ -71,6 +73,7 @@ pub(super) async fn apply(api: &HttpApi, name: &str, change: Change<'_>) -> Outc
 async fn zone_id(client: &ApiClient<'_>, name: &str) -> Outcome<String> {
     let mut candidate = name;
     while let Some((label, parent)) = candidate.split_once('.') {
+        // Skip names such as `_acme-challenge.example.com` and `*.example.com`.
         let can_be_zone = !label.starts_with(['_', '*']);
         if can_be_zone && let Some(zone) = list(client, "/zones?", candidate).await?.pop() {
             return Ok(zone.id);
@@ -80,7 +83,8 @@ async fn zone_id(client: &ApiClient<'_>, name: &str) -> Outcome<String> {
     Err("Cloudflare lists no zone for it: give the token the permissions Zone:Read and DNS:Edit for the zone".into())
 }
 
-/// Returns the entries with exactly this name. `target` ends where another query parameter can follow.
+/// Returns the entries with exactly this name. `target` is a path that ends in `?` or `&`, so that the name can be
+/// appended as a query parameter.
 async fn list(client: &ApiClient<'_>, target: &str, name: &str) -> Outcome<Vec<Entry>> {
     let encoded: String = byte_serialize(name.as_bytes()).collect();
     let result = call(client, Method::GET, &format!("{target}name={encoded}"), None).await?;

@@ -8,7 +8,7 @@ use shoal_manager_core::routes::HttpApi;
 use super::http::ApiClient;
 use super::{Change, Outcome};
 
-/// An error does not quote the response, which may repeat the request's credentials.
+/// Posts one change to the hook. An error does not quote the response, which may repeat the request's credentials.
 pub(super) async fn apply(api: &HttpApi, name: &str, change: Change<'_>) -> Outcome<()> {
     let fqdn = format!("{name}.");
     let (path, body) = match change {

@@ -1,4 +1,4 @@
-//! JSON requests to a provider's HTTP API.
+//! Sends JSON requests to a DNS provider's HTTP API, with the provider's credentials.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};

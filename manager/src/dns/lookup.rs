@@ -57,6 +57,7 @@ pub(crate) async fn check_text(provider: &Provider, name: &str, value: &str) -> 
     Ok(())
 }
 
+/// Parses a name without a final dot as a fully qualified name.
 pub(super) fn absolute(name: &str) -> Outcome<Name> {
     Ok(Name::from_ascii(format!("{name}."))?)
 }
@@ -68,16 +69,9 @@ impl Servers {
             return Ok(Self(vec![resolver]));
         }
         let text = tokio::fs::read_to_string("/etc/resolv.conf").await.unwrap_or_default();
-        let address = |line: &str| {
-            line.strip_prefix("nameserver")?
-                .split_whitespace()
-                .next()?
-                .parse::<IpAddr>()
-                .ok()
-        };
         let found: Vec<SocketAddr> = text
             .lines()
-            .filter_map(address)
+            .filter_map(parse_nameserver_line)
             .map(|address| (address, PORT).into())
             .collect();
         if found.is_empty() {
@@ -98,11 +92,13 @@ impl Servers {
         Err(format!("no zone contains {name}").into())
     }
 
-    /// Returns the name's own records, and not those that a CNAME leads to.
+    /// Returns the name's records of one type, from the first server that answers. Records that a CNAME leads to are
+    /// left out.
     async fn ask(&self, name: &Name, kind: RecordType) -> Outcome<Vec<RData>> {
         let mut request = Message::query();
         request.metadata.recursion_desired = true;
         request.add_query(Query::query(name.clone(), kind));
+        // This is the error if there is no server to ask. Otherwise the last server's error is returned.
         let mut problem = "it has no address".to_owned();
         for server in &self.0 {
             let reason = match timeout(DNS_QUERY_TIMEOUT, query(*server, &request)).await {
@@ -119,6 +115,12 @@ impl Servers {
         }
         Err(problem.into())
     }
+}
+
+/// Returns the address in a `nameserver` line of `resolv.conf`.
+fn parse_nameserver_line(line: &str) -> Option<IpAddr> {
+    let address = line.strip_prefix("nameserver")?.split_whitespace().next()?;
+    address.parse().ok()
 }
 
 /// Asks over UDP, and again over TCP if the response is truncated or invalid.

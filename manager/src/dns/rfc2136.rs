@@ -1,4 +1,5 @@
-//! Dynamic updates (RFC 2136), signed with TSIG (RFC 8945). Each is atomic.
+//! Changes records by dynamic DNS updates (RFC 2136), signed with TSIG (RFC 8945). The server applies each update
+//! atomically.
 
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode, UpdateMessage};
 use hickory_proto::rr::rdata::TXT;
@@ -34,7 +35,9 @@ pub(super) async fn apply(server: &UpdateServer, name: &str, change: Change<'_>)
     Ok(())
 }
 
-/// Builds the unsigned update. The class of each record says what to do with it (RFC 2136, 2.4 and 2.5).
+/// Builds the unsigned update (RFC 2136, 2.4 and 2.5). A record's class selects the operation: in an update, `NONE`
+/// deletes that one record and `ANY` deletes all records of its type. In a prerequisite, `NONE` requires that the name
+/// has no record of its type. `Update0` is a record without data.
 fn update(zone: Name, name: &Name, change: Change<'_>) -> Outcome<Message> {
     let record = |ttl, data| Record::from_rdata(name.clone(), ttl, data);
     let with_class = |class, data| {
@@ -45,7 +48,7 @@ fn update(zone: Name, name: &Name, change: Change<'_>) -> Outcome<Message> {
     let text = |value: &str| RData::TXT(TXT::new(vec![value.to_owned()]));
     let mut message = Message::new(rand::random(), MessageType::Query, OpCode::Update);
     message.add_zone(Query::query(zone, RecordType::SOA));
-    // A server silently ignores new records beside a CNAME.
+    // A server silently ignores new records beside a CNAME. This prerequisite turns that into the error `YXRRSet`.
     let has_no_cname = with_class(DNSClass::NONE, RData::Update0(RecordType::CNAME));
     match change {
         Change::AddText(value) => {

@@ -52,6 +52,7 @@ impl Clock {
     }
 }
 
+/// Advances `now` by the elapsed monotonic time, and corrects it toward `wall` by at most a fraction of that time.
 fn advance(now: Timestamp, elapsed: Duration, wall: Timestamp) -> Timestamp {
     let steady = now + elapsed;
     let bound = i64::try_from(elapsed.as_nanos()).unwrap_or(i64::MAX) / SLEW_DIVISOR;

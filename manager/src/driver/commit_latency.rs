@@ -59,7 +59,8 @@ fn upper_bound(bucket: usize) -> Duration {
     FIRST_BOUND * (1_u32 << bucket)
 }
 
-/// Times the batches that are written but not applied yet. A leader that cannot commit steps down, which bounds them.
+/// Times the batches that are written but not applied yet. The queue needs no limit, because a leader that cannot
+/// commit steps down, and the queue is then cleared.
 #[derive(Debug, Default)]
 pub(crate) struct CommitTimer {
     /// The last index of each batch and the time of its write, oldest first.

@@ -38,7 +38,7 @@ pub(crate) enum Message {
         opened: Box<Input>,
         events: mpsc::Sender<SessionEvent>,
     },
-    /// A peer has connected; records its address.
+    /// Records the address of a Raft peer that has connected or was discovered.
     Sender(Member),
     /// Looks up a node's authorization state; `None` if the node is not in the swarm.
     NodeAuth {

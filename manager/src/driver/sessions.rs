@@ -42,6 +42,7 @@ impl SessionEvents {
             Some(event) => event,
             None => self.queue.recv().await?,
         };
+        // Merge the diffs that follow. The first event that cannot be merged is kept for the next call.
         if let SessionEvent::Assign(diff) = &mut event {
             while self.next.is_none()
                 && let Ok(next) = self.queue.try_recv()

@@ -30,7 +30,8 @@ impl CertificateAuthority for Services {
         let time_limit = deadline(&request, REQUEST_TIMEOUT);
         with_timeout(time_limit, async {
             let leader = self.forward_target(&request).await?;
-            let holder = if request.get_ref().token.is_empty() {
+            // A request without a join token renews the certificate of an existing node.
+            let renewing_node = if request.get_ref().token.is_empty() {
                 Some(self.renewal_subject(&request).await?)
             } else {
                 None
@@ -43,7 +44,7 @@ impl CertificateAuthority for Services {
                 )));
             }
             if let Some(leader) = leader {
-                issue_request.node_id = holder.map(|node| node.to_string()).unwrap_or_default();
+                issue_request.node_id = renewing_node.map(|node| node.to_string()).unwrap_or_default();
                 return self
                     .manager
                     .leader()
@@ -51,7 +52,7 @@ impl CertificateAuthority for Services {
                     .await
                     .map(Response::new);
             }
-            let issued = match holder {
+            let issued = match renewing_node {
                 Some(node) => self.renew(node, &issue_request).await,
                 None => self.admit(&issue_request).await,
             };
@@ -72,26 +73,29 @@ impl Services {
     /// Returns the node whose certificate is to be renewed: the caller, or the named node if a manager forwarded the
     /// request.
     async fn renewal_subject(&self, request: &Request<IssueRequest>) -> Result<NodeId, Status> {
-        let identity = self.authenticate_allow_expired(request).await?.0.holder;
-        let named = &request.get_ref().node_id;
-        let named = if named.is_empty() {
+        let (cert, _) = self.authenticate_allow_expired(request).await?;
+        let identity = cert.holder;
+        let node_id = &request.get_ref().node_id;
+        let subject = if node_id.is_empty() {
             identity.node
         } else {
-            parse_node(named)?
+            parse_node(node_id)?
         };
-        if named == identity.node {
-            return Ok(named);
+        if subject == identity.node {
+            return Ok(subject);
         }
         if !request.metadata().contains_key(FORWARDED) || identity.role != Role::Manager {
-            let text = format!("node {} cannot renew the certificate of node {named}", identity.node);
+            let text = format!("node {} cannot renew the certificate of node {subject}", identity.node);
             return Err(Status::permission_denied(text));
         }
-        self.authorize_manager(request).await.map(|_| named)
+        self.authorize_manager(request).await?;
+        Ok(subject)
     }
 
     /// Issues the first certificate of a node that presents a join token, and adds the node to the swarm.
     async fn admit(&self, issue_request: &IssueRequest) -> Result<IssueReply, Status> {
         let cluster = self.cluster_settings()?;
+        // Check the syntax first, so that a malformed token gets a more helpful error than a wrong one.
         let _: JoinToken = issue_request
             .token
             .parse()
@@ -113,6 +117,7 @@ impl Services {
         }
     }
 
+    /// Issues a certificate with the node's current role, and tells the control plane which role it has.
     async fn renew(&self, node: NodeId, issue_request: &IssueRequest) -> Result<IssueReply, Status> {
         let cluster = self.cluster_settings()?;
         let stopped = |_| Status::unavailable("this manager has stopped");
@@ -181,7 +186,8 @@ impl Services {
     }
 }
 
-/// Always compares both tokens, so that timing does not reveal which one matched.
+/// Returns the role that a join token grants. Both tokens are always compared, so that timing does not reveal which one
+/// matched.
 fn role_of_token(presented: &str, cluster: &Cluster) -> Result<Role, Status> {
     let presented = presented.trim();
     let manager = JoinToken::matches(presented, &cluster.join_tokens.manager);

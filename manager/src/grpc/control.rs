@@ -27,6 +27,8 @@ impl Control for Services {
         } else {
             Some(decode(&call.actor).map_err(invalid_actor)?)
         };
+        // A forwarded call is served here or rejected, so that it cannot circle between managers. Any other call may
+        // still be forwarded to the leader.
         let outcome = if call.forwarded {
             let view = self.manager.view();
             if !view.is_leader() {

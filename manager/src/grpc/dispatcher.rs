@@ -17,7 +17,8 @@ impl Dispatcher for Services {
     type SessionStream = ReceiverStream<Result<ManagerFrame, Status>>;
 
     async fn session(&self, request: Request<Streaming<WorkerFrame>>) -> Result<Response<Self::SessionStream>, Status> {
-        // Check this first, so that a node that was removed while offline learns of its removal.
+        // A session needs an unexpired certificate, which the second check requires. The first check accepts an expired
+        // one and looks its node up, so that a node that was removed while offline learns of its removal.
         let (cert, caller) = self.authenticate_allow_expired(&request).await?;
         let (identity, _) = self.authenticate_node(&request)?;
         self.await_leader().await?;

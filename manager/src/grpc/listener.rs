@@ -81,8 +81,9 @@ impl Listener {
         let mut tls = ServerConfig::clone(&config.tls.server);
         tls.alpn_protocols = vec![b"h2".to_vec()];
         let other_protocol = config.other_protocol.clone();
-        tls.alpn_protocols
-            .extend(other_protocol.as_ref().map(|other| other.alpn.to_vec()));
+        if let Some(other) = &other_protocol {
+            tls.alpn_protocols.push(other.alpn.to_vec());
+        }
         // Disable resumption: a resumed session would keep its original certificate, whose role may be stale.
         tls.session_storage = Arc::new(NoServerSessionStorage {});
         tls.send_tls13_tickets = 0;
@@ -150,10 +151,12 @@ impl Listener {
     }
 }
 
+/// The TLS handshake of one accepted connection.
 struct Handshake {
     acceptor: TlsAcceptor,
     other_protocol: Option<OtherProtocol>,
     clock: SwarmClock,
+    /// Limits how many handshakes compute at once.
     cpu_permits: Arc<Semaphore>,
     remote: SocketAddr,
     rejections: Arc<RejectionLog>,
@@ -182,7 +185,9 @@ impl Handshake {
         let _ = queue.send(Ok(connection)).await;
     }
 
-    /// Returns `None` if the connection was passed to the other protocol, or was only a probe of the port.
+    /// Performs the handshake and identifies the caller. Returns `None` if the client closed the connection without
+    /// sending anything, as a port probe does, or if it chose the [`OtherProtocol`], which has then taken the
+    /// connection.
     async fn accept_tls(&self, stream: TcpStream) -> io::Result<Option<Connection>> {
         if stream.peek(&mut [0]).await? == 0 {
             return Ok(None);

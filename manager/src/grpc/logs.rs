@@ -43,9 +43,10 @@ impl Logs for Services {
     async fn publish(&self, request: Request<Streaming<LogBatch>>) -> Result<Response<LogsPublished>, Status> {
         let (identity, _) = self.authenticate_node(&request)?;
         let mut batches = request.into_inner();
-        let first = timeout(REGISTER_TIMEOUT, batches.message()).await;
-        let first = first.map_err(|_| Status::deadline_exceeded("timed out waiting for the first batch"))??;
-        let mut batch = first.ok_or_else(|| Status::invalid_argument("the first batch is missing"))?;
+        let Ok(received) = timeout(REGISTER_TIMEOUT, batches.message()).await else {
+            return Err(Status::deadline_exceeded("timed out waiting for the first batch"));
+        };
+        let mut batch = received?.ok_or_else(|| Status::invalid_argument("the first batch is missing"))?;
         let publication = self
             .manager
             .log_subscriptions()
@@ -56,7 +57,7 @@ impl Logs for Services {
         let service = publication.service();
         loop {
             let LogBatch { last, caught_up, .. } = batch;
-            let (lines, gaps) = lines(batch, publication.node(), service)?;
+            let (lines, gaps) = convert_batch(batch, publication.node(), service)?;
             if publication.send(lines, gaps).await.is_err() {
                 break;
             }
@@ -77,9 +78,9 @@ impl Logs for Services {
     }
 }
 
-/// Converts a batch to log lines, and a warning line for each gap. The task ID comes from the publisher; the node ID
-/// comes from its certificate.
-fn lines(batch: LogBatch, node: NodeId, service: ServiceId) -> Result<(Vec<LogLine>, Vec<LogLine>), Status> {
+/// Returns a batch's log lines, and separately a warning line for each gap, which is output that the node reports as
+/// missing. The task ID comes from the publisher; the node ID comes from its certificate.
+fn convert_batch(batch: LogBatch, node: NodeId, service: ServiceId) -> Result<(Vec<LogLine>, Vec<LogLine>), Status> {
     let task = |text: &str| {
         text.parse::<TaskId>()
             .map_err(|error| Status::invalid_argument(format!("invalid task ID in a log line: {error}")))

@@ -25,6 +25,7 @@ impl Raft for Services {
     async fn deliver(&self, request: Request<Streaming<RaftBatch>>) -> Result<Response<RaftDone>, Status> {
         let caller = self.authorize_peer(&request).await?;
         let mut batches = request.into_inner();
+        // The first batch names the sender's Raft ID. The channel passes it to the check for the sender's removal.
         let (sender, sender_id) = watch::channel(None);
         let receive = async {
             while let Some(batch) = batches.message().await? {
@@ -88,6 +89,7 @@ impl Raft for Services {
                 return Ok(Response::new(reply));
             }
             self.dial_back(node, &body.address).await?;
+            // A release that does not send its format version leaves the field at zero, which means version 1.
             let format_version = FormatVersion(body.format_version).max(FormatVersion::V1);
             let join = PlaneRequest::Join {
                 node,
@@ -135,17 +137,20 @@ impl Services {
         let authorized = async {
             let (cert, caller) = self.authenticate_allow_expired(request).await?;
             let node = require_manager(cert.holder).map_err(|status| self.reject(&caller, status))?;
+            // An expired certificate is not enough by itself, so even a follower then checks the role in its store.
             if is_leader || cert.is_expired {
                 self.require_manager_role(node, &caller).await?;
             }
             Ok(node)
         };
+        // Only the leader's rejection tells the peer that it has been removed.
         authorized.await.map_err(|status: Status| match status.code() {
             Code::PermissionDenied if is_leader => not_a_member(status.message()),
             _ => status,
         })
     }
 
+    /// Passes a peer's Raft messages to the driver, ahead of other messages.
     async fn feed(&self, inputs: Vec<Input>) -> Result<(), Status> {
         let stopped = |_| Status::unavailable("this manager has stopped");
         self.manager
@@ -158,6 +163,7 @@ impl Services {
     /// Resolves once this manager is the leader and the sender is not a Raft member. This is the only way that a
     /// removed manager learns of its removal.
     async fn wait_for_sender_removal(&self, mut sender_id: watch::Receiver<Option<u64>>) -> Status {
+        // Both waits fail only when the call or this manager is ending, which must not be reported as a removal.
         let Ok(Some(raft_id)) = sender_id.wait_for(Option::is_some).await.map(|sender_id| *sender_id) else {
             return std::future::pending().await;
         };

@@ -105,8 +105,8 @@ impl Session {
             events,
         })
         .await?;
-        // Report the role again. It was reported when the certificate was issued, but a leader failure may have lost
-        // that.
+        // Report the role in the worker's certificate. It was already reported when the certificate was issued, but
+        // that report may have been lost with a failed leader.
         self.send_to_driver(Message::Inputs(vec![Input::CertificateRole {
             node: self.node,
             role: self.role,
@@ -204,6 +204,7 @@ impl Session {
         let node = self.node;
         let session = self.id;
         Ok(match kind {
+            // A nonzero `lease` is the number of a lease renewal that the worker requests.
             WorkerKind::Heartbeat(beat) if beat.lease > 0 => Input::Renew {
                 node,
                 session,

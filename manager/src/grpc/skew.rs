@@ -20,6 +20,7 @@ impl Skew {
     /// Returns how far the worker's clock is ahead in milliseconds, if that has changed noticeably. `now` is when the
     /// heartbeat arrived.
     pub(super) fn observe(&mut self, heartbeat: &Heartbeat, now: Timestamp) -> Option<i64> {
+        // Older releases do not send their time, which leaves the field at zero.
         if heartbeat.time_ns == 0 {
             return None;
         }

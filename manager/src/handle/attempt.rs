@@ -21,6 +21,7 @@ pub(super) struct RequestFailure {
     pub(super) lost: bool,
 }
 
+/// Classifies a control plane's reply.
 pub(super) fn local_attempt<T>(result: Result<T, ControlError>) -> Attempt<T> {
     match result {
         // This manager lost leadership, and the next leader may still commit the request.
@@ -29,6 +30,8 @@ pub(super) fn local_attempt<T>(result: Result<T, ControlError>) -> Attempt<T> {
     }
 }
 
+/// Classifies a forwarded control request. The outer error means that no reply arrived, and the inner result is the
+/// leader's reply.
 pub(super) fn forwarded_attempt<T>(result: Result<Result<T, ControlError>, ForwardError>) -> Attempt<T> {
     match result {
         Ok(result) => local_attempt(result),
@@ -43,10 +46,12 @@ pub(super) fn forwarded_attempt<T>(result: Result<Result<T, ControlError>, Forwa
     }
 }
 
+/// Classifies the failure of a forwarded request to remove a Raft member.
 pub(super) fn leave_attempt<T>(status: &Status) -> Attempt<T> {
     let error = |kind| ControlError::new(kind, status.message());
     match status.code() {
         Code::Unavailable | Code::Cancelled | Code::Unknown => Attempt::Lost(ControlError::no_leader()),
+        // The receiver is not the leader, and has named the manager that is.
         Code::FailedPrecondition if status.metadata().contains_key(crate::leader_client::LEADER) => {
             Attempt::NotApplied(ControlError::no_leader())
         }

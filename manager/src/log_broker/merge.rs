@@ -25,7 +25,8 @@ impl Merge {
         }
     }
 
-    /// Takes the earliest lines until one node has no more, because its next batch may hold the next line.
+    /// Takes lines in time order. Stops as soon as one node's queue is empty, because that node's next batch may hold a
+    /// line that is earlier than the remaining ones.
     pub(super) fn take(&mut self) -> Vec<LogLine> {
         // The time of each node's first line, earliest first.
         let mut heads: BTreeSet<_> = self
@@ -37,7 +38,9 @@ impl Merge {
         while let Some((_, node)) = heads.pop_first()
             && let Some(queue) = self.0.get_mut(&node)
         {
-            lines.extend(queue.pop_front());
+            if let Some(line) = queue.pop_front() {
+                lines.push(line);
+            }
             let Some(next) = queue.front() else {
                 self.0.remove(&node);
                 break;

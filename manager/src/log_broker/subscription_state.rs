@@ -2,6 +2,9 @@
 //! and when the logs are complete.
 //!
 //! Its inputs are task and node states and publication events. It reads no clock and does no I/O.
+//!
+//! The target is the service or task whose logs are read. A publication is one stream of lines from one node. After an
+//! interruption, the node is asked to resume where it stopped. A node's archive holds the logs of its removed tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -41,7 +44,8 @@ pub(super) struct SubscriptionState {
 struct KnownNode {
     hostname: String,
     state: NodeState,
-    /// The node is new enough to have a log archive: it sorts its lines and keeps those of removed tasks.
+    /// The node has a log archive, which format version 7 introduced. Such a node also sends its lines in time order
+    /// and reports when it has caught up, so the merge can wait for it.
     has_archive: bool,
 }
 
@@ -51,6 +55,7 @@ struct LogSource {
     phase: Phase,
     /// One of its tasks, to which warning lines are attributed. `None` if only its archive is searched.
     task: Option<TaskId>,
+    /// How far the subscriber has received each task's lines.
     positions: BTreeMap<TaskId, Position>,
     /// Whether the next request is a resume, because the node has published before or was added later.
     resumes: bool,
@@ -58,7 +63,8 @@ struct LogSource {
     interruptions: u32,
     /// Whether the subscriber has been warned that this node is missing.
     warned: bool,
-    /// The node has sent the lines that existed at the start.
+    /// The merge need not wait for this node: it has sent the lines that existed at the start, was added later, or is
+    /// missing.
     is_caught_up: bool,
 }
 
@@ -91,7 +97,8 @@ impl LogSource {
     }
 }
 
-/// The last lines of a task. Many lines can have one time, so a publication resumes at the first of them.
+/// How far the subscriber has received one task's lines. Several lines can have the same time, so a publication resumes
+/// at the first line with the latest time, and the counts show which lines are repeats.
 #[derive(Debug, Default)]
 struct Position {
     time: Timestamp,
@@ -190,8 +197,8 @@ impl SubscriptionState {
 
     /// Updates one of the target's tasks. A task that never had a container has no logs.
     pub(super) fn update_task(&mut self, task: &Task, now: Instant) {
-        let before = self.tasks.insert(task.id, task.status.state);
-        if before != Some(task.status.state) {
+        let previous_state = self.tasks.insert(task.id, task.status.state);
+        if previous_state != Some(task.status.state) {
             self.last_activity = now;
         }
         let Some(node) = task.node else { return };
@@ -205,12 +212,14 @@ impl SubscriptionState {
             .sources
             .entry(node)
             .or_insert_with(|| LogSource::new(Some(task.id), resumes, now));
+        // Prefer to attribute warnings to a task that has not ended.
         if task.status.state <= TaskState::Running {
             source.task = Some(task.id);
         }
     }
 
-    /// Asks every node, because the managers do not know where removed tasks ran.
+    /// Adds every node that has an archive as a source, because the managers do not know where removed tasks ran. A
+    /// target task that still exists needs no search, because its node is known.
     pub(super) fn search_archives(&mut self, now: Instant) {
         if matches!(self.target, LogTarget::Task(_)) && !self.tasks.is_empty() {
             return;
@@ -292,7 +301,7 @@ impl SubscriptionState {
         true
     }
 
-    /// Postpones the end of following.
+    /// Records that the target is not quiet, which postpones the end of followed logs.
     pub(super) fn record_activity(&mut self, now: Instant) {
         self.last_activity = now;
     }
@@ -301,8 +310,9 @@ impl SubscriptionState {
         self.has_gap = true;
     }
 
-    /// Returns whether the subscriber was warned of lines that have not arrived since. A service's logs are complete
-    /// without those of a removed node, which no later request could get either.
+    /// Returns whether the logs must end with an error: a node has reported a gap, or a node that has lines of the
+    /// target was reported as missing and has not published since. For a service, a removed node does not count,
+    /// because no later request could get its lines either.
     pub(super) fn is_incomplete(&self) -> bool {
         let is_missing = |(node, source): (&NodeId, &LogSource)| {
             let is_expected = self.nodes.contains_key(node) || matches!(self.target, LogTarget::Task(_));
@@ -354,6 +364,8 @@ impl SubscriptionState {
                         let text = missing_text(*node, self.nodes.get(node), reason);
                         actions.push(SubscriptionAction::Warn {
                             node: *node,
+                            // A line must name a task. A node whose archive is only searched has none, so a placeholder
+                            // ID is used.
                             task: source.task.unwrap_or(TaskId::from_random(0)),
                             text,
                         });
@@ -378,13 +390,18 @@ impl SubscriptionState {
 
     /// Returns when to call `step` next if no event arrives first.
     pub(super) fn next_wake(&self, now: Instant) -> Instant {
-        let phases = self.sources.values().filter_map(|source| match source.phase {
+        let source_deadlines = self.sources.values().filter_map(|source| match source.phase {
             Phase::Requested { next, until } => Some(next.min(until)),
+            // `retry_at` stays in the past while the node is down, which must not cause a busy loop.
             Phase::Missing { retry_at } if self.follow => Some(retry_at.max(now + LOG_REQUEST_RETRY)),
             Phase::Missing { .. } | Phase::Publishing | Phase::Done => None,
         });
-        let settled = (self.follow && self.has_ended()).then(|| self.last_activity + LOG_SETTLE);
-        phases.chain(settled).min().unwrap_or(now + IDLE)
+        let earliest = source_deadlines.min();
+        if self.follow && self.has_ended() {
+            let quiet_at = self.last_activity + LOG_SETTLE;
+            return earliest.map_or(quiet_at, |deadline| deadline.min(quiet_at));
+        }
+        earliest.unwrap_or(now + IDLE)
     }
 
     /// Returns whether no more lines can arrive. When following, the target must be removed or finished and then be
@@ -400,7 +417,8 @@ impl SubscriptionState {
         self.has_ended() && (is_quiet || is_complete_task)
     }
 
-    /// Returns whether the target can write no more lines, and no node is still searching the old ones.
+    /// Returns whether the target can write no more lines. For logs in time order, the nodes must also have sent the
+    /// lines that existed at the start.
     fn has_ended(&self) -> bool {
         let is_searching = |(node, source): (&NodeId, &LogSource)| {
             source.phase == Phase::Publishing

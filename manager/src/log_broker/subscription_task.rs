@@ -87,6 +87,7 @@ impl SubscriptionTask {
             let can_merge = subscriber.state().can_merge();
             tokio::select! {
                 Ok(permit) = subscriber.lines.reserve(), if can_merge => {
+                    // The state stays locked until the lines are queued.
                     permit.send(Ok(subscriber.state().merge.as_mut().map(Merge::take).unwrap_or_default()));
                     subscriber.merged.notify_waiters();
                 }
@@ -105,7 +106,8 @@ impl SubscriptionTask {
         self.fail(IncompleteLogs::ManagerStopped).await;
     }
 
-    /// Ends the logs with an error. The manager is released first, because the subscriber may be slow.
+    /// Ends the logs with an error. The task is dropped before the error is sent, so that a slow subscriber does not
+    /// keep the manager's handle alive.
     async fn fail(self, error: IncompleteLogs) {
         let lines = self.guard.subscriber.lines.clone();
         drop(self);
@@ -227,6 +229,7 @@ impl SubscriptionTask {
         };
         let (nodes, _) = self.manager.call(ControlRequest::ListNodes).await?;
         let tasks = match self.manager.call(ControlRequest::ListTasks { filter }).await {
+            // A removed target has no tasks, but the nodes' archives may still have its logs.
             Err(error) if error.kind == ControlErrorKind::NotFound && self.options.archive.is_some() => {
                 ControlReply::Tasks(Vec::new())
             }

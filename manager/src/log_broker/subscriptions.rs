@@ -1,5 +1,8 @@
 //! The registry of log subscriptions. It routes a publication to its subscriber by request ID, and accepts it only from
 //! a node that received the request.
+//!
+//! A publication is one stream of lines from one node. If the subscriber wants the lines in time order, they pass
+//! through the subscription's merge, which holds one batch of each node.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -147,6 +150,7 @@ impl Publication {
         if !gaps.is_empty() {
             state.record_gap();
         }
+        // Lines in time order go to the merge, which leaves only the warnings to be sent directly.
         if let Some(merge) = &mut state.merge {
             merge.push(self.node, std::mem::take(&mut lines));
             self.subscriber.changed.notify_one();

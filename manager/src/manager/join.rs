@@ -27,15 +27,15 @@ pub(super) async fn request_join(
     let connector = ManagerConnector::new(&config.tls.client);
     let until = Instant::now() + JOIN_TIMEOUT;
     loop {
-        let mut last = Status::unavailable("no manager address is known");
+        let mut last_error = Status::unavailable("no manager address is known");
         for remote in remotes {
             match try_to_join(&connector, remote, config, advertise).await {
                 Ok(raft_id) => return Ok(raft_id),
-                Err(status) => last = status,
+                Err(status) => last_error = status,
             }
         }
         let is_transient = matches!(
-            last.code(),
+            last_error.code(),
             Code::Unavailable | Code::DeadlineExceeded | Code::Unknown | Code::Cancelled
         );
         if !is_transient || Instant::now() >= until {
@@ -46,7 +46,7 @@ pub(super) async fn request_join(
             };
             return Err(ManagerError::Join {
                 remotes: remotes.join(", "),
-                source: ControlError::new(kind, last.message()),
+                source: ControlError::new(kind, last_error.message()),
             });
         }
         sleep(JOIN_RETRY).await;

@@ -38,6 +38,8 @@ pub(super) struct BoundServer {
     pub(super) stop: CancellationToken,
 }
 
+/// Creates the control plane from the restored log, connects it to its channels and background tasks, and starts the
+/// driver and the gRPC server.
 pub(super) fn launch(config: &ManagerConfig, inputs: LaunchInputs) -> Result<Manager, ManagerError> {
     let LaunchInputs {
         log,
@@ -50,7 +52,7 @@ pub(super) fn launch(config: &ManagerConfig, inputs: LaunchInputs) -> Result<Man
         address,
         stop,
     } = server;
-    let own = Member {
+    let own_member = Member {
         raft_id: member.raft_id,
         node: config.node,
         address: advertised(config, address),
@@ -84,7 +86,7 @@ pub(super) fn launch(config: &ManagerConfig, inputs: LaunchInputs) -> Result<Man
     let driver = Driver {
         core,
         log: Box::new(log),
-        peers: Peers::new(own, &config.tls, server.peers(), peer_events),
+        peers: Peers::new(own_member, &config.tls, server.peers(), peer_events),
         plugins,
         floating_command,
         address_records,

@@ -23,7 +23,10 @@ impl SwarmClock {
     #[must_use]
     pub fn now(&self) -> Timestamp {
         let reported = *self.reported.lock().unwrap_or_else(PoisonError::into_inner);
-        reported.map_or_else(wall_clock, |(at, read)| wall_clock().min(at + read.elapsed()))
+        match reported {
+            Some((managers_time, received_at)) => wall_clock().min(managers_time + received_at.elapsed()),
+            None => wall_clock(),
+        }
     }
 }
 

@@ -54,26 +54,30 @@ impl SwarmVerifier {
         }
     }
 
-    /// Checks expiry and returns the time at which to validate the chain: the last moment at which the certificate and its
-    /// cross-signed root are both valid. An intermediate that has already expired is ignored here, and fails any chain
-    /// that needs it.
+    /// Checks expiry, and returns the time to pass to webpki, which would otherwise reject a certificate that is not
+    /// yet valid or whose expiry is allowed. That time is the last moment at which the certificate and its cross-signed
+    /// root are both valid. An intermediate that has already expired is ignored here, and fails any chain that needs
+    /// it.
     fn validation_time(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
     ) -> Result<UnixTime, rustls::Error> {
         let validity = Validity::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
-        let at = |nanos: i64| UnixTime::since_unix_epoch(Duration::from_nanos(nanos.try_into().unwrap_or_default()));
-        let (not_after, time) = (at(validity.not_after.0), at(self.clock.now().0));
+        let not_before = unix_time(validity.not_before.0);
+        let not_after = unix_time(validity.not_after.0);
+        let time = unix_time(self.clock.now().0);
         if self.expired == ExpiredPolicy::Reject && time > not_after {
             return Err(CertificateError::ExpiredContext { time, not_after }.into());
         }
-        let earliest = time.min(not_after).max(at(validity.not_before.0));
-        let ends = intermediates
+        // The moment in the certificate's validity period that is closest to the current time.
+        let closest_valid_time = time.min(not_after).max(not_before);
+        let intermediate_expiries = intermediates
             .iter()
             .filter_map(|der| Validity::from_der(der).ok())
-            .map(|it| at(it.not_after.0));
-        Ok(ends.filter(|end| *end >= earliest).fold(not_after, Ord::min))
+            .map(|intermediate| unix_time(intermediate.not_after.0))
+            .filter(|expiry| *expiry >= closest_valid_time);
+        Ok(intermediate_expiries.fold(not_after, Ord::min))
     }
 
     fn algorithms(&self) -> &WebPkiSupportedAlgorithms {
@@ -89,6 +93,11 @@ impl fmt::Debug for SwarmVerifier {
     }
 }
 
+/// Converts nanoseconds since the Unix epoch. An earlier time becomes the epoch.
+fn unix_time(nanos: i64) -> UnixTime {
+    UnixTime::since_unix_epoch(Duration::from_nanos(nanos.try_into().unwrap_or_default()))
+}
+
 fn builder_error(error: rustls::server::VerifierBuilderError) -> rustls::Error {
     rustls::Error::General(error.to_string())
 }
@@ -102,7 +111,8 @@ impl ServerCertVerifier for SwarmVerifier {
         ocsp: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let (roots, provider) = (Arc::new((self.roots)()?), Arc::clone(&self.provider));
+        let roots = Arc::new((self.roots)()?);
+        let provider = Arc::clone(&self.provider);
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider)
             .build()
             .map_err(builder_error)?;
@@ -154,7 +164,8 @@ impl ClientCertVerifier for SwarmVerifier {
         intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let (roots, provider) = (Arc::new((self.roots)()?), Arc::clone(&self.provider));
+        let roots = Arc::new((self.roots)()?);
+        let provider = Arc::clone(&self.provider);
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider)
             .build()
             .map_err(builder_error)?;

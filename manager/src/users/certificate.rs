@@ -1,4 +1,5 @@
-//! The CA for users. A certificate holds only an identity; its rights are in the store.
+//! Creates the swarm's CA for users, and issues and reads its certificates. A certificate holds only an identity; the
+//! user's rights are in the store.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -32,7 +33,8 @@ pub fn create_ca(cluster: ClusterId) -> Result<Issued, Failure> {
     sign(params, &format!("Shoal users {cluster}"), USER_CA_LIFETIME, None)
 }
 
-/// Creates a user's certificate and its key.
+/// Creates a user's certificate and its private key. `key` is not a cryptographic key: it is the user's ID and current
+/// serial number, by which the store recognizes the certificate.
 ///
 /// # Errors
 /// Fails if the CA is damaged.
@@ -52,7 +54,7 @@ pub fn issue(ca: &Issued, name: &str, key: UserKey, lifetime: Duration) -> Resul
 pub fn server_config(ca: &Issued, names: Vec<String>) -> Result<ServerConfig, Failure> {
     let mut params = CertificateParams::new(names)?;
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    let own = sign(params, "Shoal manager", USER_CA_LIFETIME, Some(ca))?;
+    let server_certificate = sign(params, "Shoal manager", USER_CA_LIFETIME, Some(ca))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(ca.public.as_bytes())?)?;
@@ -63,10 +65,10 @@ pub fn server_config(ca: &Issued, names: Vec<String>) -> Result<ServerConfig, Fa
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)
         .with_single_cert(
-            vec![CertificateDer::from_pem_slice(own.public.as_bytes())?],
-            PrivateKeyDer::from_pem_slice(own.private.0.as_bytes())?,
+            vec![CertificateDer::from_pem_slice(server_certificate.public.as_bytes())?],
+            PrivateKeyDer::from_pem_slice(server_certificate.private.0.as_bytes())?,
         )?;
-    // A resumed session would outlive its certificate.
+    // Disable resumption, because a resumed session would outlive the client's certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     Ok(config)
 }
@@ -110,7 +112,7 @@ fn timestamp(time: OffsetDateTime) -> Timestamp {
 #[derive(Debug, Clone)]
 pub struct Holder {
     pub name: String,
-    /// The key is meaningful only if the CA for users has signed the certificate.
+    /// The user's ID and serial number, if the certificate has them. Trust them only if the CA for users has signed it.
     pub key: Option<UserKey>,
     pub expires: Timestamp,
 }

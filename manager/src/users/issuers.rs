@@ -20,7 +20,8 @@ use crate::limits::{OIDC_FETCH_TIMEOUT, OIDC_KEYS_LIFETIME, OIDC_REFRESH_MIN, OI
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// The keys by the issuer's URL and roots. Clones share them.
+/// The cached signing keys of each issuer, by its URL and the root certificates that are trusted for it. Clones share
+/// the cache.
 #[derive(Debug, Clone, Default)]
 pub struct Issuers(Arc<Mutex<BTreeMap<[String; 2], SharedKeys>>>);
 
@@ -60,7 +61,7 @@ impl Keys {
     /// Fetches the keys again. After a failure, the previous ones stay.
     async fn refresh(&mut self, trust: &OidcTrust) {
         let outcome = tokio::time::timeout(OIDC_FETCH_TIMEOUT, fetch(trust)).await;
-        match outcome.unwrap_or_else(|late| Err(late.into())) {
+        match outcome.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(keys) => {
                 self.fetched = Some(FetchedKeys {
                     at: Instant::now(),
@@ -78,7 +79,8 @@ impl Keys {
 }
 
 impl Issuers {
-    /// Returns the token's subject.
+    /// Verifies a token and returns its subject. If no cached key has signed it, the issuer may have rotated its keys,
+    /// so they are fetched again, at a limited rate.
     ///
     /// # Errors
     /// Fails unless the token meets all conditions.
@@ -110,7 +112,8 @@ async fn fetch(trust: &OidcTrust) -> Result<Vec<Value>, Failure> {
     Ok(set["keys"].as_array().ok_or("it lists no keys")?.clone())
 }
 
-/// The configuration must be that of the issuer itself (OpenID Connect Discovery 1.0, section 4.3).
+/// Returns the URL of the issuer's keys from its discovery document, which must name that same issuer (OpenID Connect
+/// Discovery 1.0, section 4.3).
 fn keys_url<'a>(configuration: &'a Value, issuer: &str) -> Result<&'a str, Failure> {
     if configuration["issuer"] != issuer {
         return Err(format!("its configuration is for the issuer {}", configuration["issuer"]).into());

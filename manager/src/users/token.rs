@@ -11,7 +11,7 @@ use shoal_syntax::access::OidcTrust;
 
 use crate::limits::OIDC_CLOCK_SKEW;
 
-/// The messages reveal no expected value, because anyone can cause them.
+/// The reason why a token is rejected. The messages reveal no expected value, because anyone can cause them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     #[error("the user has no OIDC issuer that signed this token")]
@@ -34,32 +34,44 @@ pub(super) fn verify(token: &str, keys: &[Value], trust: &OidcTrust, now: f64) -
         .as_str()
         .filter(|subject| !subject.is_empty())
         .ok_or(TokenError::Missing("sub"))?;
-    let require = |name: &str, is_met: bool| {
-        if is_met {
-            Ok(())
-        } else {
-            Err(TokenError::Claim(name.to_owned()))
-        }
-    };
     require("iss", claims["iss"] == trust.issuer)?;
-    // Any other audience could use the token here, so the user's claims must name it.
-    let audiences = claims["aud"]
-        .as_array()
-        .map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
-    let is_own = |audience: &Value| *audience == trust.audience;
-    let is_named = |audience: &Value| trust.claims.get("aud").is_some_and(|named| audience == named);
-    let are_all_trusted = audiences.iter().all(|audience| is_own(audience) || is_named(audience));
-    require("aud", audiences.iter().any(is_own) && are_all_trusted)?;
-    // The party that requested the token. A service account requests its own.
-    let party = &claims["azp"];
-    require(
-        "azp",
-        party.is_null() || is_own(party) || party == subject || trust.claims.contains_key("azp"),
-    )?;
+    require("aud", has_trusted_audiences(&claims["aud"], trust))?;
+    require("azp", is_trusted_party(&claims["azp"], subject, trust))?;
     for (name, wanted) in &trust.claims {
         require(name, has(&claims[name], wanted))?;
     }
     Ok(subject.to_owned())
+}
+
+/// Fails with an error that names the claim, unless the condition on it `is_met`.
+fn require(claim_name: &str, is_met: bool) -> Result<(), TokenError> {
+    if is_met {
+        Ok(())
+    } else {
+        Err(TokenError::Claim(claim_name.to_owned()))
+    }
+}
+
+/// Checks the `aud` claim, which is one audience or a list. It must include the configured audience. Any further
+/// audience could replay the token here, so it is accepted only if the user's required claims name it.
+fn has_trusted_audiences(claim: &Value, trust: &OidcTrust) -> bool {
+    let audiences = match claim.as_array() {
+        Some(list) => list.as_slice(),
+        None => std::slice::from_ref(claim),
+    };
+    let is_configured = |audience: &Value| *audience == trust.audience;
+    let is_required = |audience: &Value| trust.claims.get("aud").is_some_and(|required| audience == required);
+    let are_all_trusted = audiences
+        .iter()
+        .all(|audience| is_configured(audience) || is_required(audience));
+    audiences.iter().any(is_configured) && are_all_trusted
+}
+
+/// Checks the optional `azp` claim, which names the party that requested the token. That may be the configured
+/// audience, or the subject, because a service account requests its own tokens. If the user's required claims include
+/// `azp`, it is compared together with those instead.
+fn is_trusted_party(party: &Value, subject: &str, trust: &OidcTrust) -> bool {
+    party.is_null() || *party == trust.audience || party == subject || trust.claims.contains_key("azp")
 }
 
 /// Checks the times of issue (`iat`), of the start (`nbf`, which is optional) and of expiry (`exp`).

@@ -4,6 +4,9 @@
 //! reads everything, truncates a torn frame at the end of the last segment, and starts a new segment. A new segment is
 //! also started when the current one is full. Compaction deletes whole segments, oldest first. Each segment begins with
 //! the hard state at that time, so that older segments can be deleted.
+//!
+//! The hard state is Raft's term, vote and commit index. A reset is a record that discards all earlier entries, because
+//! a snapshot has replaced them. `former-snapshot` is a retired snapshot's file, which the next snapshot overwrites.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -30,6 +33,7 @@ pub struct FileLog {
     /// Held for as long as the log is open.
     _lock: File,
     finished: VecDeque<FinishedSegment>,
+    /// The segment being written. It is `None` after a failed write, which closes the log.
     current: Option<SegmentWriter>,
     current_sequence: u64,
     /// The highest index that the current segment ever held.
@@ -71,11 +75,11 @@ impl FileLog {
         for (position, sequence) in names.segments.iter().enumerate() {
             let path = segment_path(directory, *sequence);
             let contents = SegmentContents::read(&path, &keys)?;
-            let last = position + 1 == names.segments.len();
+            let is_last = position + 1 == names.segments.len();
             match contents.tail {
                 Tail::None => {}
                 // A segment is finished before the next one starts, so only the last can have a torn tail.
-                Tail::Torn(_) if !last => {
+                Tail::Torn(_) if !is_last => {
                     return Err(LogError::Corrupt {
                         path,
                         offset: contents.end,
@@ -122,38 +126,25 @@ impl FileLog {
             entries: write.entries,
             ..Record::default()
         };
+        // The index of the log's last entry once this write is complete.
         let mut last_index = self.last_index;
         if let Some(snapshot) = &write.snapshot {
             self.write_snapshot(snapshot)?;
             record.reset = Some(snapshot.index);
             last_index = snapshot.index;
         }
-        for (position, entry) in record.entries.iter().enumerate() {
-            // The first entry may replace the end of the log.
-            let follows = if position == 0 {
-                entry.index <= last_index + 1
-            } else {
-                entry.index == last_index + 1
-            };
-            if !follows {
-                return Err(LogError::Order {
-                    expected: last_index + 1,
-                    found: entry.index,
-                });
-            }
-            last_index = entry.index;
+        last_index = check_order(&record.entries, last_index)?;
+        record.hard_state = write.hard_state;
+        if record.hard_state.is_none() && self.hard_state_deferred {
+            record.hard_state.clone_from(&self.hard_state);
         }
-        let deferred = if self.hard_state_deferred {
-            self.hard_state.clone()
-        } else {
-            None
-        };
-        record.hard_state = write.hard_state.or(deferred);
+        // A write of only a hard state that needs no sync is saved for the next record.
         let is_deferred = !write.must_sync && record.entries.is_empty() && record.reset.is_none();
         if !is_deferred {
             self.append_record(&record)?;
         }
-        // Only now, because a new segment must not begin with a commit index whose entries are not on disk yet.
+        // Remember the hard state only after the append. An append can start a new segment, which begins with the
+        // remembered hard state, and its commit index must not refer to entries that are not on disk yet.
         if let Some(hard_state) = record.hard_state {
             self.hard_state = Some(hard_state);
             self.hard_state_deferred = is_deferred;
@@ -173,7 +164,8 @@ impl FileLog {
         Ok(())
     }
 
-    /// A segment cannot grow on a full disk, but a new one can come from the daemon's reserve.
+    /// Appends a record to the current segment. If the disk is full, it tries again in a new segment, whose file can
+    /// come from the daemon's reserved space.
     fn append_record(&mut self, record: &Record) -> Result<(), LogError> {
         match self.current.as_mut().ok_or(LogError::Closed)?.append(record) {
             Err(LogError::Full { .. }) => {
@@ -224,6 +216,8 @@ impl FileLog {
         sync_directory(&self.directory)
     }
 
+    /// Finishes the current segment and starts the next. Its first record holds the hard state and, if `reset` is set,
+    /// discards all earlier entries in favour of the snapshot at that index.
     fn start_segment(&mut self, reset: Option<u64>) -> Result<(), LogError> {
         if let Some(current) = self.current.take() {
             current.finish()?;
@@ -246,6 +240,8 @@ impl FileLog {
         sync_directory(&self.directory)
     }
 
+    /// Deletes the oldest finished segments that hold no entry after `through`. Each is renamed at once, which takes it
+    /// out of the log, and removed in the background.
     fn delete_segments(&mut self, through: u64) -> Result<(), LogError> {
         if through > self.snapshot_index {
             return Err(LogError::Order {
@@ -319,6 +315,26 @@ impl LogStore for FileLog {
     }
 }
 
+/// Checks that `entries` continue a log that ends at `last_index` without a gap, and returns the new last index.
+fn check_order(entries: &[LogEntry], mut last_index: u64) -> Result<u64, LogError> {
+    for (position, entry) in entries.iter().enumerate() {
+        // The first entry may replace the end of the log.
+        let follows = if position == 0 {
+            entry.index <= last_index + 1
+        } else {
+            entry.index == last_index + 1
+        };
+        if !follows {
+            return Err(LogError::Order {
+                expected: last_index + 1,
+                found: entry.index,
+            });
+        }
+        last_index = entry.index;
+    }
+    Ok(last_index)
+}
+
 /// Builds the log from its records in order.
 #[derive(Default)]
 struct Replay {
@@ -378,6 +394,7 @@ impl Replay {
             // Entries, or a snapshot, are missing between the newest snapshot and the log.
             return Err(corrupt(self.reset.max(first.saturating_sub(1))));
         }
+        // Entries that overlap the snapshot are kept only if they include its last entry, with the same term.
         if let Some(snapshot) = &snapshot
             && first <= snapshot.index
         {

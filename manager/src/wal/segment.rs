@@ -21,8 +21,10 @@ use crate::limits::SEGMENT_GROWTH_BYTES;
 use crate::magic::has_newer_magic;
 
 const HEADER_MAGIC: &[u8; 8] = b"SHOALLG1";
+/// The size of the magic number, the salt and the header's checksum.
 const HEADER_BYTES: usize = 8 + SALT_BYTES + 4;
 const FRAME_MAGIC: &[u8; 4] = b"\xf5LOG";
+/// The size of a frame's magic number, length and checksum.
 const FRAME_HEADER_BYTES: usize = 4 + 4 + 4;
 const KIND: &[u8] = b"shoal raft log segment";
 static ZEROS: [u8; SEGMENT_GROWTH_BYTES] = [0; SEGMENT_GROWTH_BYTES];
@@ -33,8 +35,10 @@ pub(super) struct SegmentWriter {
     file: File,
     path: PathBuf,
     key: KeyInUse,
+    /// The number of records written, which is the next record's nonce.
     records: u64,
     end: u64,
+    /// The size of the file, including the preallocated zeros after `end`.
     allocated: u64,
 }
 
@@ -54,7 +58,7 @@ pub(super) enum Tail {
     None,
     /// Preallocated space that was never written.
     Zeros,
-    /// An incomplete or corrupt last frame, without trailing zeros. The two cases are indistinguishable.
+    /// The bytes of an invalid last frame, without trailing zeros. An interrupted write cannot be told from corruption.
     Torn(Vec<u8>),
 }
 
@@ -80,7 +84,8 @@ impl SegmentWriter {
         }
     }
 
-    /// If `temporary` exists, its blocks become the preallocated space.
+    /// Writes the new segment to `temporary`, and renames it to `path`. If `temporary` exists, as a file from the
+    /// reserve does, it is overwritten in place, so that its blocks become the preallocated space.
     fn create_via(temporary: &Path, path: &Path, key: &DataKey, first: &Record) -> Result<Self, LogError> {
         let failed = |action| LogError::io(action, temporary);
         let (mut contents, key) = new_header(key, path)?;
@@ -133,7 +138,7 @@ impl SegmentWriter {
     /// full disk is detected here, before any record data is written.
     fn preallocate(&mut self, bytes: u64) -> Result<(), LogError> {
         while self.end + bytes > self.allocated {
-            // A nearly full disk takes only a part, which may be enough.
+            // On a nearly full disk the write may be short, and still make enough room for the record.
             let written = self
                 .file
                 .write_at(&ZEROS, self.allocated)
@@ -285,12 +290,13 @@ fn find_file_key(
     Err(LogError::Key { path: path.to_owned() })
 }
 
+/// Returns the salt in a segment's header, if the header is valid.
 fn header_salt(bytes: &[u8]) -> Option<[u8; SALT_BYTES]> {
     let header = bytes.get(..HEADER_BYTES)?;
-    let (signed, checksum) = header.split_at(HEADER_BYTES - 4);
-    let is_valid = signed.starts_with(HEADER_MAGIC) && crc32fast::hash(signed).to_le_bytes() == checksum;
+    let (checksummed, checksum) = header.split_at(HEADER_BYTES - 4);
+    let is_valid = checksummed.starts_with(HEADER_MAGIC) && crc32fast::hash(checksummed).to_le_bytes() == checksum;
     if is_valid {
-        signed[HEADER_MAGIC.len()..].try_into().ok()
+        checksummed[HEADER_MAGIC.len()..].try_into().ok()
     } else {
         None
     }

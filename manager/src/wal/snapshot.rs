@@ -97,6 +97,7 @@ fn write_contents(file: &mut File, path: &Path, key: &DataKey, snapshot: Snapsho
     let key_error = |_| LogError::Key { path: path.to_owned() };
     let salt = new_salt().map_err(failed("generate a salt for"))?;
     let mut body = Vec::from(snapshot.bytes);
+    // The whole body is the file's only record, number 0.
     FileKey::new(key, &salt, KIND)
         .and_then(|key| key.encrypt(0, &mut body, 0))
         .map_err(key_error)?;
@@ -112,6 +113,7 @@ fn write_contents(file: &mut File, path: &Path, key: &DataKey, snapshot: Snapsho
         file.write_all(part).map_err(failed("write"))?;
         file.sync_data().map_err(failed("sync"))?;
     }
+    // A reused file may be longer than this snapshot.
     file.set_len((HEADER_BYTES + body.len()) as u64)
         .map_err(failed("truncate"))?;
     file.sync_all().map_err(failed("sync"))
@@ -128,22 +130,22 @@ pub(super) fn read(path: &Path, keys: &DataKeys) -> Result<SnapshotRecord, LogEr
         offset: offset as u64,
     };
     let (header, body) = bytes.split_at_checked(HEADER_BYTES).ok_or_else(|| corrupt(0))?;
-    let (signed, checksum) = header.split_at(HEADER_BYTES - 4);
-    if !signed.starts_with(MAGIC) || crc32fast::hash(signed).to_le_bytes() != checksum {
+    let (checksummed, header_checksum) = header.split_at(HEADER_BYTES - 4);
+    if !checksummed.starts_with(MAGIC) || crc32fast::hash(checksummed).to_le_bytes() != header_checksum {
         return Err(corrupt(0));
     }
-    let (salt, numbers) = signed[MAGIC.len()..]
+    let (salt, numbers) = checksummed[MAGIC.len()..]
         .split_first_chunk::<SALT_BYTES>()
         .ok_or_else(|| corrupt(0))?;
     let (index, numbers) = numbers.split_first_chunk::<8>().ok_or_else(|| corrupt(0))?;
-    let (term, checksum) = numbers.split_first_chunk::<8>().ok_or_else(|| corrupt(0))?;
-    if crc32fast::hash(body).to_le_bytes() != checksum {
+    let (term, body_checksum) = numbers.split_first_chunk::<8>().ok_or_else(|| corrupt(0))?;
+    if crc32fast::hash(body).to_le_bytes() != body_checksum {
         return Err(corrupt(HEADER_BYTES));
     }
-    let open = |key| FileKey::new(key, salt, KIND).and_then(|key| key.decrypt(0, body)).ok();
+    let try_key = |key| FileKey::new(key, salt, KIND).and_then(|key| key.decrypt(0, body)).ok();
     let plain = keys
         .all()
-        .find_map(open)
+        .find_map(try_key)
         .ok_or_else(|| LogError::Key { path: path.to_owned() })?;
     Ok(SnapshotRecord {
         index: u64::from_le_bytes(*index),

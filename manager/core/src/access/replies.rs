@@ -1,4 +1,8 @@
 //! Removes from a reply what its reader may not see.
+//!
+//! An object is visible with the right `View` for its stack. Its confidential parts, such as environment values, driver
+//! options and the content of configs, also need the right `Logs`, and are redacted without it. A check with `None` as
+//! the stack asks for a right in the whole swarm.
 
 use std::sync::Arc;
 
@@ -17,20 +21,22 @@ pub(super) fn stack_of(labels: &Labels) -> Option<&str> {
     labels.get(STACK_LABEL).map(String::as_str)
 }
 
-/// Returns whether the user has a right for the service of this name, which may have been removed and left its data.
+/// Returns whether the user has `right` for the service of this name. A removed service may have left data behind. In
+/// that case, the user needs the right for the whole swarm, or for a stack that the service's volume records name.
 #[must_use]
 pub fn may_see_named(tables: &Tables, rights: &Rights, right: Right, service: &str) -> bool {
     match tables.service_named(service) {
         Some(service) => rights.has(right, service.spec.stack()),
         None => {
-            let mut users = tables
+            let mut volume_users = tables
                 .service_volume_records(service)
                 .filter_map(|record| record.user.as_ref());
-            rights.has(right, None) || users.any(|user| rights.has(right, stack_of_user(tables, user)))
+            rights.has(right, None) || volume_users.any(|user| rights.has(right, stack_of_user(tables, user)))
         }
     }
 }
 
+/// Returns whether the user may view the object's stack, or has a role in a stack that is allowed to use the object.
 fn may_see(tables: &Tables, rights: &Rights, kind: Allowance, name: &str, labels: &Labels) -> bool {
     rights.has(Right::View, stack_of(labels)) || rights.roles.keys().any(|stack| is_allowed(tables, stack, kind, name))
 }
@@ -56,23 +62,26 @@ pub(super) fn may_see_secret_or_config(tables: &Tables, rights: &Rights, object:
     may_see(tables, rights, kind, &object.spec.name, &object.spec.labels)
 }
 
-/// `rights` is `None` for an administrator.
+/// Drops the objects that the reader may not see from lists, and redacts the rest. `rights` is `None` for an
+/// administrator, whose reply is unchanged.
 pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: ControlReply) -> ControlReply {
     let Some(rights) = rights else { return reply };
-    let sees = |labels: &Labels| rights.has(Right::View, stack_of(labels));
-    let sees_named = |service: &str| !service.is_empty() && may_see_named(tables, rights, Right::View, service);
+    let may_view = |labels: &Labels| rights.has(Right::View, stack_of(labels));
+    // A backup record without a service name holds the swarm's own state, which only administrators see.
+    let may_view_backups_of =
+        |service: &str| !service.is_empty() && may_see_named(tables, rights, Right::View, service);
     match &mut reply {
         ControlReply::Cluster(cluster) => redact_cluster(cluster),
         ControlReply::Service(view) => redact_service(rights, &mut view.service),
         ControlReply::Services(views) => {
-            views.retain(|view| sees(&view.service.spec.labels));
+            views.retain(|view| may_view(&view.service.spec.labels));
             for view in views {
                 redact_service(rights, &mut view.service);
             }
         }
         ControlReply::Task(task) if is_redacted(rights, task) => redact_spec(Arc::make_mut(&mut task.spec)),
         ControlReply::Tasks(tasks) => {
-            tasks.retain(|task| sees(&task.service_labels));
+            tasks.retain(|task| may_view(&task.service_labels));
             for task in tasks.iter_mut().filter(|task| is_redacted(rights, task)) {
                 let task = Arc::make_mut(task);
                 redact_spec(Arc::make_mut(&mut task.spec));
@@ -111,9 +120,9 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
                 .subject
                 .slot()
                 .and_then(|(id, _)| tables.service(id))
-                .is_some_and(|service| sees(&service.spec.labels))
+                .is_some_and(|service| may_view(&service.spec.labels))
         }),
-        ControlReply::BackupRecords(views) => views.retain(|view| sees_named(&view.object.service)),
+        ControlReply::BackupRecords(views) => views.retain(|view| may_view_backups_of(&view.object.service)),
         ControlReply::Alerts { channels, silences } => {
             channels.clear();
             silences.retain(|silence| {
@@ -121,15 +130,17 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
                 rights.has(Right::View, stack)
             });
         }
-        // A service that does not exist is the one in the request.
+        // A forecast's service that is not stored comes from the reader's own request, so it stays.
         ControlReply::Planned(forecast) => forecast.services.retain(|service| {
             tables
                 .service_named(&service.name)
-                .is_none_or(|stored| sees(&stored.spec.labels))
+                .is_none_or(|stored| may_view(&stored.spec.labels))
         }),
-        // `problems` filters its list itself, before it folds it.
+        // The `problems` module has already filtered this list, which it must do before it groups problems under their
+        // causes.
         ControlReply::Problems(_) => {}
-        // The API shows no values from the specs in revisions. The others are public, or their request was checked.
+        // Revisions hold specs, but the API shows no values from them. Each of the other replies is either visible to
+        // every user, or about an object that was checked when the request was authorized.
         ControlReply::Revisions(_)
         | ControlReply::Homes(_)
         | ControlReply::Floating(_)
@@ -160,6 +171,8 @@ fn is_redacted(rights: &Rights, task: &Task) -> bool {
     !rights.has(Right::Logs, stack_of(&task.service_labels))
 }
 
+/// Removes keys, tokens and other confidential settings. Every field is named, so that a new one does not compile until
+/// it has been considered.
 fn redact_cluster(cluster: &mut Cluster) {
     let Cluster {
         spec,
@@ -199,7 +212,9 @@ fn redact_cluster(cluster: &mut Cluster) {
     }
 }
 
-/// An operator needs the whole spec, because clients scale by sending it back.
+/// Hides the previous spec if it belongs to a stack that the reader may not view, and redacts each spec for which the
+/// reader lacks `Logs`. An operator has that right, and needs it, because clients scale a service by sending its whole
+/// spec back.
 fn redact_service(rights: &Rights, service: &mut Service) {
     if service
         .previous_spec
@@ -208,11 +223,13 @@ fn redact_service(rights: &Rights, service: &mut Service) {
     {
         service.previous_spec = None;
     }
-    let previous = service.previous_spec.as_deref_mut();
-    for spec in previous.into_iter().chain([&mut service.spec]) {
-        if !rights.has(Right::Logs, spec.stack()) {
-            redact_spec(&mut spec.task);
-        }
+    if let Some(previous) = service.previous_spec.as_deref_mut()
+        && !rights.has(Right::Logs, previous.stack())
+    {
+        redact_spec(&mut previous.task);
+    }
+    if !rights.has(Right::Logs, service.spec.stack()) {
+        redact_spec(&mut service.spec.task);
     }
 }
 

@@ -1,4 +1,9 @@
-//! The right that each control request needs, and the stack in which it needs it.
+//! Authorizes control requests: it knows the right that each request needs, and the stack in which it needs it.
+//!
+//! A deployer is a user who may deploy to a stack but is no administrator. A deployer's specs must pass the stack's
+//! allow-list, which rejects whatever reaches outside the stack unless an administrator has allowed it. They are also
+//! confined: marked with a label that makes the nodes check the volumes that they mount. To enter a task is to gain
+//! access to its container or data, which is allowed only if a deployer could have created that task.
 
 use std::sync::LazyLock;
 
@@ -24,11 +29,12 @@ use crate::store::Tables;
 use crate::volumes::groups::Group;
 
 /// The rights of a task that has been given access to the API.
-static OF_TASKS: LazyLock<Rights> = LazyLock::new(|| Rights::of(UserRole::Viewer, WHOLE_SWARM));
+static TASK_RIGHTS: LazyLock<Rights> = LazyLock::new(|| Rights::of(UserRole::Viewer, WHOLE_SWARM));
 
 type Checked = Result<(), ControlError>;
 
-/// Checks a request, and confines the specs in it. Returns the rights that limit its reply, or `None` for an administrator.
+/// Checks a request, and confines the specs in it. Returns the rights by which its reply must be filtered, or `None` if
+/// the caller may see everything: an administrator, a client on the host, or a manager itself, which has no actor.
 pub(crate) fn authorize<'a>(
     tables: &'a Tables,
     actor: Option<&Actor>,
@@ -47,7 +53,7 @@ pub(crate) fn authorize<'a>(
     }
     let rights = match kind {
         ActorKind::Host => return Ok(None),
-        ActorKind::Task => &OF_TASKS,
+        ActorKind::Task => &TASK_RIGHTS,
         ActorKind::User(key) => {
             &tables
                 .user_with(*key)
@@ -58,7 +64,9 @@ pub(crate) fn authorize<'a>(
     if rights.is_admin() {
         return Ok(None);
     }
-    Check { tables, name, rights }.request(request).map(|()| Some(rights))
+    let check = Check { tables, name, rights };
+    check.request(request)?;
+    Ok(Some(rights))
 }
 
 /// Checks a user's right for a task's container. For `Exec`, returns the confinement that its node must check.
@@ -102,7 +110,7 @@ impl Check<'_> {
         use ControlRequest as Request;
         let tables = self.tables;
         match request {
-            // Their replies are filtered.
+            // Any viewer may send these requests, because their replies are filtered.
             Request::GetCluster
             | Request::ListNodes
             | Request::GetNode { .. }
@@ -136,8 +144,8 @@ impl Check<'_> {
                 ..
             }
             | Request::PutCertificate { .. }
-            | Request::RemoveCertificate { .. } => self.swarm(Right::Administer),
-            Request::Survive { .. } => self.swarm(Right::View),
+            | Request::RemoveCertificate { .. } => self.whole_swarm(Right::Administer),
+            Request::Survive { .. } => self.whole_swarm(Right::View),
             Request::GetService { reference }
             | Request::ExplainService { reference }
             | Request::ListEndpoints { reference } => self.service(Right::View, find_service(tables, reference)?),
@@ -151,7 +159,7 @@ impl Check<'_> {
                 version: _,
             } => self.update(find_service(tables, &service.to_string())?, spec, *rollback),
             Request::RemoveService { reference } => self.service(Right::Deploy, find_service(tables, reference)?),
-            Request::StartTask { reference } => self.start(find_service(tables, reference)?),
+            Request::StartTask { reference } => self.start_job(find_service(tables, reference)?),
             Request::RunTask {
                 reference,
                 one_off,
@@ -168,9 +176,10 @@ impl Check<'_> {
             Request::RemoveRevisions { stack } | Request::FindKeptImage { stack, .. } => {
                 self.stack(Right::Deploy, stack)
             }
-            Request::CreateNetwork { spec } => self.allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| {
-                list.network(spec)
-            }),
+            Request::CreateNetwork { spec } => self
+                .allow_list(self.deployed_stack(&spec.name, &spec.labels)?, |list| {
+                    list.network(spec)
+                }),
             Request::GetNetwork { reference } => self.require(
                 may_see_network(tables, self.rights, find_network(tables, reference)?),
                 Right::View,
@@ -184,7 +193,7 @@ impl Check<'_> {
                 &find_network(tables, reference)?.spec.labels,
             ),
             Request::CreateSecretOrConfig { kind, spec } => self
-                .allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| {
+                .allow_list(self.deployed_stack(&spec.name, &spec.labels)?, |list| {
                     list.secret_or_config(*kind, spec)
                 }),
             Request::UpdateSecretOrConfig {
@@ -195,7 +204,7 @@ impl Check<'_> {
             } => {
                 let stored = &find_secret_or_config(tables, *kind, reference)?.spec;
                 self.object(Right::Deploy, kind.as_str(), reference, &stored.labels)?;
-                self.allowed(self.deployed_stack(reference, &stored.labels)?, |list| {
+                self.allow_list(self.deployed_stack(reference, &stored.labels)?, |list| {
                     list.secret_or_config(*kind, stored);
                     list.secret_or_config(*kind, spec);
                 })
@@ -218,26 +227,28 @@ impl Check<'_> {
             Request::CreateMove {
                 subject: MoveRequest::Task { reference },
                 target: _,
-            } => self.data(Right::Deploy, Some(find_slot(tables, reference)?.0)),
-            Request::GetMove { reference } => self.data(Right::View, self.moved(reference)?),
-            Request::CancelMove { reference, force: _ } => self.data(Right::Deploy, self.moved(reference)?),
+            } => self.group_data(Right::Deploy, Some(find_slot(tables, reference)?.0)),
+            Request::GetMove { reference } => self.group_data(Right::View, self.moved_service(reference)?),
+            Request::CancelMove { reference, force: _ } => {
+                self.group_data(Right::Deploy, self.moved_service(reference)?)
+            }
             Request::ListBackupRecords {
                 reference: Some(reference),
-            } => self.data(Right::View, self.backed_up_service(reference)?),
+            } => self.group_data(Right::View, self.backed_up_service(reference)?),
             Request::RequestBackupAction { reference, request } => {
                 let right = match request {
                     BackupAction::Verify => Right::Operate,
-                    // New backups displace old ones.
+                    // Even a backup needs `Deploy`, because a new backup displaces an old one.
                     BackupAction::Backup
                     | BackupAction::Restore { .. }
                     | BackupAction::Failover { .. }
                     | BackupAction::Cancel => Right::Deploy,
                 };
-                self.data(right, self.backed_up_service(reference)?)
+                self.group_data(right, self.backed_up_service(reference)?)
             }
             Request::Access { request } => self.access(request),
             Request::Alert { request } => self.alert(request),
-            Request::PauseHost { host, pause: _ } => self.host(host),
+            Request::PauseHost { host, pause: _ } => self.pause_host(host),
         }
     }
 
@@ -253,7 +264,7 @@ impl Check<'_> {
         }
     }
 
-    fn swarm(&self, right: Right) -> Checked {
+    fn whole_swarm(&self, right: Right) -> Checked {
         self.require(self.rights.has(right, None), right, "the whole swarm", "")
     }
 
@@ -261,7 +272,8 @@ impl Check<'_> {
         self.require(self.rights.has(right, Some(stack)), right, "stack", stack)
     }
 
-    /// Only administrators can change objects outside a stack.
+    /// Requires `right` in the stack that the object's labels name. Only administrators can change or enter an object
+    /// that is in no stack.
     fn object(&self, right: Right, kind: &str, name: &str, labels: &Labels) -> Checked {
         let stack = stack_of(labels);
         let right = if stack.is_none() && matches!(right, Right::Deploy | Right::Exec) {
@@ -277,7 +289,7 @@ impl Check<'_> {
     }
 
     fn task(&self, right: Right, task: &Task) -> Checked {
-        // A task keeps its labels when an administrator moves its service to another stack.
+        // A task keeps its labels when an administrator moves its service to another stack, so both stacks are checked.
         if let Some(service) = self.tables.service(task.service) {
             self.service(right, service)?;
         }
@@ -296,7 +308,8 @@ impl Check<'_> {
         self.stack(Right::Deploy, stack).map(|()| stack)
     }
 
-    fn allowed<'s>(&'s self, stack: &'s str, visit: impl FnOnce(&mut AllowList<'s>)) -> Checked {
+    /// Requires that the specs that `visit` passes to the stack's allow-list use nothing that needs an administrator.
+    fn allow_list<'s>(&'s self, stack: &'s str, visit: impl FnOnce(&mut AllowList<'s>)) -> Checked {
         AllowList::check(self.tables, stack, visit).map_err(|problems| {
             forbidden(format!(
                 "{DENIED}{} lacks the right 'administer' for {problems}",
@@ -305,6 +318,7 @@ impl Check<'_> {
         })
     }
 
+    /// Requires that a deployer of `stack` could have created the task.
     fn enter(&self, stack: &str, task: &Task) -> Checked {
         check_entry(self.tables, stack, task).map_err(|problems| {
             forbidden(format!(
@@ -314,29 +328,34 @@ impl Check<'_> {
         })
     }
 
-    /// An administrator's one-off job may be waiting for its client.
-    fn start(&self, job: &Service) -> Checked {
+    /// Checks the start of a one-off job that is waiting for its client. An administrator may have created the job, so
+    /// its task must also pass the allow-list.
+    fn start_job(&self, job: &Service) -> Checked {
         let ServiceSpec { name, labels, task, .. } = &job.spec;
         self.service(Right::Exec, job)?;
-        self.allowed(self.deployed_stack(name, labels)?, |list| {
+        self.allow_list(self.deployed_stack(name, labels)?, |list| {
             list.task(labels.get(ONE_OFF_OF).unwrap_or(name), task)
         })
     }
 
+    /// Requires that the user may deploy to the spec's stack, and that the spec passes its allow-list.
     fn spec(&self, spec: &ServiceSpec) -> Checked {
-        self.allowed(self.deployed_stack(&spec.name, &spec.labels)?, |list| {
+        self.allow_list(self.deployed_stack(&spec.name, &spec.labels)?, |list| {
             list.service(spec)
         })
     }
 
+    /// Checks a spec that will be stored, and confines it.
     fn new_spec(&self, spec: &mut ServiceSpec) -> Checked {
         self.spec(spec)?;
         confine(self.tables, spec);
         Ok(())
     }
 
+    /// Checks an update or a rollback. Scaling and restarting need `Operate`, and any other change needs `Deploy`.
     fn update(&self, current: &Service, spec: &mut ServiceSpec, rollback: Rollback) -> Checked {
-        // This comes first, so that the refusal does not tell a viewer whether it has guessed the spec.
+        // This comes before the specs are compared, so that the refusal does not tell a viewer whether it has guessed
+        // the redacted parts of the spec.
         self.service(Right::Operate, current)?;
         self.require(
             !current.spec.is_one_off(),
@@ -345,7 +364,7 @@ impl Check<'_> {
             &current.spec.name,
         )?;
         if rollback == Rollback::No && only_scales_or_restarts(self.tables, &current.spec, spec) {
-            // The allowed volumes may have changed.
+            // Renew the label of a confined spec, because the stack's allowed volumes may have changed.
             if spec.labels.contains_key(CONFINED) {
                 confine(self.tables, spec);
             }
@@ -354,14 +373,16 @@ impl Check<'_> {
         self.service(Right::Deploy, current)?;
         match rollback {
             Rollback::No => self.new_spec(spec),
-            Rollback::Previous | Rollback::KeepSecrets => rollback_spec(self.tables, current, rollback)?
-                .iter()
-                .try_for_each(|previous| self.spec(previous)),
+            Rollback::Previous | Rollback::KeepSecrets => match rollback_spec(self.tables, current, rollback)? {
+                Some(previous) => self.spec(&previous),
+                None => Ok(()),
+            },
         }
     }
 
-    /// A pause is like scaling to zero. It outlasts the host's routes, and so does the right to end it.
-    fn host(&self, host: &str) -> Checked {
+    /// Checks the pausing or resuming of a route's host. That is like scaling to zero, so it needs `Operate` in every
+    /// stack that serves the host. A pause can outlast the host's routes, and then the stack recorded with it counts.
+    fn pause_host(&self, host: &str) -> Checked {
         let mut stacks: Vec<_> = self
             .tables
             .host_services(host)
@@ -383,12 +404,14 @@ impl Check<'_> {
         )
     }
 
-    /// An operator can finish a restart.
+    /// Checks the promotion of a canary. `Operate` is enough if the canary only scales or restarts the service.
     fn promote(&self, service: &Service) -> Checked {
         let is_restart = only_scales_or_restarts(self.tables, service.stable_spec().0, &service.spec);
         self.service(if is_restart { Right::Operate } else { Right::Deploy }, service)
     }
 
+    /// Checks a dry run. Its spec needs the same rights as deploying it. A dry run that changes nodes, or has no spec,
+    /// is about the whole swarm.
     fn plan(&self, what_if: &mut WhatIf) -> Checked {
         let WhatIf {
             spec,
@@ -397,7 +420,7 @@ impl Check<'_> {
             activate,
         } = what_if;
         if spec.is_none() || [drain, lose, activate].iter().any(|nodes| !nodes.is_empty()) {
-            self.swarm(Right::View)?;
+            self.whole_swarm(Right::View)?;
         }
         let Some(spec) = spec else { return Ok(()) };
         match self.tables.service_named(&spec.name) {
@@ -406,6 +429,8 @@ impl Check<'_> {
         }
     }
 
+    /// Checks a release of a stack, and confines its specs. The services are checked in a preview of the store, which
+    /// already has the networks, secrets and configs that the release creates.
     fn release(&self, release: &mut Release) -> Checked {
         let Release {
             stack,
@@ -425,7 +450,7 @@ impl Check<'_> {
             fail_fast: _,
         }) = target
         {
-            self.allowed(stack, |list| {
+            self.allow_list(stack, |list| {
                 for spec in networks.iter() {
                     list.network(spec);
                 }
@@ -443,51 +468,57 @@ impl Check<'_> {
             tables: &tables,
             ..*self
         };
-        previewed.allowed(&release.stack, |list| {
+        previewed.allow_list(&release.stack, |list| {
             for spec in &specs {
                 list.service(spec);
             }
         })
     }
 
-    /// Checks access to a service's data. A request that changes the data affects the service's whole group.
-    fn data(&self, right: Right, service: Option<&Service>) -> Checked {
+    /// Checks access to a service's data. A request that changes the data affects every service in the group that
+    /// shares it, so each is checked. Data without a service, such as the swarm's own backups, needs an administrator.
+    fn group_data(&self, right: Right, service: Option<&Service>) -> Checked {
         let Some(service) = service else {
-            return self.swarm(Right::Administer);
+            return self.whole_swarm(Right::Administer);
         };
-        self.own_data(right, service)?;
+        self.service_data(right, service)?;
         let name = service.spec.labels.get(ONE_OFF_OF).unwrap_or(&service.spec.name);
         match Group::of(self.tables, name) {
-            Some(group) if right != Right::View => group.services().try_for_each(|member| self.own_data(right, member)),
+            Some(group) if right != Right::View => {
+                group.services().try_for_each(|member| self.service_data(right, member))
+            }
             Some(_) | None => Ok(()),
         }
     }
 
     /// Checks access to one service's data. To replace or move the data, a user must be able to deploy the service,
     /// and to enter its tasks, which may still run an earlier spec.
-    fn own_data(&self, right: Right, service: &Service) -> Checked {
+    fn service_data(&self, right: Right, service: &Service) -> Checked {
         self.service(right, service)?;
         if right != Right::Deploy {
             return Ok(());
         }
         self.spec(&service.spec)?;
         let stack = self.deployed_stack(&service.spec.name, &service.spec.labels)?;
-        let active = self
-            .tables
-            .service_tasks(service.id)
-            .filter(|task| !task.status.state.is_terminal());
-        active
-            .filter(|task| *task.spec != service.spec.task)
-            .try_for_each(|task| self.enter(stack, task))
+        for task in self.tables.service_tasks(service.id) {
+            let runs_other_spec = !task.status.state.is_terminal() && *task.spec != service.spec.task;
+            if runs_other_spec {
+                self.enter(stack, task)?;
+            }
+        }
+        Ok(())
     }
 
-    fn moved(&self, reference: &str) -> Result<Option<&Service>, ControlError> {
+    /// Returns the service whose task a move concerns. It is `None` for a standalone container or a removed service.
+    fn moved_service(&self, reference: &str) -> Result<Option<&Service>, ControlError> {
         let slot = find_move(self.tables, reference)?.subject.slot();
         Ok(slot
             .and_then(|(service, _)| self.tables.service(service))
             .map(AsRef::as_ref))
     }
 
+    /// Returns the service that a backup request names. An empty reference means the swarm's own state, and gives
+    /// `None`.
     fn backed_up_service(&self, reference: &str) -> Result<Option<&Service>, ControlError> {
         if reference.is_empty() {
             Ok(None)
@@ -496,9 +527,11 @@ impl Check<'_> {
         }
     }
 
-    /// A silence of a service, or of one problem, is limited to the stack that it is in.
+    /// Checks a request about notifications. A silence needs `Operate` in the stack that it affects, and everything
+    /// else needs an administrator.
     fn alert(&self, request: &mut AlertRequest) -> Checked {
-        let operates = |stack: &str| self.rights.has(Right::Operate, (!stack.is_empty()).then_some(stack));
+        // An empty stack means the whole swarm.
+        let may_operate = |stack: &str| self.rights.has(Right::Operate, (!stack.is_empty()).then_some(stack));
         match request {
             AlertRequest::AddSilence { scope, .. } if !scope.service.is_empty() => {
                 self.service(Right::Operate, find_service(self.tables, &scope.service)?)
@@ -507,25 +540,29 @@ impl Check<'_> {
                 self.stack(Right::Operate, &scope.stack)
             }
             AlertRequest::AddSilence { scope, .. } => {
+                // A silence of one problem is narrowed to that problem's stack. If there is none, it affects the whole
+                // swarm.
                 let record = self.tables.newest_problem_record(&scope.problem);
                 scope.stack = record
                     .and_then(|record| record.problem.subject.stack.clone())
                     .unwrap_or_default();
-                self.require(operates(&scope.stack), Right::Operate, "the whole swarm", "")
+                self.require(may_operate(&scope.stack), Right::Operate, "the whole swarm", "")
                     .map_err(|error| forbidden(format!("{error}; limit the silence with --stack or --service")))
             }
             AlertRequest::RemoveSilence { reference } => {
                 let stack = &find_silence(self.tables, reference)?.scope.stack;
-                self.require(operates(stack), Right::Operate, "silence", reference)
+                self.require(may_operate(stack), Right::Operate, "silence", reference)
             }
             AlertRequest::AddChannel(_)
             | AlertRequest::RemoveChannel { .. }
             | AlertRequest::Delivered { .. }
             | AlertRequest::DeliveryFailed { .. }
-            | AlertRequest::RecordOutage { .. } => self.swarm(Right::Administer),
+            | AlertRequest::RecordOutage { .. } => self.whole_swarm(Right::Administer),
         }
     }
 
+    /// Checks a change of users or allowances. Giving or taking roles needs `Grant` in each of their stacks. Everything
+    /// else, including the right to build, needs an administrator.
     fn access(&self, request: &AccessRequest) -> Checked {
         match request {
             AccessRequest::Grant {
@@ -544,7 +581,7 @@ impl Check<'_> {
             | AccessRequest::RemoveUser { .. }
             | AccessRequest::Renew { .. }
             | AccessRequest::Allow { .. }
-            | AccessRequest::Disallow { .. } => self.swarm(Right::Administer),
+            | AccessRequest::Disallow { .. } => self.whole_swarm(Right::Administer),
         }
     }
 }

@@ -1,4 +1,7 @@
-//! Changes users and the allowances of stacks.
+//! Applies the requests that change users and the allowances of stacks, after they have been authorized.
+//!
+//! An allowance is something outside a stack, such as a volume or a port, that an administrator lets the stack's
+//! deployers use. A `StackPolicy` holds the allowances of one stack.
 
 use shoal_proto::codec;
 use shoal_proto::model::{AccessRequest, ControlError, ControlErrorKind, ControlReply, Meta, StackPolicy, User};
@@ -18,13 +21,14 @@ pub(crate) fn apply(
     request: AccessRequest,
 ) -> Result<ControlReply, ControlError> {
     let tables = pending.tables();
-    let find = |name: &str| {
+    let find_user = |name: &str| {
         tables
             .user_named(name)
             .map(|user| User::clone(user))
             .ok_or_else(|| not_found("user", name))
     };
     match request {
+        // An existing CA is kept, because the users' certificates depend on it.
         AccessRequest::CreateCa(ca) => pending.change_cluster(|cluster| {
             cluster.user_ca.get_or_insert(Box::new(ca));
         }),
@@ -41,7 +45,9 @@ pub(crate) fn apply(
                     "a swarm can have at most {USERS_MAX} users: remove one"
                 )));
             }
-            user.oidc.iter().try_for_each(check_oidc)?;
+            if let Some(trust) = &user.oidc {
+                check_oidc(trust)?;
+            }
             put_user(
                 pending,
                 User {
@@ -53,23 +59,24 @@ pub(crate) fn apply(
                 },
             )?;
         }
-        AccessRequest::RemoveUser { name } => pending.remove(ObjectKey::User(find(&name)?.id)),
+        AccessRequest::RemoveUser { name } => pending.remove(ObjectKey::User(find_user(&name)?.id)),
         AccessRequest::Renew { name, serial, expires } => {
-            let user = find(&name)?;
+            let user = find_user(&name)?;
             pending.put(User {
                 serial,
+                // A user without an expiry time does not get one.
                 expires: user.expires.and(Some(expires)),
                 ..user
             });
         }
         AccessRequest::Grant { name, rights } => {
-            let mut user = find(&name)?;
+            let mut user = find_user(&name)?;
             user.rights.roles.extend(rights.roles);
             user.rights.build |= rights.build;
             put_user(pending, user)?;
         }
         AccessRequest::Revoke { name, scopes, build } => {
-            let mut user = find(&name)?;
+            let mut user = find_user(&name)?;
             for scope in &scopes {
                 let role = user.rights.roles.remove(scope);
                 if role.is_none() {
@@ -78,7 +85,9 @@ pub(crate) fn apply(
                     )));
                 }
             }
-            user.rights.build &= !build;
+            if build {
+                user.rights.build = false;
+            }
             pending.put(user);
         }
         AccessRequest::Allow { stack, allowances } => {
@@ -95,6 +104,7 @@ fn invalid(text: String) -> ControlError {
     ControlError::new(ControlErrorKind::Invalid, truncate_middle(text))
 }
 
+/// Validates a user's name, the stacks of its roles and its size, and stores it.
 fn put_user(pending: &mut PendingState, user: User) -> Result<(), ControlError> {
     check_name("user", &user.name, "-_.@")?;
     user.rights
@@ -102,8 +112,8 @@ fn put_user(pending: &mut PendingState, user: User) -> Result<(), ControlError> 
         .keys()
         .filter(|scope| *scope != WHOLE_SWARM)
         .try_for_each(|stack| check_name("stack", stack, "-_"))?;
-    // DNS ignores case, so such stacks would own the same names.
-    let is_similar = |known: &&str| {
+    // DNS ignores case, so two stacks whose names differ only in case would own the same DNS names.
+    let differs_only_in_case = |known: &&str| {
         user.rights
             .roles
             .keys()
@@ -113,7 +123,7 @@ fn put_user(pending: &mut PendingState, user: User) -> Result<(), ControlError> 
         .tables()
         .services()
         .filter_map(|service| service.spec.stack())
-        .find(is_similar)
+        .find(differs_only_in_case)
     {
         return Err(invalid(format!(
             "a role's stack differs from the stack {known} only in case: use that name, or another"
@@ -133,6 +143,8 @@ fn check_size(object: &impl serde::Serialize) -> Result<(), ControlError> {
     )))
 }
 
+/// Validates the conditions on a user's OIDC tokens. An issuer signs tokens for all of its customers, so the required
+/// claims must name both an owner and a specific workload.
 fn check_oidc(trust: &OidcTrust) -> Result<(), ControlError> {
     let OidcTrust {
         issuer,
@@ -140,11 +152,12 @@ fn check_oidc(trust: &OidcTrust) -> Result<(), ControlError> {
         claims,
         roots: _,
     } = trust;
-    let own_claims = claims
+    let identifying_claims = claims
         .keys()
         .filter(|name| !matches!(name.as_str(), "iss" | "aud"))
         .count();
-    let names_workload = claims.contains_key("sub") || own_claims >= 2;
+    // `sub` names a workload by itself. Otherwise it takes two claims, such as a repository and a branch.
+    let names_workload = claims.contains_key("sub") || identifying_claims >= 2;
     let problem = if !issuer.starts_with("https://") || issuer.contains(['?', '#']) {
         format!("invalid OIDC issuer {issuer:?}: give its https:// URL, without a query or a fragment")
     } else if audience.is_empty() || claims.values().any(String::is_empty) {
