@@ -49,7 +49,8 @@ pub(crate) trait ReconcileTarget {
     /// Accounts for work, in tasks examined. Returns false if the rest must wait for the next round.
     fn spend(&mut self, work: usize) -> bool;
 
-    /// Reconciles a service now, or sets a timer for it if it is throttled.
+    /// Reconciles a service now, or sets a timer for it if it is throttled. Returns false if work remains for the next
+    /// round.
     fn reconcile_throttled(&mut self, service: ServiceId, reconcile: ReconcileFn<Self>) -> Result<bool, Self::Stop> {
         reconcile(self, service, PLAN_STEPS)
     }
@@ -86,8 +87,10 @@ pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -
         if std::mem::take(&mut dirty.allocate_all) {
             changed.extend(target.tables().services().map(|service| service.id));
         }
-        // The services that remain dirty may have changed too.
-        dirty.allocate = !allocate(target, changed)? || !dirty.services.is_empty();
+        // Allocate again in the next round if work is left, or if services remain dirty, since those may have changed
+        // too.
+        let is_allocation_complete = allocate(target, changed)?;
+        dirty.allocate = !is_allocation_complete || !dirty.services.is_empty();
     }
     dirty.moves = false;
     reconcile_moves(target)?;
@@ -128,18 +131,19 @@ pub(crate) fn replace_lost<F: ReconcileTarget>(target: &mut F, services: BTreeSe
     }
     run_allocator(target, allocator::decide_tasks)?;
     reconcile_homes(target, BTreeSet::new(), true)?;
+    // Schedule again for as long as a pass places tasks with cluster volumes, because one pass may not place them all.
     loop {
-        let waiting = |target: &F| {
+        let count_waiting = |target: &F| {
             target
                 .tables()
                 .unplaced_tasks()
                 .filter(|task| task.has_cluster_volumes())
                 .count()
         };
-        let before = waiting(target);
+        let waiting_before = count_waiting(target);
         let plan = scheduler::decide(target.tables(), target.cache(), target.now());
         target.perform(plan)?;
-        if waiting(target) == before {
+        if count_waiting(target) == waiting_before {
             return Ok(());
         }
     }
@@ -159,14 +163,14 @@ fn reconcile_volume_records<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirt
     Ok(())
 }
 
-/// Reconciles the homes of these services, and of those whose tasks are about to be scheduled. They are decided one by
-/// one, so that the members of a group get the same.
+/// Reconciles the homes of the `changed` services and, if `will_schedule`, of those whose tasks are about to be
+/// scheduled. They are decided one by one, so that all members of a group get the same home.
 fn reconcile_homes<F: ReconcileTarget>(
     target: &mut F,
     changed: BTreeSet<String>,
-    schedules: bool,
+    will_schedule: bool,
 ) -> Result<(), F::Stop> {
-    let mut services = if schedules {
+    let mut services = if will_schedule {
         homes::unassigned(target.tables())
     } else {
         BTreeMap::new()
@@ -238,7 +242,8 @@ fn orchestrate<F: ReconcileTarget>(target: &mut F, id: ServiceId, steps_max: usi
     perform_for(target, id, plan)?;
     let plan = holds::decide(target.tables(), &service, now);
     perform_for(target, id, plan)?;
-    // A service that waits still replaces the tasks that it loses, and wakes for a request.
+    // A held service waits for its dependencies. It still replaces the tasks that it loses, and a service that has
+    // scaled to zero still wakes for a request.
     let is_waiting = service.is_held && !service.spec.is_one_off() && !service.has_slept();
     let has_nothing_to_replace = || service.spec.mode.is_job() || target.tables().service_task_count(id) == 0;
     if is_waiting && has_nothing_to_replace() {
@@ -274,6 +279,7 @@ fn schedule<F: ReconcileTarget>(target: &mut F, service: &Arc<Service>) -> Resul
     };
     let now = target.now();
     let mut plan = cron::decide(target.tables(), service, wall);
+    // The plan's wake-up is in wall-clock time, and timers use the round's time.
     plan.wake = plan.wake.map(|at| now + at.since(wall));
     perform_for(target, service.id, plan)?;
     Ok(target.tables().service(service.id).unwrap_or(service).clone())
@@ -321,6 +327,7 @@ fn run_allocator<F: ReconcileTarget>(
     target.perform(plan).map(|()| is_complete)
 }
 
+/// Runs the constraint enforcer on the dirty nodes, as far as the round's budget allows.
 fn enforce<F: ReconcileTarget>(target: &mut F, nodes: &mut BTreeSet<NodeId>) -> Result<(), F::Stop> {
     while let Some(id) = nodes.pop_first() {
         let Some(node) = target.tables().node(id) else { continue };
@@ -333,6 +340,7 @@ fn enforce<F: ReconcileTarget>(target: &mut F, nodes: &mut BTreeSet<NodeId>) -> 
     Ok(())
 }
 
+/// Runs the task reaper on the dirty slots and updates their volume records, as far as the round's budget allows.
 fn reap<F: ReconcileTarget>(target: &mut F, slots: &mut BTreeSet<SlotKey>) -> Result<(), F::Stop> {
     while let Some(slot) = slots.pop_first() {
         let mut plan = reaper::decide(target.tables(), slot);
@@ -347,6 +355,7 @@ fn reap<F: ReconcileTarget>(target: &mut F, slots: &mut BTreeSet<SlotKey>) -> Re
     Ok(())
 }
 
+/// Executes a service's plan, and sets the service's timer if the plan asks for a wake-up.
 fn perform_for<F: ReconcileTarget>(target: &mut F, service: ServiceId, plan: Plan) -> Result<(), F::Stop> {
     if plan.wake.is_some() {
         target.set_timer(service, plan.wake);

@@ -107,13 +107,18 @@ pub fn recover(restored: &Restored, recovery_node: &RecoveryNode, now: Timestamp
             None => tables.advance(entry.index),
         }
     }
-    let own = tables.node(recovery_node.node).map(|node| Node::clone(node));
-    let own = match (tables.cluster(), own) {
-        (None, _) => return Err(RecoveryError::NoSwarm),
-        (Some(_), None) => return Err(RecoveryError::NotMember(recovery_node.node)),
-        (Some(_), Some(own)) => own,
+    if tables.cluster().is_none() {
+        return Err(RecoveryError::NoSwarm);
+    }
+    let Some(this_node) = tables.node(recovery_node.node).map(|node| Node::clone(node)) else {
+        return Err(RecoveryError::NotMember(recovery_node.node));
     };
-    become_sole_manager(PendingState::new(tables, last + 1, now), term + 1, own, recovery_node)
+    become_sole_manager(
+        PendingState::new(tables, last + 1, now),
+        term + 1,
+        this_node,
+        recovery_node,
+    )
 }
 
 /// Restores a swarm from the state in a backup, on a new node. All other nodes are marked down until they connect.
@@ -163,12 +168,13 @@ pub fn restore_backup(tables: &[u8], restore_node: &RestoreNode, now: Timestamp)
     if let Some(label) = crate::floating::label_after_restore(pending_state.tables()) {
         pending_state.change_cluster(|cluster| cluster.spec.labels.extend([label]));
     }
-    let mut own = new_node(restore_node.manager.node, Role::Manager, restore_node.availability, now);
-    own.description = restore_node.description.clone();
-    own.status.state = NodeState::Ready;
-    own.data_path_address.clone_from(&restore_node.data_path_address);
+    let mut this_node = new_node(restore_node.manager.node, Role::Manager, restore_node.availability, now);
+    this_node.description = restore_node.description.clone();
+    this_node.status.state = NodeState::Ready;
+    this_node.data_path_address.clone_from(&restore_node.data_path_address);
     // The term need not exceed the old swarm's, because none of its members knows this Raft ID.
-    become_sole_manager(pending_state, 2, own, &restore_node.manager)
+    let term = 2;
+    become_sole_manager(pending_state, term, this_node, &restore_node.manager)
 }
 
 /// Abandons the moves in progress. The lost part of the log may have committed or ended them, so neither copy is known
@@ -203,7 +209,7 @@ fn abandon_moves(pending_state: &mut PendingState) {
 fn become_sole_manager(
     mut pending_state: PendingState,
     term: u64,
-    mut own: Node,
+    mut this_node: Node,
     recovery_node: &RecoveryNode,
 ) -> Result<Recovery, RecoveryError> {
     let index = pending_state.index();
@@ -220,12 +226,12 @@ fn become_sole_manager(
         node.spec.role = Role::Worker;
         pending_state.put(node);
     }
-    own.spec.role = Role::Manager;
-    own.manager = Some(ManagerStatus {
+    this_node.spec.role = Role::Manager;
+    this_node.manager = Some(ManagerStatus {
         raft_id: recovery_node.raft_id,
         address: recovery_node.address.clone(),
     });
-    pending_state.put(own);
+    pending_state.put(this_node);
     abandon_moves(&mut pending_state);
     crate::backups::requests::abandon(&mut pending_state);
     pending_state.prepare();

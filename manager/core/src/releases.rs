@@ -1,6 +1,10 @@
-//! Stack releases. [`admit`] validates a revision as a whole and stores it, and [`advance`] applies it in the order of
-//! its dependencies, watches it and reverts it. [`direct`] records the requests for single services.
-//! Every change of a service's spec goes through [`services`], which starts and ends its [`canary`].
+//! Stack releases. A *release* is a request to change a stack. It is stored as a *revision*, which has one *entry* for
+//! each service that changes, with the service's spec `before` and `after`. An *atomic* release is reverted as a whole
+//! if one of its services fails.
+//!
+//! [`admit`] validates a revision as a whole and stores it, and [`advance`] applies it in the order of its
+//! dependencies, watches it and reverts it. [`direct`] records the requests for single services. Every change of a
+//! service's spec goes through [`services`], which starts and ends its [`canary`].
 //!
 //! All progress is in the store, so a new leader continues where the last one stopped. A release changes services
 //! through the same validated writes as a client, which is why it is above `admission` and not among the reconcilers.

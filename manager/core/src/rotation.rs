@@ -1,7 +1,7 @@
 //! What a rotated secret means for canaries and rollbacks.
 //!
-//! A spec names each secret by ID, so a return to an earlier spec also returns to its secrets, which may have leaked or no
-//! longer work. Every such return says so, and can keep the current secrets instead.
+//! A spec names each secret by ID, so a return to an earlier spec also returns to its secrets, which may have leaked or
+//! no longer work. Every such return says so, and can keep the current secrets instead.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +49,8 @@ pub(crate) fn keep_secrets(tables: &Tables, current: Option<&ServiceSpec>, earli
     }
 }
 
-/// Describes the replaced secrets that come back if each service goes from its first spec to its second.
+/// Describes the replaced secrets that come back if each service goes from its current spec to an earlier one. Each
+/// change is a pair of those two specs. Returns `None` if no such secret comes back.
 pub(crate) fn returning_secrets<'a>(
     tables: &Tables,
     changes: impl IntoIterator<Item = (Option<&'a ServiceSpec>, &'a ServiceSpec)>,
@@ -60,6 +61,7 @@ pub(crate) fn returning_secrets<'a>(
             let Some(version) = tables.secret_or_config(reference.id) else {
                 continue;
             };
+            // The secret has been replaced if a newer one is mounted at its path, or has its name.
             let mounted = current.and_then(|spec| tables.secret_or_config(counterpart(spec, reference)?.id));
             let mut others = mounted
                 .into_iter()
@@ -76,8 +78,8 @@ pub(crate) fn returning_secrets<'a>(
     }
 }
 
-/// Adds the secrets that come back to the message of an automatic rollback. Only the part before a semicolon stays in the
-/// final status.
+/// Adds the secrets that come back to the message of an automatic rollback. The note goes before the first semicolon,
+/// because only that part of the message stays in the final status.
 pub(crate) fn note_returning_secrets(tables: &Tables, from: &ServiceSpec, to: &ServiceSpec, message: &mut String) {
     if let Some(secrets) = returning_secrets(tables, [(Some(from), to)]) {
         message.insert_str(
@@ -125,8 +127,9 @@ pub(crate) fn rollback_spec(
     Ok(Some(spec))
 }
 
-/// Returns whether an update only rotates secrets. Beside a canary, the stable tasks would keep secrets that may no longer
-/// work. A blue-green release is an explicit request to try the new ones first.
+/// Returns whether an update skips its canary because it only rotates secrets. Beside a canary, the stable tasks would
+/// keep secrets that may no longer work. A blue-green release (`Share::NONE`) is never skipped, because it is an
+/// explicit request to try the new secrets first.
 pub(crate) fn skips_canary(stable: &ServiceSpec, new: &ServiceSpec) -> bool {
     if !matches!(Share::from_labels(&new.labels), Ok(Some(share)) if share != Share::NONE) {
         return false;

@@ -51,8 +51,9 @@ impl<'a> AcmeSettings<'a> {
 
     /// Like [`Self::of`], for the given labels of the swarm.
     pub(crate) fn from_labels(labels: &'a Labels) -> Option<Self> {
-        let [email, directory, roots] =
-            [ACME_EMAIL, ACME_DIRECTORY, ACME_CA].map(|key| labels.get(key).map(String::as_str));
+        let email = labels.get(ACME_EMAIL).map(String::as_str);
+        let directory = labels.get(ACME_DIRECTORY).map(String::as_str);
+        let roots = labels.get(ACME_CA).map(String::as_str);
         let is_turned_on = email.is_some() || directory.is_some();
         if !is_turned_on {
             return None;
@@ -111,7 +112,7 @@ pub(crate) fn issuing_source<'a>(tables: &'a Tables, host: &str) -> CertificateS
     let acme = AcmeSettings::of(tables);
     let is_in = |domain: &str| is_in_domain(host, domain);
     let is_private = PRIVATE_DOMAINS.into_iter().any(is_in);
-    // These are the names with which a CA of one's own is tried out.
+    // Names under `.test` and `.example` are private, but users try their own ACME CA with them, so they go to that CA.
     let is_trial = (is_in("test") || is_in("example")) && acme.is_some_and(|acme| acme.directory != LETS_ENCRYPT);
     if is_private && !is_trial {
         CertificateSource::SwarmCa
@@ -120,8 +121,9 @@ pub(crate) fn issuing_source<'a>(tables: &'a Tables, host: &str) -> CertificateS
     }
 }
 
-/// Returns the version of a secret whose certificate is for the host. That is an earlier one while a release changes both
-/// the host and its certificate, and after a revert of such a release.
+/// Returns the version of a secret whose certificate covers the host: the current one if it does, and otherwise the
+/// newest earlier one. An earlier version is needed while a release changes both the host and its certificate, and
+/// after a revert of such a release.
 pub(crate) fn fitting_version<'a>(
     tables: &'a Tables,
     secret: &'a SecretOrConfig,
@@ -169,6 +171,7 @@ pub fn is_selected(settings: &ProxySettings, node: &Node) -> bool {
 /// Fails with a message that names those nodes. `what` is the feature that is in use.
 pub fn check_serving_nodes(tables: &Tables, what: &str) -> Result<(), String> {
     let settings = settings(tables);
+    // Nodes before `PROXY_VERSION` have no proxy, so they serve no routes.
     let is_old = |node: &Node| (PROXY_VERSION..FormatVersion::V16).contains(&node.description.format_version);
     let serves = |node: &Node| node.status.state != NodeState::Down && is_selected(&settings, node);
     let names: Vec<String> = tables

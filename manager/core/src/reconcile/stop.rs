@@ -21,7 +21,8 @@ pub(crate) fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan
             .last()
             .is_some_and(|task| task.status.state != TaskState::Complete);
         if !is_job && has_failed && is_finished(service, &tasks) {
-            // Otherwise the slot would stay empty after the start.
+            // The slot has failed and will not be restarted. Remove its tasks, or it would stay empty when the service
+            // starts again.
             remove_all(&tasks, &mut plan);
             continue;
         }

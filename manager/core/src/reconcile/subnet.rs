@@ -43,14 +43,14 @@ pub(crate) fn shadowed_route(tables: &Tables, subnet: &Cidr) -> Option<(Arc<Node
 #[must_use]
 pub fn free_subnet(tables: &Tables) -> Option<Cidr> {
     let configured_size = tables.cluster()?.subnet_size;
-    let size = |_: &Cidr| {
+    let prefix_length = |_: &Cidr| {
         if configured_size == 0 {
             SUBNET_SIZE
         } else {
             configured_size
         }
     };
-    free_avoiding_routes(tables, &size).or_else(|| free_in_pools(tables, &size, &|_| None))
+    free_avoiding_routes(tables, &prefix_length).or_else(|| free_in_pools(tables, &prefix_length, &|_| None))
 }
 
 /// Returns the subnet for the ingress network: the default, unless it is outside the swarm's pools or a host has a
@@ -68,16 +68,27 @@ pub fn ingress_subnet(tables: &Tables) -> Option<Cidr> {
         || pools
             .iter()
             .any(|pool| pool.prefix <= prefix && pool.contains(default.address));
-    let default = Some(default).filter(|default| is_in_pools && overlapping_network(tables, default).is_none());
-    let shadows_route = |subnet: &Cidr| shadowed_route(tables, subnet).is_some();
-    let unshadowed = default.filter(|default| !shadows_route(default));
-    let other = || free_avoiding_routes(tables, &|pool| prefix.max(pool.prefix + INGRESS_SHARE));
-    unshadowed.or_else(other).or(default).or_else(|| free_subnet(tables))
+    let is_default_usable = is_in_pools && overlapping_network(tables, &default).is_none();
+    if is_default_usable && shadowed_route(tables, &default).is_none() {
+        return Some(default);
+    }
+    // Take at most a quarter of a pool, and no more than the default's size. A longer prefix is a smaller subnet.
+    let prefix_length = |pool: &Cidr| prefix.max(pool.prefix + INGRESS_SHARE);
+    if let Some(subnet) = free_avoiding_routes(tables, &prefix_length) {
+        return Some(subnet);
+    }
+    // Every choice shadows a host route, so accept that.
+    if is_default_usable {
+        Some(default)
+    } else {
+        free_subnet(tables)
+    }
 }
 
 /// Returns the prefix length for subnets taken from a pool.
 type PrefixLength<'a> = &'a dyn Fn(&Cidr) -> u8;
 
+/// Returns a free subnet that overlaps no host route or, failing that, one that shadows none completely.
 fn free_avoiding_routes(tables: &Tables, size: PrefixLength<'_>) -> Option<Cidr> {
     let routes: BTreeSet<HostRoute> = tables
         .nodes()
@@ -128,15 +139,18 @@ pub fn free_ipv6_subnet(tables: &Tables) -> Option<Cidr> {
 /// Returns the swarm's unique local address pool (RFC 4193): `fd` followed by 40 bits of its random ID. It does not
 /// collide with host routes or other swarms, so the user need not configure a pool.
 fn ipv6_pool(swarm: ClusterId) -> Cidr {
-    const SITE: u128 = (1 << 40) - 1;
-    let address = 0xfd << 120 | (swarm.bits() & SITE) << 80;
+    const GLOBAL_ID_MASK: u128 = (1 << 40) - 1;
+    let address = 0xfd << 120 | (swarm.bits() & GLOBAL_ID_MASK) << 80;
     Cidr {
         address: IpAddr::V6(Ipv6Addr::from(address)),
         prefix: 48,
     }
 }
 
+/// Returns the pool's lowest subnet with this prefix length that conflicts with no network, no floating address and
+/// nothing that `taken` reports.
 fn free_in(tables: &Tables, pool: &Cidr, prefix: u8, taken: ConflictCheck<'_>) -> Option<Cidr> {
+    // A subnet cannot be larger than its pool, so its prefix is at least as long as the pool's.
     let prefix = prefix.max(pool.prefix);
     let (lowest, highest) = pool.bounds();
     let (first, last) = Cidr {
@@ -144,19 +158,25 @@ fn free_in(tables: &Tables, pool: &Cidr, prefix: u8, taken: ConflictCheck<'_>) -
         prefix,
     }
     .bounds();
-    let step = (last - first).checked_add(1)?;
+    let subnet_size = (last - first).checked_add(1)?;
     let mut start = lowest;
-    while start + (step - 1) <= highest {
+    while start + (subnet_size - 1) <= highest {
         let candidate = Cidr {
             address: pool.address_from_bits(start)?,
             prefix,
         };
-        let other = overlapping_network(tables, &candidate)
+        let conflict = overlapping_network(tables, &candidate)
             .map(|(_, other)| other)
-            .or_else(|| taken(&candidate));
-        let other = other.or_else(|| floating_address_in(tables, &candidate).map(Cidr::host));
-        let Some(other) = other else { return Some(candidate) };
-        start = (other.bounds().1 + 1).max(start + step).next_multiple_of(step);
+            .or_else(|| taken(&candidate))
+            .or_else(|| floating_address_in(tables, &candidate).map(Cidr::host));
+        let Some(conflict) = conflict else {
+            return Some(candidate);
+        };
+        // Continue at the first aligned address after both the candidate and the conflicting range.
+        let (_, conflict_end) = conflict.bounds();
+        start = (conflict_end + 1)
+            .max(start + subnet_size)
+            .next_multiple_of(subnet_size);
     }
     None
 }

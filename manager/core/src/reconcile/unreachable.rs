@@ -4,6 +4,8 @@
 //! starts elsewhere, either at once or after the delay that the service sets. The original is shut down once the
 //! replacement is running, and is kept if its node returns before the replacement has been assigned.
 
+use std::time::Duration;
+
 use shoal_proto::model::{Availability, Service, Task, TaskState, Timestamp};
 use shoal_syntax::label::{self, RESCHEDULE_AFTER};
 
@@ -14,32 +16,35 @@ use crate::store::Tables;
 /// Returns whether the task is assumed to keep running although it is lost, so that it is kept if the node
 /// returns.
 pub(super) fn is_presumed_running(tables: &Tables, service: &Service, task: &Task) -> bool {
+    // The tasks of global services and global jobs have slot 0.
     let is_global = task.slot == 0 && task.job_iteration.is_none() && !service.spec.is_at_most_one();
     let Some(node) = task.node.and_then(|node| tables.node(node)) else {
         return false;
     };
     let is_unreachable = is_lost(tables, task) && node.spec.availability != Availability::Drain;
-    // A host that is shutting down can still stop the task first.
-    let may_overlap = if node.status.is_shutting_down() {
+    // A host that is shutting down can still stop the task first, so the stricter rule for overlapping applies.
+    let allows_overlap = if node.status.is_shutting_down() {
         may_start_first
     } else {
         may_overlap
     };
+    // The node stops such a task when its lease expires.
     let has_group_lease = service.spec.has_home() && task.is_leased();
     task.status.state == TaskState::Running
         && is_unreachable
-        && (is_global || may_overlap(service, &task.spec))
+        && (is_global || allows_overlap(service, &task.spec))
         && !has_group_lease
 }
 
 /// Returns when a replacement for a task on an unreachable node should start.
 pub(super) fn replacement_due(tables: &Tables, service: &Service, task: &Task) -> Timestamp {
-    let mut delay = label::duration(&service.spec.labels, RESCHEDULE_AFTER)
-        .ok()
-        .flatten()
-        .unwrap_or_default();
+    let mut delay = match label::duration(&service.spec.labels, RESCHEDULE_AFTER) {
+        Ok(Some(delay)) => delay,
+        Ok(None) | Err(_) => Duration::ZERO,
+    };
     if task.node.is_some_and(|node| is_disconnected(tables, node)) {
-        // The task needs the daemon and gets no connections now, but an upgrade must not replace it.
+        // The task needs the daemon, and gets no connections while that is away. Wait for half of the grace period all
+        // the same, so that restarting the daemon for an upgrade does not replace the task.
         delay = delay.max(grace_period(tables) / 2);
     }
     unreachable_since(tables, task) + delay

@@ -1,8 +1,8 @@
 //! Rolling updates: replaces tasks slot by slot according to the parallelism, order and failure action.
 //!
-//! All state is derived from the store. A slot is dirty while it has no live task with the new spec. It counts against
-//! the parallelism until its new task has run and the update delay has passed. The first tasks keep
-//! counting until one of them has passed the monitor period.
+//! All state is derived from the store. A slot is *dirty* while it has a live task with an old spec, or ended with one.
+//! It counts against the parallelism until its new task has run and the update delay has passed. The slots of the first
+//! batch keep counting until one new task has run for the whole monitor period, which *proves* the new spec.
 //!
 //! In an atomic release, a task may exit and be restarted (see [`early_exits`]). Its slot then counts until a task has
 //! passed the monitor period.
@@ -97,9 +97,8 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
         update.complete(rolling_back, &mut plan);
     }
     if plan.steps.is_empty() {
-        update
-            .status()
-            .record_obstacle(if is_done { "" } else { update.obstacle() }, &mut plan);
+        let obstacle = if is_done { "" } else { update.obstacle() };
+        update.status().record_obstacle(obstacle, &mut plan);
     }
     plan
 }
@@ -118,24 +117,21 @@ pub(super) fn tasks_to_retain(service: &Service, tasks: &[&Arc<Task>]) -> Vec<Ta
     let failure = created.find(|task| is_failure(config, task)).map(|task| task.id);
     // The replaced task tells an update that supersedes this one that the slot is still in progress.
     let replaced = match tasks {
-        [.., before, newest]
-            if newest.status.state < TaskState::Running && before.spec_version != newest.spec_version =>
+        [.., predecessor, newest]
+            if newest.status.state < TaskState::Running && predecessor.spec_version != newest.spec_version =>
         {
-            Some(before.id)
+            Some(predecessor.id)
         }
         _ => None,
     };
-    failure
-        .into_iter()
-        .chain(unplaced_before(service, status.started_at, tasks))
-        .chain(replaced)
-        .collect()
+    let unplaced = unplaced_before(service, status.started_at, tasks);
+    [failure, unplaced, replaced].into_iter().flatten().collect()
 }
 
 /// Returns the slot's last task from before the update, if it was never assigned.
 fn unplaced_before(service: &Service, started: Timestamp, tasks: &[&Arc<Task>]) -> Option<TaskId> {
-    let before = tasks.iter().rfind(|task| !is_created_by_update(service, started, task));
-    before.filter(|task| task.node.is_none()).map(|task| task.id)
+    let last_old_task = tasks.iter().rfind(|task| !is_created_by_update(service, started, task));
+    last_old_task.filter(|task| task.node.is_none()).map(|task| task.id)
 }
 
 fn config(service: &Service, rolling_back: bool) -> &UpdateConfig {
@@ -154,7 +150,7 @@ pub(super) fn stops_first(service: &Service, old: &Task) -> bool {
     !service.spec.mode.is_job() && (is_stop_first || is_continued(service, old))
 }
 
-/// Returns when a new task got as far as an update waits for.
+/// Returns since when a new task counts as up: since it began to run, or since it became unhealthy.
 fn up_since(task: &Task) -> Option<Timestamp> {
     if task.status.is_unhealthy() {
         Some(task.status.timestamp)
@@ -183,13 +179,13 @@ fn may_be_outdated(tables: &Tables, service: &Service) -> bool {
     let matches_spec = |spec: &Arc<TaskSpec>| shared.as_ref().is_some_and(|shared| same_spec(shared, spec));
     let is_outdated = |task: &&Arc<Task>| !is_current_by(matches_spec, tables, service, task);
     // Steady slots need no reconciling and are counted by spec version. The other, open slots are examined one by one.
-    let has_others = tables
+    let has_other_versions = tables
         .steady_slots(service.id)
         .any(|(version, _)| version != service.spec_version);
     let mut in_open_slots = tables
         .open_slots(service.id)
         .flat_map(|slot| tables.slot_tasks((service.id, slot)));
-    if has_others {
+    if has_other_versions {
         let mut live = tables.service_tasks(service.id).filter(|task| is_live(task));
         if live.any(|task| is_outdated(&task)) {
             return true;
@@ -208,6 +204,7 @@ struct Update<'a> {
     started: Timestamp,
     /// The update is part of an atomic release.
     is_released: bool,
+    /// New tasks may exit and be restarted without failing the update. See [`early_exits`].
     may_exit_early: bool,
     /// As in Compose, a slot is done once its container has started, and no exit after that is a failure.
     is_unmonitored: bool,
@@ -226,15 +223,16 @@ struct SlotView<'a> {
     old: Vec<&'a Arc<Task>>,
     /// The slot has no live task, and its last task had an earlier spec.
     ended_old: bool,
-    /// The slot's node accepts no new tasks.
+    /// The slot belongs to a global service, and its node accepts no new tasks.
     frozen: bool,
 }
 
 impl<'a> SlotView<'a> {
+    /// Returns `None` for a slot that the update ignores: it has no live task, and has not finished for good.
     fn new(tables: &'a Tables, service: &Service, slot: Slot, tasks: Vec<&'a Arc<Task>>) -> Option<Self> {
         // Tasks on an unreachable node are replaced or waited for separately, whatever their spec.
-        let counts = |task: &&Arc<Task>| is_live(task) && !is_presumed_running(tables, service, task);
-        let live = tasks.iter().copied().filter(counts);
+        let is_relevant = |task: &&Arc<Task>| is_live(task) && !is_presumed_running(tables, service, task);
+        let live = tasks.iter().copied().filter(is_relevant);
         let (current, old): (Vec<_>, Vec<_>) = live.partition(|task| is_current(tables, service, task));
         let has_no_live_task = current.is_empty() && old.is_empty();
         if has_no_live_task && !is_finished(service, &tasks) {
@@ -338,8 +336,8 @@ impl<'a> SlotView<'a> {
     /// Returns whether an earlier update already started the task that this one wants, for example if only a label has
     /// changed since.
     fn was_started_earlier(&self, update: &Update<'_>) -> bool {
-        let before = self.tasks.iter().nth_back(1);
-        !self.current.is_empty() && before.is_some_and(|task| !is_current(update.tables, update.service, task))
+        let predecessor = self.tasks.iter().nth_back(1);
+        !self.current.is_empty() && predecessor.is_some_and(|task| !is_current(update.tables, update.service, task))
     }
 
     /// Returns whether a task with the new spec is running.
@@ -380,17 +378,18 @@ impl Update<'_> {
         }
         let in_progress = self.slots.iter().filter(|slot| slot.is_in_progress(self)).count();
         let limit = match usize::try_from(self.config.parallelism) {
+            // A parallelism of 0 means unlimited, and so does one that is too large to count.
             Ok(0) | Err(_) => usize::MAX,
             Ok(limit) => limit.saturating_add(self.excess_replicas()).saturating_sub(in_progress),
         };
         let mut waiting: Vec<_> = self.slots.iter().filter(|slot| slot.is_untouched()).collect();
         // Update slots without a running task first, because that costs no availability.
-        let runs = |slot: &&SlotView<'_>| {
+        let has_running_old_task = |slot: &&SlotView<'_>| {
             slot.old
                 .iter()
                 .any(|task| task.status.effective_state() == TaskState::Running)
         };
-        waiting.sort_by_key(runs);
+        waiting.sort_by_key(has_running_old_task);
         // One old task keeps serving until a new one runs. Any others come from superseded updates or from a node that
         // has returned.
         let keeps_old_task = |slot: &&SlotView<'_>| slot.current.is_empty() || self.waits_for_new_task(slot);
@@ -405,7 +404,9 @@ impl Update<'_> {
         }
         let monitor_ends = self.monitor_ends();
         for (position, slot) in waiting.into_iter().take(limit).enumerate() {
-            let must_wait = runs(&slot) && position + monitor_ends.len() >= limit;
+            // The slots whose new task is still being monitored use up part of the limit. A slot without a running task
+            // has nothing to lose, so it does not wait for them.
+            let must_wait = has_running_old_task(&slot) && position + monitor_ends.len() >= limit;
             match monitor_ends.iter().min() {
                 Some(end) if must_wait => plan.wake_at(*end),
                 _ => self.start_slot(slot, plan),
@@ -470,10 +471,13 @@ impl Update<'_> {
             .count()
     }
 
-    /// Returns when the monitor period of each task of the first batch ends, unless a new task has passed that period. A failed
-    /// task makes way for the next. A rollback does not wait, because it returns to a spec that has run before.
+    /// Returns when the monitor period ends for each running task of the first batch. Further slots wait for those
+    /// tasks, but not for a slot whose new task has failed.
+    ///
+    /// The list is empty if nothing needs to wait: the new spec is proven, exits do not stop the update, or this is a
+    /// rollback, which returns to a spec that has run before.
     fn monitor_ends(&self) -> Vec<Timestamp> {
-        let end = |slot: &SlotView<'_>| {
+        let monitor_end = |slot: &SlotView<'_>| {
             let running = slot
                 .current
                 .iter()
@@ -488,9 +492,10 @@ impl Update<'_> {
         let is_watched = |slot: &&SlotView<'_>| {
             !slot.is_in_progress(self) && !slot.new_tasks(self).any(|task| is_failure(self.config, task))
         };
-        self.slots.iter().filter(is_watched).filter_map(end).collect()
+        self.slots.iter().filter(is_watched).filter_map(monitor_end).collect()
     }
 
+    /// Returns the configured order, or stop-first if the new task continues the container of an old one.
     fn order(&self, slot: &SlotView<'_>) -> UpdateOrder {
         let must_hand_over = |old: &&Arc<Task>| {
             is_continued(self.service, old)
@@ -504,6 +509,7 @@ impl Update<'_> {
         }
     }
 
+    /// Creates the slot's new task. With stop-first, it also stops the old task, unless no node could take the new one.
     fn start_slot(&self, slot: &SlotView<'_>, plan: &mut Plan) {
         let service = self.service.id;
         let slot_id = slot.slot;
@@ -540,6 +546,7 @@ impl Update<'_> {
         if starts_first {
             return;
         }
+        // This task is never stored. It only serves to check whether the real one will fit on a node.
         let new = new_task(
             self.tables,
             self.now,
@@ -559,8 +566,8 @@ impl Update<'_> {
         }
     }
 
-    /// Stops the old tasks once a new one is running or, for stop-first, can be placed. If an exclusive resource forced them
-    /// to stop first despite a start-first order, returns its description.
+    /// Stops the old tasks once a new one is running or, for stop-first, can be placed. If an exclusive resource forced
+    /// them to stop first despite a start-first order, returns its description.
     fn stop_old_tasks(&self, slot: &SlotView<'_>, plan: &mut Plan) -> Option<String> {
         let new = slot.current.last()?;
         let waits = self.waits_for_new_task(slot);
@@ -595,7 +602,8 @@ impl Update<'_> {
         conflict
     }
 
-    /// Returns whether an old task keeps running, because the new one is not far enough.
+    /// Returns whether an old task must keep running: with start-first until the new task works, and with stop-first
+    /// until the new task can be placed.
     fn waits_for_new_task(&self, slot: &SlotView<'_>) -> bool {
         match self.order(slot) {
             UpdateOrder::StartFirst => !slot.has_running_new_task() || self.may_yet_exit(slot),
@@ -633,8 +641,8 @@ impl Update<'_> {
             .find_map(|old| exclusive_conflict(self.tables, new, old))
     }
 
-    /// Returns whether nothing is left to do. Replicas that had no node before the update are not waited for, provided that
-    /// the new spec runs in some other slot.
+    /// Returns whether nothing is left to do. Replicas that had no node before the update are not waited for, provided
+    /// that the new spec runs in some other slot.
     fn is_done(&self) -> bool {
         let open: Vec<_> = self.slots.iter().filter(|slot| !slot.is_done(self)).collect();
         if open.is_empty() {
@@ -670,13 +678,17 @@ impl Update<'_> {
         if self.config.failure_action == FailureAction::Continue {
             return None;
         }
-        // A route may get another port without any task being replaced.
+        // A running task also counts as failed if its route's port is closed, because an update may give a route
+        // another port without replacing any task.
         let is_cut_off = |task: &&Arc<Task>| {
             !rolling_back && task.status.state == TaskState::Running && has_closed_route(self.tables, task)
         };
         let mut failed = Vec::new();
         for slot in &self.slots {
-            failed.extend(slot.failure(self).or(slot.current.iter().copied().find(is_cut_off)));
+            let cut_off = slot.current.iter().copied().find(is_cut_off);
+            if let Some(task) = slot.failure(self).or(cut_off) {
+                failed.push(task);
+            }
         }
         let touched = |slot: &&SlotView<'_>| slot.is_dirty() || slot.new_tasks(self).next().is_some();
         let total = self.slots.iter().filter(touched).count().max(1);
@@ -686,10 +698,10 @@ impl Update<'_> {
         if !has_too_many_failures {
             return None;
         }
-        let last = failed.last()?;
-        let mut cause = format!("due to failure or early termination of task {}", last.id);
-        if has_closed_route(self.tables, last) && !last.status.error.is_empty() {
-            cause = format!("{cause}: {}", last.status.error);
+        let last_failed = failed.last()?;
+        let mut cause = format!("due to failure or early termination of task {}", last_failed.id);
+        if has_closed_route(self.tables, last_failed) && !last_failed.status.error.is_empty() {
+            cause = format!("{cause}: {}", last_failed.status.error);
         }
         let mut plan = Plan::default();
         match (rolling_back, self.config.failure_action) {
@@ -714,7 +726,7 @@ impl Update<'_> {
 
     /// Completes the update once the monitor period has passed.
     fn complete(&self, rolling_back: bool, plan: &mut Plan) {
-        let last = self
+        let last_started_at = self
             .slots
             .iter()
             .filter_map(|slot| slot.ran_or_exited_at(self))
@@ -723,16 +735,17 @@ impl Update<'_> {
         let monitor_period = if self.is_unmonitored {
             Duration::ZERO
         } else if self.config.delay >= self.config.monitor {
+            // Keep monitoring until after the last slot's delay has ended.
             self.config.delay + Duration::from_secs(1)
         } else {
             self.config.monitor
         };
-        if self.now < last + monitor_period {
-            plan.wake_at(last + monitor_period);
+        if self.now < last_started_at + monitor_period {
+            plan.wake_at(last_started_at + monitor_period);
             return;
         }
         self.status()
-            .complete(rolling_back, &(self.lagging)(), last + monitor_period, plan);
+            .complete(rolling_back, &(self.lagging)(), last_started_at + monitor_period, plan);
     }
 }
 

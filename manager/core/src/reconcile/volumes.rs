@@ -125,7 +125,7 @@ pub fn controller_operations(tables: &Tables) -> Vec<(CsiVolume, VolumeOperation
 
 /// Returns the volume data that is passed to its plugin, including the secrets.
 pub(crate) fn plugin_view(tables: &Tables, volume: &Volume) -> CsiVolume {
-    let data = |name: &str| {
+    let secret_data = |name: &str| {
         let secret = tables.secret_or_config_named(SecretOrConfigKind::Secret, name)?;
         Some(secret.spec.data.clone())
     };
@@ -133,7 +133,7 @@ pub(crate) fn plugin_view(tables: &Tables, volume: &Volume) -> CsiVolume {
         .spec
         .secrets
         .iter()
-        .filter_map(|(key, name)| Some((key.clone(), data(name)?)))
+        .filter_map(|(key, name)| Some((key.clone(), secret_data(name)?)))
         .collect();
     CsiVolume {
         id: volume.id,

@@ -1,4 +1,7 @@
 //! Validates a release as a whole, on a copy of the store, and then stores it as a revision.
+//!
+//! A revision has one *entry* for each service that it changes. A *hook* is a `pre_start` step. A new release
+//! supersedes the stack's unfinished revision, and inherits the entries that are still *open* (see [`is_open`]).
 
 use std::sync::Arc;
 
@@ -52,12 +55,8 @@ pub(crate) fn check(
     release: &Release,
 ) -> Result<ControlReply, ControlError> {
     let copy = PendingState::new(tables.clone(), tables.index() + 1, now);
-    Ok(ControlReply::Revisions(vec![try_out(
-        copy,
-        Random::new(Default::default()),
-        reports,
-        release,
-    )?]))
+    let view = try_out(copy, Random::new(Default::default()), reports, release)?;
+    Ok(ControlReply::Revisions(vec![view]))
 }
 
 /// Returns the store with the release's networks, secrets and configs, and the resolved spec of each service and step.
@@ -73,7 +72,8 @@ pub(crate) fn preview_release(tables: &Tables, release: &Release) -> Result<(Tab
     Ok((copy.tables().clone(), specs))
 }
 
-/// Applies the whole release to a copy.
+/// Validates the release by applying all of it at once to a copy of the store. Returns the revision that it would
+/// become.
 fn try_out(
     mut copy: PendingState,
     mut random: Random,
@@ -124,6 +124,7 @@ fn try_out(
     if admitted.revision.origin == RevisionOrigin::Deploy {
         check_all_certificates(&before, copy.tables(), copy.now())?;
     }
+    // Entries that cannot be encoded are refused as too large.
     let bytes = codec::encode(&admitted.entries).map_or(usize::MAX, |encoded| encoded.len());
     if bytes > REVISION_BYTES {
         let text = format!(
@@ -157,6 +158,7 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
         state: RevisionState::Applying,
         ..history::next_revision(pending, release.id, &release.stack)
     };
+    // Only the first atomic release of a stack keeps its services after a failure.
     revision.policy.keeps_failed &= release.policy.is_atomic && is_first(pending.tables(), &release.stack, &entries);
     if let Some(active) = unfinished
         && active.policy == revision.policy
@@ -168,6 +170,7 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
         history::supersede(pending, active, &entries);
     }
     if entries.is_empty() {
+        // Nothing changes, so nothing is stored, and the reply has the number of the stack's latest revision.
         revision.state = RevisionState::Succeeded;
         revision.number -= 1;
     } else {
@@ -188,17 +191,17 @@ fn is_first(tables: &Tables, stack: &str, entries: &[RevisionEntry]) -> bool {
         .iter()
         .rev()
         .take_while(|revision| revision.state != RevisionState::Succeeded);
-    let first: Vec<_> = unsuccessful.filter(|revision| revision.policy.keeps_failed).collect();
+    let failed_first_releases: Vec<_> = unsuccessful.filter(|revision| revision.policy.keeps_failed).collect();
     entries.iter().all(|entry| {
         entry.before.is_none()
-            || first
+            || failed_first_releases
                 .iter()
                 .any(|revision| tables.entry_named(revision.id, &entry.name).is_some())
     })
 }
 
-/// Also warns of the rotated secrets that the revision brings back, or that its canaries or its revert would, and of the
-/// directories that a rollback leaves.
+/// Builds the reply for a revision. It warns of the rotated secrets that the revision, its canaries or its revert would
+/// bring back, and of the directories that a rollback leaves behind.
 fn reply(tables: &Tables, revision: &StackRevision, actions: Vec<String>) -> RevisionView {
     let view = view::of(tables, revision);
     let entries = || view.entries.iter().map(|(entry, _)| entry);
@@ -235,8 +238,8 @@ fn reply(tables: &Tables, revision: &StackRevision, actions: Vec<String>) -> Rev
     }
 }
 
-/// Returns whether a newer revision has to take the entry over. What a release has applied may yet be reverted if it is
-/// atomic or has a canary.
+/// Returns whether the entry is unfinished, so that a newer revision has to take it over. An applied entry is still
+/// open if its release is atomic or has a canary, because it may yet be reverted.
 fn is_open(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> bool {
     let has_canary = |entry: &Arc<RevisionEntry>| {
         tables
@@ -278,7 +281,7 @@ fn entries(
             is_open(pending.tables(), active, entry).then(|| Arc::clone(entry))
         });
         let current = service.as_ref().map(|service| &service.spec);
-        // A revert must return to the same spec as the rollback of a canary.
+        // Choose the spec to which a revert would return. It must be the same spec as for the rollback of a canary.
         let stable = match (&service, after) {
             _ if current == after.as_ref() => current,
             (Some(service), Some(after)) if after.labels.contains_key(CANARY) => Some(baseline(service).0),
@@ -292,7 +295,8 @@ fn entries(
         let is_awaited =
             target.awaited.contains(name) || inherited.as_ref().is_some_and(|entry| entry.before == entry.after);
         if is_unchanged && !is_paused && !is_awaited {
-            // This acknowledges a rollback, as a request for the service alone does.
+            // The service needs no entry. Writing its unchanged spec acknowledges a completed rollback, as a request
+            // for the service alone does.
             if let (Some(service), Some(spec)) = (&service, after) {
                 update_service(
                     pending,
@@ -306,10 +310,11 @@ fn entries(
             continue;
         }
         let mut entry = history::new_entry(pending, random, release.id, before, after.as_ref());
-        // Both specs are absent if it removes what a superseded release has created.
+        // Set the name here, because `new_entry` takes it from a spec. Both specs are absent if the entry removes a
+        // service that a superseded release has created.
         entry.name.clone_from(name);
         if let ReleaseTarget::Specs(specs) = &release.target {
-            // With an older manager, every service fails fast.
+            // An older manager cannot store the flag. It treats the first exit of every service as a failure.
             entry.fails_fast = specs.fail_fast.contains(name) && can_store(pending.tables(), FormatVersion::V13);
         }
         let skips_hooks = before
@@ -329,7 +334,7 @@ fn entries(
     Ok(entries)
 }
 
-/// Scaling and changes of labels or ports run no `pre_start` step.
+/// Returns whether a change runs the `pre_start` steps. Scaling, and changes of other labels or of ports, do not.
 fn needs_hooks(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     before.task != after.task || before.labels.get(PRE_START) != after.labels.get(PRE_START)
 }

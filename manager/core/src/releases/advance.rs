@@ -47,12 +47,14 @@ pub(crate) fn advance_release(pending: &mut PendingState, random: &mut Random, i
     } else {
         step.apply_and_watch();
     }
-    let periods = tasks / RELEASE_POLL_TASKS + if elapsed > RELEASE_STALLED_AFTER { 10 } else { 1 };
+    // Poll less often if the release has many tasks to examine, or has stalled.
+    let base_periods = if elapsed > RELEASE_STALLED_AFTER { 10 } else { 1 };
+    let periods = base_periods + tasks / RELEASE_POLL_TASKS;
     RELEASE_POLL.saturating_mul(u32::try_from(periods).unwrap_or(u32::MAX))
 }
 
-/// Returns the release of Compose that may get further because of a change. Its client waits for fractions of a second,
-/// so it does not wait for the next poll.
+/// Returns the Compose release that a change may allow to advance. The client of such a release expects progress within
+/// a fraction of a second, so the release is woken instead of waiting for its next poll.
 pub(crate) fn release_to_wake(tables: &Tables, change: &Change) -> Option<RevisionId> {
     let revision = match change {
         Change::Task(task) => tables.active_revision(task.after.as_ref()?.service_labels.get(STACK_LABEL)?)?,
@@ -88,6 +90,7 @@ pub(super) fn reverted_secrets<'a>(
     )
 }
 
+/// One attempt to advance a revision. `revision` and `entries` are as they were stored when the attempt began.
 struct ReleaseStep<'a> {
     pending: &'a mut PendingState,
     random: &'a mut Random,
@@ -98,6 +101,7 @@ struct ReleaseStep<'a> {
 }
 
 impl ReleaseStep<'_> {
+    /// Judges each entry, advances those whose stage is over, and changes the revision's state once all are done.
     fn apply_and_watch(&mut self) {
         let StackRevision { id, policy, state, .. } = *self.revision;
         if !policy.is_atomic {
@@ -118,6 +122,7 @@ impl ReleaseStep<'_> {
             }
         }
         if has_failed && policy.is_atomic {
+            // The next call reverts the release.
             return;
         }
         for entry in &due {
@@ -136,7 +141,8 @@ impl ReleaseStep<'_> {
                 return self.give_up();
             }
         }
-        // Those that only wait for others are not the cause.
+        // Blame a timeout on an entry that has begun, if there is one. An entry that only waits for others is not the
+        // cause.
         let slowest = unready
             .iter()
             .min_by_key(|(entry, _)| entry.stage == EntryStage::Waiting);
@@ -211,6 +217,7 @@ impl ReleaseStep<'_> {
         Ok(())
     }
 
+    /// Watches the services after all are ready, and lets the release succeed once its monitor period has passed.
     fn monitor(&mut self) {
         let tables = self.pending.tables();
         let policy = self.revision.policy;
@@ -240,6 +247,7 @@ impl ReleaseStep<'_> {
         }
     }
 
+    /// Removes the services that the release drops from the stack.
     fn prune(&mut self) {
         let stage = EntryStage::Applied(self.pending.now());
         for entry in self
@@ -252,7 +260,8 @@ impl ReleaseStep<'_> {
         }
     }
 
-    /// Records the first failure. Unless the release is atomic, it continues with the services that do not depend on `entry`.
+    /// Records a failure, unless the revision has one already. A release that is not atomic blocks `entry`, and
+    /// continues with the services that do not depend on it.
     fn fail(&mut self, entry: Option<&RevisionEntry>, failure: ReleaseFailure) {
         self.pending.change(self.revision.id, |revision| {
             revision.failure.get_or_insert(failure);
@@ -265,6 +274,7 @@ impl ReleaseStep<'_> {
         }
     }
 
+    /// Ends the release as failed, and leaves the changes that it has applied.
     fn give_up(&mut self) {
         for entry in self.pending.tables().entries_of(self.revision.id) {
             abandon(self.pending, &entry);
@@ -272,6 +282,7 @@ impl ReleaseStep<'_> {
         set_state(self.pending, self.revision.id, RevisionState::Failed);
     }
 
+    /// Gives each service its earlier spec, and removes those that the release has created.
     fn revert(&mut self) {
         let id = self.revision.id;
         set_state(self.pending, id, RevisionState::Reverting);
@@ -305,6 +316,7 @@ impl ReleaseStep<'_> {
                 .service_named(&entry.name)
                 .is_some_and(|service| service.spec == before)
             {
+                // The service has its earlier spec already, so only its secrets need to be reinstated.
                 reinstate(self.pending, &before);
             } else if let Err(error) = apply::write(self.pending, self.random, id, &before, Direction::Revert) {
                 self.add_to_reason(&format!("{} could not go back: {}", entry.name, error.message));
@@ -313,6 +325,7 @@ impl ReleaseStep<'_> {
         }
     }
 
+    /// Ends the revert once the reverted services are ready or have failed, or once it has waited long enough.
     fn watch_revert(&mut self) {
         let may_wait = self.elapsed < self.revision.policy.timeout.unwrap_or(REVERT_WAIT).min(REVERT_WAIT);
         let mut problems = Vec::new();

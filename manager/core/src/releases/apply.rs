@@ -60,12 +60,14 @@ pub(super) fn write(
     } else {
         Some(Author { name, is_admin: false })
     };
-    let outer = std::mem::replace(&mut pending.author, author);
+    let request_author = std::mem::replace(&mut pending.author, author);
     let written = write_spec(pending, random, revision, spec, direction);
-    pending.author = outer;
+    pending.author = request_author;
     written
 }
 
+/// Stores the spec and releases the service's held tasks. On a return to an earlier spec, it also keeps jobs and
+/// completed commands from running again, and a revert marks the update as a rollback.
 fn write_spec(
     pending: &mut PendingState,
     random: &mut Random,
@@ -136,14 +138,18 @@ fn has_completed(tables: &Tables, service: &Service, earlier: &ServiceSpec) -> b
         return false;
     }
     let wanted = &earlier.task.container;
-    let ran_it = |task: &&Arc<Task>| {
-        let own = &task.spec.container;
-        let is_same = own.image == wanted.image && own.command == wanted.command && own.args == wanted.args;
-        is_same && own.env == wanted.env && task.spec_version != service.spec_version
+    let ran_earlier_command = |task: &&Arc<Task>| {
+        let container = &task.spec.container;
+        let is_same =
+            container.image == wanted.image && container.command == wanted.command && container.args == wanted.args;
+        is_same && container.env == wanted.env && task.spec_version != service.spec_version
     };
     let tasks = || tables.service_tasks(service.id);
-    let evidence = tasks().filter(ran_it).max_by_key(|task| task.meta.created_at);
-    // If the history has lost those tasks, a later version shows what kind of program it is.
+    let evidence = tasks()
+        .filter(ran_earlier_command)
+        .max_by_key(|task| task.meta.created_at);
+    // If the history has lost the tasks that ran the earlier command, the newest task that has not failed shows whether
+    // the program is one that ends.
     let evidence = evidence.or_else(|| {
         tasks()
             .filter(|task| !has_failed(task))
@@ -201,7 +207,7 @@ fn take_ports(pending: &mut PendingState, revision: RevisionId, spec: &ServiceSp
         let Some(holder) = pending.tables().service_named(&entry.name) else {
             continue;
         };
-        let target = if direction == Direction::Revert {
+        let final_spec = if direction == Direction::Revert {
             &entry.before
         } else {
             &entry.after
@@ -209,7 +215,7 @@ fn take_ports(pending: &mut PendingState, revision: RevisionId, spec: &ServiceSp
         let is_given_up = |port: &PortConfig| {
             wanted.contains(&key(port))
                 && (uses_ingress || port.mode == PublishMode::Ingress)
-                && !target
+                && !final_spec
                     .iter()
                     .flat_map(|spec| &spec.endpoint.ports)
                     .any(|kept| key(kept) == key(port))

@@ -1,7 +1,10 @@
 //! Starts, promotes and discards canaries, and fails the releases that they belong to. `traffic` gives the verdict.
 //!
-//! A task gets no ordinary traffic only while its slot is one of the canary's. The log entry that ends a canary therefore also
-//! removes the tasks that must not get any.
+//! A *canary* runs a service's new spec in extra slots, beside the tasks of its *stable* spec, and gets a share of the
+//! requests. A blue-green release is a canary whose share is [`Share::NONE`].
+//!
+//! A task is kept from ordinary traffic only while its slot is one of the canary's. The log entry that ends a canary
+//! therefore also removes the tasks that must not get any.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -47,22 +50,23 @@ pub(crate) fn put_updated(
     } else {
         None
     };
-    let running = service.canary.take();
-    if share.is_none() && running.is_none() {
+    let old_canary = service.canary.take();
+    if share.is_none() && old_canary.is_none() {
         pending.put(service);
         return Ok(());
     }
     let tables = pending.tables();
-    let (canaries, others): (Vec<_>, Vec<_>) = tables
+    let (canary_tasks, stable_tasks): (Vec<_>, Vec<_>) = tables
         .service_tasks(service.id)
         .filter(|task| is_live(task))
         .partition(|task| before.is_canary_slot(task.slot));
     let (stable, stable_version) = baseline(before);
-    let is_new = replaces(tables, &service, stable, &others);
-    let continues = is_new && running.is_some() && !replaces(tables, &service, &before.spec, &canaries);
+    let differs_from_stable = replaces(tables, &service, stable, &stable_tasks);
+    let continues =
+        differs_from_stable && old_canary.is_some() && !replaces(tables, &service, &before.spec, &canary_tasks);
     let has_replicas = service.mode().replicas() != Some(0) && !service.spec.is_stopped();
-    let has_version_to_protect = || running.is_some() || has_served(tables, before, stable);
-    let starts = is_new && has_replicas && kind == UpdateKind::Forward && has_version_to_protect();
+    let has_version_to_protect = || old_canary.is_some() || has_served(tables, before, stable);
+    let starts = differs_from_stable && has_replicas && kind == UpdateKind::Forward && has_version_to_protect();
     let is_on_trial = continues || starts;
     // Scaling keeps the version, and has already adjusted the previous spec.
     if is_on_trial && service.spec_version != before.spec_version {
@@ -70,7 +74,7 @@ pub(crate) fn put_updated(
         service.previous_spec_version = Some(stable_version);
     }
     if continues {
-        service.canary.clone_from(&running);
+        service.canary.clone_from(&old_canary);
         service.update_status.clone_from(&before.update_status);
     }
     if is_on_trial && let Some(share) = share {
@@ -79,7 +83,7 @@ pub(crate) fn put_updated(
     }
     let id = service.id;
     pending.put(service);
-    let steps = match running {
+    let steps = match old_canary {
         Some(_) if !continues => discard(pending.tables(), before, "its canary was not promoted"),
         Some(_) if share.is_none() => promote(pending.tables(), id, " by removing its label"),
         Some(_) | None => Vec::new(),
@@ -88,7 +92,7 @@ pub(crate) fn put_updated(
     Ok(())
 }
 
-/// Returns whether the service's spec needs other tasks than these, which come from `earlier`.
+/// Returns whether the service's spec would replace `tasks`, which were created from the spec `earlier`.
 fn replaces(tables: &Tables, service: &Service, earlier: &ServiceSpec, tasks: &[&Arc<Task>]) -> bool {
     if tasks.is_empty() {
         return earlier.task != service.spec.task;
@@ -97,7 +101,8 @@ fn replaces(tables: &Tables, service: &Service, earlier: &ServiceSpec, tasks: &[
     differs && tasks.iter().any(|task| !is_current(tables, service, task))
 }
 
-/// Returns whether there is a version to protect. The repair of a first deploy must not wait for traffic.
+/// Returns whether the stable spec has served a route, so that it is worth protecting with a canary. If it has not, the
+/// update repairs a first deploy, and must not wait for traffic.
 fn has_served(tables: &Tables, service: &Service, stable: &ServiceSpec) -> bool {
     let has_run = |task: &Arc<Task>| task.desired != TaskState::Remove && task.status.running_since().is_some();
 
@@ -127,6 +132,7 @@ fn begin(pending: &PendingState, service: &mut Service, share: Share) {
 pub(crate) fn add_slots(tables: &Tables, service: &mut Service) {
     let replicas = service.mode().replicas().unwrap_or_default();
     let Some(canary) = &mut service.canary else { return };
+    // A blue-green release gets no requests yet, but needs a full set of tasks.
     let share = if canary.share == Share::NONE {
         Share::ALL
     } else {
@@ -141,7 +147,7 @@ pub(crate) fn add_slots(tables: &Tables, service: &mut Service) {
     }
 }
 
-/// Describes the canary's stage. Only the leader has the evidence.
+/// Describes the canary's stage. `evidence` summarizes its traffic, which only the leader knows.
 pub(crate) fn message(service: &Service, evidence: Option<&str>) -> String {
     let Some(canary) = &service.canary else {
         return String::new();
@@ -186,6 +192,8 @@ pub(crate) fn promote(tables: &Tables, id: ServiceId, detail: &str) -> Vec<Step>
         .map(|task| task.slot)
         .collect();
     let (new, mut old): (Vec<u64>, Vec<u64>) = kept.into_iter().partition(|slot| service.is_canary_slot(*slot));
+    // Remove the canary slots that do not run. For each that does, remove one old slot as long as there are more slots
+    // than replicas, starting with the old slots that do not run.
     let (ready, mut removed): (Vec<u64>, Vec<u64>) = new.into_iter().partition(|slot| is_running(tables, id, *slot));
     old.sort_by_cached_key(|slot| Reverse(is_running(tables, id, *slot)));
     let replicas = service.mode().replicas().unwrap_or_default() as usize;
@@ -224,7 +232,10 @@ pub(crate) fn roll_back(
         format!("{ROLLED_BACK} because {reason}"),
         now,
     );
-    let mut steps = Vec::from_iter(fail_release(tables, service, failure));
+    let mut steps = Vec::new();
+    if let Some(step) = fail_release(tables, service, failure) {
+        steps.push(step);
+    }
     steps.extend(discard(tables, service, reason));
     steps.push(Step::RollBack {
         service: service.id,

@@ -1,4 +1,5 @@
-//! Requests for single services. They take effect at once, wait for `shoal.depends-on`, and enter their stack's history.
+//! Handles the requests that create, update or remove a single service. They take effect at once, except that the
+//! service's tasks are *held* until the services in `shoal.depends-on` are ready. Each enters its stack's history.
 
 use std::sync::Arc;
 
@@ -100,7 +101,8 @@ pub(crate) fn update(
         }
     } else if before.spec.task != after.spec.task {
         hold(pending, &after);
-        // The update must not start it ahead of its dependencies.
+        // An update wakes a service that has scaled to zero. Undo that if the service is held, so that it does not
+        // start ahead of its dependencies.
         if before.is_asleep() && after.can_sleep() && after.canary.is_none() && stored(pending)?.is_held {
             pending.change(id, |service| service.scale.clone_from(&before.scale));
         }
@@ -127,8 +129,8 @@ pub(crate) fn remove(
     Ok(ControlReply::ServiceRemoved { warnings: Vec::new() })
 }
 
-/// Checks the labels that concern other services. Those for one-off jobs and dependencies are checked only if they
-/// change, because an earlier release stored any value.
+/// Checks the labels that concern other services. The labels for one-off jobs and dependencies are checked only if they
+/// change, because an earlier version of Shoal stored any value.
 pub(super) fn check_labels(
     tables: &Tables,
     before: Option<&ServiceSpec>,
@@ -152,8 +154,10 @@ pub(super) fn check_labels(
     check_namespaces(tables, spec)
 }
 
-/// Refuses a request that only sets the replicas of an autoscaled service. In a stack, that cannot be told from a redeploy,
-/// and with an older version, the client may have sent back an earlier count.
+/// Refuses a request that only sets the replicas of an autoscaled service.
+///
+/// Two such requests are accepted, because they may not be meant as scaling: one for a service in a stack, which looks
+/// like a redeploy, and one based on an older version, in which the client may have sent back an earlier count.
 fn check_manual_scaling(service: &Service, seen: Version, spec: &ServiceSpec) -> Result<(), ControlError> {
     let Some(settings) = service.autoscale() else {
         return Ok(());
@@ -200,6 +204,7 @@ fn record(pending: &mut PendingState, random: &mut Random, before: Option<&Servi
         return;
     };
     let Some(stack) = spec.stack() else { return };
+    // Revisions need format version 7. Until all managers support it, no history is kept.
     if check_managers(pending.tables(), in_use(pending.tables()), FormatVersion::V7).is_err() {
         return;
     }
@@ -216,14 +221,14 @@ fn record(pending: &mut PendingState, random: &mut Random, before: Option<&Servi
         return;
     }
     let tables = pending.tables();
-    let is_open = |last: &Arc<StackRevision>| {
+    let can_share_revision = |last: &Arc<StackRevision>| {
         last.origin == RevisionOrigin::Direct
             && last.author == history::author(pending)
             && pending.now().since(last.since) < DIRECT_CHANGE_GAP
             && tables.entry_named(last.id, &spec.name).is_none()
             && tables.entries_of(last.id).len() < DIRECT_CHANGES_MAX
     };
-    let revision = match tables.stack_revisions(stack).pop().filter(is_open) {
+    let revision = match tables.stack_revisions(stack).pop().filter(can_share_revision) {
         Some(last) => StackRevision {
             since: pending.now(),
             ..StackRevision::clone(&last)
@@ -239,7 +244,8 @@ fn record(pending: &mut PendingState, random: &mut Random, before: Option<&Servi
     history::trim(pending, stack);
 }
 
-/// Keeps a release from undoing the request. It adopts a new replica count, and any other change ends it.
+/// Keeps the release in progress from undoing a request for one of its services. The release adopts a new replica
+/// count, and any other change supersedes the release.
 fn override_release(
     pending: &mut PendingState,
     active: &StackRevision,

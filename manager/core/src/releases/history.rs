@@ -78,7 +78,7 @@ pub(super) fn set_state(pending: &mut PendingState, revision: RevisionId, state:
     });
 }
 
-/// Ends a revert. If it has kept a service, some of the revision's changes remain.
+/// Ends a revert. If it has left a service on its new spec, the revision counts as failed instead of reverted.
 pub(super) fn end_revert(pending: &mut PendingState, revision: RevisionId) {
     let is_partial = pending.tables().entries_of(revision).iter().any(|entry| entry.is_kept);
     set_state(
@@ -116,7 +116,8 @@ pub(super) fn supersede(pending: &mut PendingState, revision: &StackRevision, ne
     );
 }
 
-/// Cleans up after an entry that will not be applied. A new service must not start without its `pre_start` steps.
+/// Cleans up after an entry that will not be applied. It removes the job of the `pre_start` steps, and also a service
+/// that the release has created, which must not start without those steps.
 pub(super) fn abandon(pending: &mut PendingState, entry: &RevisionEntry) {
     if entry.is_applied() || entry.hooks.is_empty() {
         return;
@@ -136,8 +137,10 @@ pub(super) fn abandon(pending: &mut PendingState, entry: &RevisionEntry) {
 pub(crate) fn trim(pending: &mut PendingState, stack: &str) {
     let tables = pending.tables();
     let revisions = tables.stack_revisions(stack);
-    let exists = tables.active_revision(stack).is_some() || tables.stack_services(stack).next().is_some();
-    let excess = revisions.len().saturating_sub(if exists { REVISIONS_KEPT } else { 0 });
+    let stack_exists = tables.active_revision(stack).is_some() || tables.stack_services(stack).next().is_some();
+    let excess = revisions
+        .len()
+        .saturating_sub(if stack_exists { REVISIONS_KEPT } else { 0 });
     for revision in revisions
         .iter()
         .filter(|revision| !revision.state.is_active())
@@ -149,7 +152,7 @@ pub(crate) fn trim(pending: &mut PendingState, stack: &str) {
         pending.remove(ObjectKey::StackRevision(revision.id));
     }
     // The client that removes a stack removes its secrets itself.
-    if excess > 0 && exists {
+    if excess > 0 && stack_exists {
         remove_unused_versions(pending);
     }
 }

@@ -1,4 +1,5 @@
-//! The part of a release's admission that concerns data: external volumes, the homes of its groups, and renamed services.
+//! The part of a release's admission that concerns data: external volumes, the homes of its groups, and renamed
+//! services.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +51,8 @@ pub(super) fn settle(
     // A service that another one replaces is removed now, and not only once the release has succeeded.
     for old in entries().filter(|old| old.after.is_none() && !old.is_applied()) {
         let tables = pending.tables();
-        // The entry lacks the spec if the release that created the service is still being watched.
+        // Look the service up in the store, because the entry lacks its spec if the release that created the service is
+        // still being watched.
         let Some(service) = tables.service_named(&old.name) else {
             continue;
         };
@@ -74,11 +76,11 @@ fn replaces(tables: &Tables, new: &ServiceSpec, old: &Service) -> bool {
         let mut running = tables.service_tasks(old.id).filter(|task| !is_stopped(tables, task));
         write_same_data(&spec.task, &old.spec.task) || running.any(|task| write_same_data(&spec.task, &task.spec))
     };
-    let started = tables.service_named(&new.name).filter(|service| !service.is_held);
-    let takes_data = writes_old_data(new) && !started.is_some_and(|service| writes_old_data(&service.spec));
+    let already_started = tables.service_named(&new.name).filter(|service| !service.is_held);
+    let takes_data = writes_old_data(new) && !already_started.is_some_and(|service| writes_old_data(&service.spec));
     let old_ports = host_ports(&old.spec);
     let shares_port = host_ports(new).iter().any(|port| old_ports.contains(port));
-    let takes_port = started.is_none() && new.has_home() && shares_port;
+    let takes_port = already_started.is_none() && new.has_home() && shares_port;
     takes_data || takes_port
 }
 
@@ -113,7 +115,8 @@ fn check_external_volumes(tables: &Tables, reports: &ReportedVolumes, specs: &St
     Ok(())
 }
 
-/// A node does not report the volumes that exist only in its plugins.
+/// Returns whether some node may have the volume. Nodes do not report the volumes that exist only in their plugins, so
+/// any volume plugin in the swarm makes the answer true.
 fn may_exist(tables: &Tables, reports: &ReportedVolumes, name: &str) -> bool {
     let mut plugins = tables.nodes().flat_map(|node| &node.description.plugins);
     tables.named_volume_records(name).next().is_some()

@@ -1,5 +1,6 @@
 //! Finds the services that a revert must leave alone, because their earlier image would write to data that a newer,
-//! healthy image has written. Databases upgrade their files when they start, and an older version may then destroy them.
+//! healthy image has written. Databases upgrade their files when they start, and an older version may then destroy
+//! them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,14 +22,16 @@ use crate::volumes::anonymous;
 #[derive(Default)]
 pub(super) struct Kept {
     pub(super) services: BTreeSet<String>,
-    /// A clause for each service that is kept for its data. The others are new services that those need.
+    /// A clause for each service that is kept for its data. The other kept services were created by the release, and
+    /// stay because the former need them.
     pub(super) reasons: Vec<String>,
 }
 
 /// Returns the services that the revert of `revision` must leave as they are.
 pub(super) fn find(tables: &Tables, revision: &StackRevision, entries: &[Arc<RevisionEntry>], now: Timestamp) -> Kept {
     let mut kept = Kept::default();
-    // The revert of a rollback returns to the newer images.
+    // The revert of a rollback returns to the newer images, so it endangers no data. Keeping a service needs format
+    // version 13.
     if revision.origin != RevisionOrigin::Deploy || !can_store(tables, FormatVersion::V13) {
         return kept;
     }
@@ -45,7 +48,7 @@ pub(super) fn find(tables: &Tables, revision: &StackRevision, entries: &[Arc<Rev
         if runs_once {
             continue;
         }
-        // A renamed service has been removed, and its data belongs to a new one.
+        // `current` is `None` for a renamed service, which has been removed and whose data belongs to a new one.
         let current = tables.service_named(&entry.name).map(|service| &service.spec);
         let Some((writer, data)) = newer_writer(&writers, before, current) else {
             continue;
@@ -102,6 +105,8 @@ fn newer_writer<'a>(
     None
 }
 
+/// Returns whether the writer ran a newer image than that of `before`, the spec to which a service would return.
+/// `current` is that service's spec now, or `None` if it has been removed.
 fn has_newer_image(writer: &Writer<'_>, before: &ServiceSpec, current: Option<&ServiceSpec>) -> bool {
     let old = &before.task.container;
     let written = &writer.task.spec.container;
@@ -121,8 +126,8 @@ fn dependency_names(spec: &ServiceSpec) -> impl Iterator<Item = String> {
         .map(|(name, _)| name)
 }
 
-/// Returns a task that has been healthy with a newer image than the one that the entry would return to. It may come from
-/// a release that this one has superseded.
+/// Returns a task that has been healthy with a newer image than the one that the entry would return to. It may come
+/// from a release that this one has superseded.
 fn healthy_task<'a>(
     tables: &'a Tables,
     revision: &StackRevision,
@@ -138,7 +143,7 @@ fn healthy_task<'a>(
             .as_ref()
             .is_some_and(|before| is_same_image(&before.task.container, &task.spec.container))
     };
-    let last_old = tables
+    let last_old_created_at = tables
         .service_tasks(service.id)
         .filter(is_old)
         .map(|task| task.meta.created_at)
@@ -155,7 +160,7 @@ fn healthy_task<'a>(
     };
     let newer = tables
         .service_tasks(service.id)
-        .filter(|task| Some(task.meta.created_at) > last_old);
+        .filter(|task| Some(task.meta.created_at) > last_old_created_at);
     newer
         .filter(|task| was_stable(task) || is_running(task))
         .max_by_key(|task| task.meta.created_at)
@@ -169,8 +174,8 @@ fn is_same_image(one: &ContainerSpec, other: &ContainerSpec) -> bool {
     }
 }
 
-/// Returns a volume or host path of `writer` that both can write to.
+/// Returns a volume or host path of `writer` that `other` can write to as well.
 fn shared_data<'a>(other: &TaskSpec, writer: &'a TaskSpec) -> Option<&'a str> {
-    let volume = written_volumes(writer).find(|name| written_volumes(other).any(|own| own == *name));
-    volume.or_else(|| data_paths(writer).find(|path| data_paths(other).any(|own| overlap(own, path))))
+    let volume = written_volumes(writer).find(|name| written_volumes(other).any(|theirs| theirs == *name));
+    volume.or_else(|| data_paths(writer).find(|path| data_paths(other).any(|theirs| overlap(theirs, path))))
 }

@@ -57,6 +57,7 @@ pub(super) fn run_hook(
 ) -> Result<ServiceId, ControlError> {
     let name = hook_name(&parent.name);
     let mut spec = job_spec(parent, name.clone(), hook);
+    // A new counter makes the job run even if this step has the same spec as the last one.
     spec.task.force_update = pending.index();
     match job_named(pending.tables(), &name) {
         Some(job) => update_service(pending, random, job.id, job.meta.version, spec, UpdateKind::Forward)?,
@@ -73,7 +74,8 @@ pub(super) fn remove_hook(pending: &mut PendingState, parent: &str) {
     }
 }
 
-/// Stops a step but keeps its job, so that the next step waits for it to exit.
+/// Stops a step but keeps its job, so that the next step waits for it to exit. A job that has a cron state but no
+/// schedule does not run.
 pub(super) fn stop_hook(pending: &mut PendingState, job: ServiceId) {
     pending.change(job, |job| job.cron_state = Some(Default::default()));
 }
@@ -86,7 +88,8 @@ fn hook_name(parent: &str) -> String {
     job_name(parent, "pre-start")
 }
 
-/// A long name loses its beginning, which the services of a stack have in common.
+/// Returns `PARENT-SUFFIX`, shortened to a valid service name. A long name loses its beginning, because that is what
+/// the services of a stack have in common.
 fn job_name(parent: &str, suffix: &str) -> String {
     let name = format!("{parent}-{suffix}");
     let excess = name.len().saturating_sub(SERVICE_NAME_LENGTH);
@@ -144,9 +147,11 @@ pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> 
     if !args.is_empty() {
         container.args.clone_from(args);
     }
-    container
-        .env
-        .retain(|own| !env.iter().any(|given| given.split('=').next() == own.split('=').next()));
+    // The given variables replace the service's variables with the same names.
+    container.env.retain(|inherited| {
+        let variable = inherited.split('=').next();
+        !env.iter().any(|given| given.split('=').next() == variable)
+    });
     container.env.extend_from_slice(env);
     if *privileged {
         container.labels.insert(PRIVILEGED.to_owned(), "true".to_owned());
@@ -164,15 +169,19 @@ pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> 
         test: vec!["NONE".to_owned()],
         ..HealthCheck::default()
     });
-    // The service's other labels would make proxies send requests to the job.
+    // The job inherits only a few labels. The service's others would make proxies send requests to it.
     let mut labels = Labels::from([
         (ONE_OFF_OF.to_owned(), parent.name.clone()),
         (WAIT_FOR_VOLUMES.to_owned(), "always".to_owned()),
     ]);
     for label in [CONFINED, HOME] {
-        labels.extend(parent.labels.get(label).map(|value| (label.to_owned(), value.clone())));
+        if let Some(value) = parent.labels.get(label) {
+            labels.insert(label.to_owned(), value.clone());
+        }
     }
-    labels.extend(parent.stack().map(|stack| (STACK_LABEL.to_owned(), stack.to_owned())));
+    if let Some(stack) = parent.stack() {
+        labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
+    }
     ServiceSpec {
         name,
         labels,

@@ -1,4 +1,5 @@
-//! Judges the services of a release.
+//! Judges whether each service of a release is ready, still pending or has failed, and finds the services that a
+//! release has broken without changing them. Nothing here writes to the store.
 
 use std::sync::Arc;
 
@@ -72,7 +73,8 @@ fn of_service(tables: &Tables, revision: &StackRevision, service: &Service, sinc
     }
     let is_any_failure_fatal = revision.policy.is_atomic && service.canary.is_none() && !tolerates_failures(service);
     if is_any_failure_fatal && let Some(failure) = last_failure(tables, service, since) {
-        // Tasks of the stable version were also created while a canary ran.
+        // Only a task with the current spec fails the release. While a canary ran, tasks of the stable spec were
+        // created too.
         let task = failure.task.and_then(|task| tables.task(task));
         if task.is_none_or(|task| is_current(tables, service, task)) {
             return Readiness::Failed(failure);
@@ -103,7 +105,8 @@ fn of_reverted(tables: &Tables, revision: &StackRevision, service: &Service) -> 
         return readiness(tables, service, Condition::Healthy);
     }
     let state = with_early_exits(tables, revision, service, revision.since);
-    // The exits would pause a rollback that outlasts the revert.
+    // After an exit, keep the revert pending until the service's rollback is complete. Exits are tolerated only during
+    // the revert, so they would pause a rollback that outlasts it.
     let has_exited = || last_failed_task(tables, service, revision.since).is_some();
     if state == Readiness::Ready && service.is_updating() && has_exited() {
         return Readiness::Pending("restarted".to_owned());

@@ -12,7 +12,8 @@ use crate::predicates::{has_run_for, is_live};
 use crate::reconcile::readiness::{Readiness, compose, readiness};
 use crate::store::Tables;
 
-/// Sets the counters of `services`. Returns the services that the release must wait for even if it does not change them.
+/// Sets the counters of `services`. Returns the services that the release must wait for even if it does not change
+/// them.
 pub(super) fn set_counters(
     tables: &Tables,
     now: Timestamp,
@@ -28,13 +29,13 @@ pub(super) fn set_counters(
     let retries = may_retry && is_left_failed(tables, stack);
     let mut awaited = BTreeSet::new();
     let mut unchanged = BTreeSet::new();
-    let mut needed = Vec::new();
+    let mut dependencies_of_changed = Vec::new();
     for spec in services.values_mut().flatten() {
         if let Some(service) = tables.service_named(&spec.name) {
             // A repeated command must describe the release in progress, and not run anything a second time.
             let entry = unfinished.and_then(|active| tables.entry_named(active.id, &spec.name));
-            let planned = entry.and_then(|entry| entry.after.as_deref()).unwrap_or(&service.spec);
-            spec.task.force_update = planned.task.force_update;
+            let planned_spec = entry.and_then(|entry| entry.after.as_deref()).unwrap_or(&service.spec);
+            spec.task.force_update = planned_spec.task.force_update;
             let need = if release.policy.is_compose {
                 need_under_compose(tables, service, retries)
             } else if retries {
@@ -48,15 +49,15 @@ pub(super) fn set_counters(
             if need != Need::Nothing {
                 awaited.insert(spec.name.clone());
             }
-            if spec.task == planned.task {
+            if spec.task == planned_spec.task {
                 unchanged.insert(spec.name.clone());
                 continue;
             }
         }
-        needed.extend(spec.dependencies().unwrap_or_default());
+        dependencies_of_changed.extend(spec.dependencies().unwrap_or_default());
     }
     if specs.reruns {
-        rerun_needed_jobs(needed, unchanged, services);
+        rerun_needed_jobs(dependencies_of_changed, unchanged, services);
     }
     awaited
 }
@@ -86,6 +87,7 @@ enum Need {
     Nothing,
     /// The release must not succeed before the service is ready.
     Time,
+    /// The service's tasks must be replaced.
     NewTasks,
 }
 
@@ -99,8 +101,9 @@ fn need_after_failure(tables: &Tables, service: &Service, now: Timestamp) -> Nee
     }
 }
 
-/// Compose starts whatever has not started, and leaves a container alone that is unhealthy or keeps restarting. After a
-/// failed release, a service that has given up may be what the others were waiting for.
+/// Returns what a service needs under Compose's rules: whatever has not started is started, and a container that is
+/// unhealthy or keeps restarting is left alone. After a failed release, a service that has given up also gets new
+/// tasks, because the others may have been waiting for it.
 fn need_under_compose(tables: &Tables, service: &Service, follows_failure: bool) -> Need {
     let has_given_up = || matches!(readiness(tables, service, Condition::Healthy), Readiness::Failed(_));
     match compose::started(tables, service) {
@@ -118,8 +121,8 @@ fn force(spec: &mut ServiceSpec) {
     }
 }
 
-/// Returns whether the last release that is still in effect has left some of its changes after a failure, and was
-/// atomic or one of Compose.
+/// Returns whether the stack's last release was an atomic or a Compose release that failed and left some of its
+/// changes. Reverted releases and requests for single services are skipped.
 fn is_left_failed(tables: &Tables, stack: &str) -> bool {
     let is_in_effect = |revision: &&Arc<StackRevision>| {
         revision.origin != RevisionOrigin::Direct && revision.state != RevisionState::Reverted

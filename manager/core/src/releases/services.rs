@@ -104,8 +104,8 @@ pub(super) fn update_service(
     keep_completed(&service.spec, &mut resolved);
     let version_check = check_version(pending_state, ObjectKey::Service(id), version);
     if service.spec == resolved && matches!(rollback, Rollback::No) {
-        // An unchanged spec succeeds regardless of the version, and keeps the rollback target. With a current version it
-        // raises the version, as in Docker, and acknowledges a paused update or a completed rollback.
+        // An unchanged spec succeeds regardless of the version, and keeps the rollback target. With a current version
+        // it raises the version, as in Docker, and acknowledges a paused update or a completed rollback.
         if version_check.is_ok() {
             if needs_acknowledgement(&service) {
                 service.update_status = None;
@@ -120,10 +120,10 @@ pub(super) fn update_service(
     check_service_change(&service, &spec)?;
     check_service(pending_state.tables(), Some(&service), &spec)?;
     let new_version = pending_state.version();
-    let before = &stored.spec;
+    let old_spec = &stored.spec;
     match rollback {
         // A later rollback must not stop the service again.
-        Rollback::No if only_stops_or_starts(before, &resolved) => {
+        Rollback::No if only_stops_or_starts(old_spec, &resolved) => {
             service.spec = resolved;
             service.update_status = None;
         }
@@ -145,20 +145,20 @@ pub(super) fn update_service(
     }
     // Running tasks are not replaced for a port change, so no task status would report the shortage. Reject the request
     // instead.
-    let endpoint_changed = matches!(rollback, Rollback::No) && before.endpoint != service.spec.endpoint;
+    let endpoint_changed = matches!(rollback, Rollback::No) && old_spec.endpoint != service.spec.endpoint;
     if endpoint_changed && let Some(problem) = port_allocation_error(pending_state.tables(), &service) {
         return Err(ControlError::new(ControlErrorKind::Invalid, problem));
     }
-    scale::follow_spec(&mut service, before.mode.replicas().unwrap_or_default());
-    // A broken version must fail now, and not at the next request.
-    let wakes = service.is_asleep() && before.task != service.spec.task;
+    scale::follow_spec(&mut service, old_spec.mode.replicas().unwrap_or_default());
+    // Wake a service that has scaled to zero, so that a broken version fails now, and not at the next request.
+    let wakes = service.is_asleep() && old_spec.task != service.spec.task;
     if wakes {
         scale::set(&mut service, 1, "the service was updated");
     }
-    let needs_update = || rollback == Rollback::No && (wakes || adds_route_port(before, &service.spec));
+    let needs_update = || rollback == Rollback::No && (wakes || adds_route_port(old_spec, &service.spec));
     if service.spec.mode.is_job() {
-        if !changes_only_order(before, &service.spec) {
-            rerun_job(&mut service, before, new_version);
+        if !changes_only_incidental_labels(old_spec, &service.spec) {
+            rerun_job(&mut service, old_spec, new_version);
         }
     } else if endpoint_changed || needs_update() {
         // Docker replaces the tasks for a port change, so clients wait for the update to complete.
@@ -177,7 +177,8 @@ pub(super) fn update_service(
     Ok(ControlReply::Done)
 }
 
-/// Such a change is an update even if it replaces no task, so that it fails if the port is closed.
+/// Returns whether a route leads to a port of the tasks that no route led to before. Such a change counts as an update
+/// even if it replaces no task, so that it fails if the port is closed.
 fn adds_route_port(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     let old = effective_routes(before);
     let new = effective_routes(after);
@@ -215,9 +216,9 @@ pub(crate) fn promote_service(
 pub(super) fn preserve_list_order(requested: &mut ContainerSpec, current: &ContainerSpec) {
     fn keep<T: PartialEq + Clone>(requested: &mut Vec<T>, current: &[T], key: fn(&T) -> &str) {
         // If two entries have the same key, the last one wins.
-        let [one, other] =
+        let [requested_by_key, current_by_key] =
             [requested, current].map(|list| list.iter().map(|item| (key(item), item)).collect::<BTreeMap<_, _>>());
-        if requested.len() == current.len() && one == other {
+        if requested.len() == current.len() && requested_by_key == current_by_key {
             current.clone_into(requested);
         }
     }
@@ -228,8 +229,10 @@ pub(super) fn preserve_list_order(requested: &mut ContainerSpec, current: &Conta
     keep(&mut requested.ulimits, &current.ulimits, |ulimit| &ulimit.name);
 }
 
-/// Keeps a job that completed before its migration stopped through deploys of the same file. A change of its task or its
-/// mode starts it, and so does an update that removes only the label that stops it.
+/// Keeps a job stopped if it had already completed in Docker before its migration, which the label [`COMPLETED`] marks.
+/// Deploying the same file again must not run it.
+///
+/// A change of the job's task or mode starts it, and so does an update that removes only the label [`STOPPED`].
 fn keep_completed(current: &ServiceSpec, requested: &mut ServiceSpec) {
     if !current.labels.contains_key(COMPLETED) {
         return;
@@ -240,9 +243,9 @@ fn keep_completed(current: &ServiceSpec, requested: &mut ServiceSpec) {
         .pull_credentials
         .clone_from(&current.task.container.pull_credentials);
     let is_started = requested.labels.contains_key(COMPLETED) && !requested.is_stopped();
-    let stays = task == current.task && requested.mode == current.mode && !is_started;
+    let stays_stopped = task == current.task && requested.mode == current.mode && !is_started;
     for label in [COMPLETED, STOPPED] {
-        if stays {
+        if stays_stopped {
             requested.labels.insert(label.to_owned(), "true".to_owned());
         } else {
             requested.labels.remove(label);
@@ -260,13 +263,12 @@ pub(super) fn only_stops_or_starts(before: &ServiceSpec, after: &ServiceSpec) ->
     *before == after
 }
 
+/// Gives `to` the same label [`STOPPED`] as `from`, or removes it if `from` has none.
 fn copy_stopped(from: &ServiceSpec, to: &mut ServiceSpec) {
     to.labels.remove(STOPPED);
-    to.labels.extend(
-        from.labels
-            .get(STOPPED)
-            .map(|value| (STOPPED.to_owned(), value.clone())),
-    );
+    if let Some(value) = from.labels.get(STOPPED) {
+        to.labels.insert(STOPPED.to_owned(), value.clone());
+    }
 }
 
 /// Returns whether an update changes at most the number of replicas, the counter that restarts the tasks, and the label
@@ -277,7 +279,7 @@ pub(crate) fn only_scales_or_restarts(tables: &Tables, current: &ServiceSpec, re
     preserve_list_order(&mut spec.task.container, &current.task.container);
     spec.task.force_update = current.task.force_update;
     copy_stopped(current, &mut spec);
-    // Admission refuses another kind of mode.
+    // Copying the whole mode hides only the number of replicas, because admission refuses a change of the kind of mode.
     spec.mode = current.mode.clone();
     spec == *current
 }
@@ -324,6 +326,7 @@ fn needs_acknowledgement(service: &Service) -> bool {
     )
 }
 
+/// Swaps the service's spec with its previous one, and starts the rollback.
 fn roll_back(service: &mut Service, pending_state: &PendingState, rollback: Rollback) -> Result<(), ControlError> {
     let target = rollback_spec(pending_state.tables(), service, rollback)?;
     let (Some(mut spec), Some(mut version)) = (target, service.previous_spec_version) else {
@@ -334,11 +337,13 @@ fn roll_back(service: &mut Service, pending_state: &PendingState, rollback: Roll
         return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
     };
     returning::keep_data(&service.spec, &mut spec);
-    // The update may have been the one that started the service again.
+    // A rollback never stops a running service. The previous spec is a stopped one if the last update also started the
+    // service again.
     if spec.is_stopped() {
         copy_stopped(&service.spec, &mut spec);
     }
-    // Tasks that have a version are taken to have its spec.
+    // All tasks with one version are assumed to have the same spec, so a spec that was adjusted above needs a new
+    // version.
     let previous = service.previous_spec.take();
     if previous.is_some_and(|previous| previous.task != spec.task) {
         version = pending_state.version();
@@ -361,9 +366,12 @@ fn roll_back(service: &mut Service, pending_state: &PendingState, rollback: Roll
     Ok(())
 }
 
-/// The Docker CLI drops `depends_on`, so a stack that both clients deploy gains and loses the label. The same
-/// holds for the mark of confinement if a deployer and an administrator take turns.
-fn changes_only_order(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+/// Returns whether the specs differ only in the labels [`DEPENDS_ON`] and [`CONFINED`], which is no reason to rerun a
+/// job.
+///
+/// The Docker CLI drops `depends_on`, so a stack that both clients deploy gains and loses the first label. The same
+/// holds for the second if a deployer and an administrator take turns.
+fn changes_only_incidental_labels(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     let mut before = before.clone();
     let mut after = after.clone();
     let differs = [DEPENDS_ON, CONFINED].map(|label| before.labels.remove(label) != after.labels.remove(label));

@@ -87,6 +87,8 @@ pub(super) fn resolve(
     Ok(target)
 }
 
+/// Creates the stack's missing networks, and creates or updates its secrets and configs. Returns a line for each
+/// action.
 fn write_objects(
     pending: &mut PendingState,
     random: &mut Random,
@@ -126,6 +128,7 @@ fn write_objects(
     Ok(actions)
 }
 
+/// Returns the target of a deploy: the given specs, with their references resolved to IDs.
 fn of_specs(tables: &Tables, stack: &str, specs: &StackSpecs) -> Result<Target, ControlError> {
     let invalid = |text| ControlError::new(ControlErrorKind::Invalid, text);
     let mut services = BTreeMap::new();
@@ -162,6 +165,7 @@ fn of_specs(tables: &Tables, stack: &str, specs: &StackSpecs) -> Result<Target, 
             .stack_services(stack)
             .filter(|service| !spared.contains(&service.spec.name))
         {
+            // A service that the release does not list gets no spec, which removes it.
             services.entry(service.spec.name.clone()).or_default();
         }
     }
@@ -174,6 +178,8 @@ fn of_specs(tables: &Tables, stack: &str, specs: &StackSpecs) -> Result<Target, 
     })
 }
 
+/// Returns the target of a rollback to the revision with this number or, without one, to the last good revision before
+/// the one that is in effect.
 fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Target, ControlError> {
     let refuse = |problem: String| {
         ControlError::new(
@@ -182,14 +188,15 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
         )
     };
     let revisions = tables.stack_revisions(stack);
-    let is_whole = |revision: &StackRevision| tables.entries_of(revision.id).iter().all(|entry| entry.is_applied());
+    let is_fully_applied =
+        |revision: &StackRevision| tables.entries_of(revision.id).iter().all(|entry| entry.is_applied());
     let is_in_effect = |revision: &StackRevision| {
         !matches!(revision.state, RevisionState::Reverting | RevisionState::Reverted)
             || tables.entries_of(revision.id).iter().any(|entry| entry.is_kept)
     };
     let is_good = |revision: &StackRevision| {
         let was_interrupted = revision.policy.is_atomic && revision.state == RevisionState::Superseded;
-        revision.failure.is_none() && !was_interrupted && is_whole(revision)
+        revision.failure.is_none() && !was_interrupted && is_fully_applied(revision)
     };
     let chosen = match number {
         Some(number) => view::find(tables, stack, number)?,
@@ -199,7 +206,7 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
             last_good.ok_or_else(|| refuse(format!("stack {stack} has no earlier revision to return to")))?
         }
     };
-    if !is_whole(&chosen) {
+    if !is_fully_applied(&chosen) {
         return Err(refuse(format!(
             "revision {} was never applied in full, so choose another",
             chosen.number
@@ -217,7 +224,8 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
             let spec = services
                 .entry(entry.name.clone())
                 .or_insert_with(|| spec.as_deref().cloned());
-            // The service may have been stopped between the two revisions.
+            // A later revision's `before` may have been stopped after the chosen revision, and the rollback must not
+            // stop the service.
             if let Some(spec) = spec
                 && revision.id != chosen.id
             {

@@ -1,4 +1,4 @@
-//! Revisions as clients see them.
+//! Builds the views of revisions that clients get, with a line of status for each entry.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -97,30 +97,38 @@ fn status(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> S
 
 /// Sorts the entries topologically, by a depth-first search.
 fn in_order(tables: &Tables, revision: &StackRevision) -> Vec<Arc<RevisionEntry>> {
-    let mut open: Vec<_> = tables
-        .entries_of(revision.id)
-        .into_iter()
-        .rev()
-        .map(|entry| (entry, false))
-        .collect();
+    let entries = tables.entries_of(revision.id);
+    let mut stack: Vec<Visit> = entries.into_iter().rev().map(Visit::Enter).collect();
     let mut seen = BTreeSet::new();
     let mut sorted = Vec::new();
-    while let Some((entry, is_expanded)) = open.pop() {
-        if is_expanded {
-            sorted.push(entry);
-        } else if seen.insert(entry.id) {
-            let needed = entry
-                .after
-                .as_ref()
-                .and_then(|spec| spec.dependencies().ok())
-                .unwrap_or_default();
-            open.push((entry, true));
-            let needed = needed
-                .iter()
-                .rev()
-                .filter_map(|(name, _)| tables.entry_named(revision.id, name));
-            open.extend(needed.map(|entry| (Arc::clone(entry), false)));
+    while let Some(visit) = stack.pop() {
+        match visit {
+            Visit::Leave(entry) => sorted.push(entry),
+            Visit::Enter(entry) => {
+                if !seen.insert(entry.id) {
+                    continue;
+                }
+                let dependencies = entry
+                    .after
+                    .as_ref()
+                    .and_then(|spec| spec.dependencies().ok())
+                    .unwrap_or_default();
+                stack.push(Visit::Leave(entry));
+                for (name, _) in dependencies.iter().rev() {
+                    if let Some(dependency) = tables.entry_named(revision.id, name) {
+                        stack.push(Visit::Enter(Arc::clone(dependency)));
+                    }
+                }
+            }
         }
     }
     sorted
+}
+
+/// A step of the depth-first search in [`in_order`].
+enum Visit {
+    /// The entry's dependencies have yet to be visited.
+    Enter(Arc<RevisionEntry>),
+    /// All of the entry's dependencies have been visited.
+    Leave(Arc<RevisionEntry>),
 }

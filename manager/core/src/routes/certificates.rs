@@ -1,12 +1,13 @@
 //! Decides which certificates to obtain, renew or drop, and how long to wait after a failure.
 //!
-//! All of it follows from the store, so a new leader continues each order and each back-off. A certificate stays until it
-//! expires even without a route, so that removing and deploying a stack orders nothing.
+//! All of it follows from the store, so a new leader continues each order and each back-off. A certificate stays until
+//! it expires even without a route, so that removing and deploying a stack orders nothing.
 //!
 //! A host whose domain has a DNS provider uses DNS-01, and any other HTTP-01.
 //!
-//! The leader tests each challenge itself. A failed test delays an attempt but never prevents it, because a leader behind NAT
-//! or split DNS cannot reach an address that the CA can. A test that gets further than the last one ends the delay.
+//! The leader tests each challenge itself. A failed test delays an attempt but never prevents it, because a leader
+//! behind NAT or split DNS cannot reach an address that the CA can. A test that gets further than the last one ends the
+//! delay.
 //!
 //! The *issuer* of a certificate is the URL of an ACME directory, or empty for the swarm's own CA.
 
@@ -76,27 +77,29 @@ pub fn decide(tables: &Tables, now: Timestamp) -> Agenda {
             orders += 1;
         }
     }
-    let settings_changed = settings_version(tables);
+    let settings_changed_at = settings_version(tables);
     for (subject, issuer) in &wanted {
         let certificate = starting_point(tables, subject, issuer);
         if certificate.order.is_none() && agenda.is_cleanup_due(&certificate, now) {
             agenda.due.push((Action::CleanUp, certificate));
             continue;
         }
-        let may_be_fixed = settings_changed > certificate.meta.version && depends_on_settings(tables, &certificate);
-        if !may_be_fixed && !agenda.is_due(certificate.retry_at, now) {
+        // A change of the settings ends the back-off if it may have fixed the last failure.
+        let settings_may_fix_it =
+            settings_changed_at > certificate.meta.version && depends_on_settings(tables, &certificate);
+        if !settings_may_fix_it && !agenda.is_due(certificate.retry_at, now) {
             if has_failed_test(&certificate) {
                 agenda.to_test.push(certificate);
             }
             continue;
         }
         if certificate.order.is_some() || agenda.is_due(certificate.renew_at, now) {
-            let places_order =
+            let places_acme_order =
                 certificate.order.is_none() && !issuer.is_empty() && matches!(subject, CertificateSubject::Host(_));
-            if places_order {
+            if places_acme_order {
                 orders += 1;
             }
-            if !places_order || orders <= ORDERS_MAX {
+            if !places_acme_order || orders <= ORDERS_MAX {
                 agenda.due.push((Action::Obtain, certificate));
             }
         } else if certificate.check_at.is_some_and(|at| agenda.is_due(at, now)) {
@@ -160,11 +163,12 @@ fn depends_on_settings(tables: &Tables, certificate: &Certificate) -> bool {
     }
 }
 
-/// Returns each subject with its issuer. A host comes only after the CA or the account that it needs.
+/// Returns each subject that needs a certificate, with its issuer. A host is included only once its prerequisite
+/// exists: the swarm's own CA, or the ACME account.
 fn wanted(tables: &Tables) -> BTreeMap<CertificateSubject, &str> {
     let mut wanted = BTreeMap::new();
     for host in tables.routed_hosts() {
-        let (needed, issuer) = match certificate_source(tables, host) {
+        let (prerequisite, issuer) = match certificate_source(tables, host) {
             Some(CertificateSource::SwarmCa) => (CertificateSubject::SwarmCa, ""),
             Some(CertificateSource::Acme(Some(acme))) => (acme.subject(), acme.directory),
             Some(CertificateSource::Secret(_) | CertificateSource::Acme(None)) | None => continue,
@@ -177,10 +181,14 @@ fn wanted(tables: &Tables) -> BTreeMap<CertificateSubject, &str> {
         };
         // A public CA issues a wildcard only after a DNS challenge.
         let has_challenge = issuer.is_empty() || !name.starts_with('*') || has_provider(tables, &name);
-        if has_challenge && tables.certificate_of(&needed).is_some_and(|stored| is_ready(stored)) {
+        if has_challenge
+            && tables
+                .certificate_of(&prerequisite)
+                .is_some_and(|stored| is_ready(stored))
+        {
             wanted.insert(CertificateSubject::Host(name), issuer);
         }
-        wanted.insert(needed, issuer);
+        wanted.insert(prerequisite, issuer);
     }
     wanted
 }
@@ -228,8 +236,10 @@ fn has_failed_test(certificate: &Certificate) -> bool {
     certificate.self_test.is_some_and(|result| result != SelfTest::Passed)
 }
 
-/// Records the test before an attempt, and returns whether to put the attempt off. That needs evidence that tests can
-/// pass in this swarm, and happens once.
+/// Records the result of the leader's test before an attempt, and returns whether to put the attempt off.
+///
+/// An attempt is put off only after the first failed test, and only if the test of some certificate has passed. Without
+/// that evidence, the leader may be unable to reach any challenge.
 pub fn record_test(tables: &Tables, certificate: &mut Certificate, result: SelfTest) -> bool {
     let has_failed_before = has_failed_test(certificate);
     certificate.self_test = Some(result);
@@ -239,7 +249,7 @@ pub fn record_test(tables: &Tables, certificate: &mut Certificate, result: SelfT
     result != SelfTest::Passed && can_pass && !has_failed_before
 }
 
-/// Ends the wait if a later test has got further. Returns whether it has.
+/// Records a repeated test if it got further than the last one, and then ends the wait. Returns whether it did.
 pub fn record_later_test(certificate: &mut Certificate, result: SelfTest, now: Timestamp) -> bool {
     if certificate.self_test >= Some(result) {
         return false;
@@ -249,7 +259,7 @@ pub fn record_later_test(certificate: &mut Certificate, result: SelfTest, now: T
     true
 }
 
-/// Returns the waiting certificates that hold these hosts up, as they must be stored to be tried again.
+/// Returns the certificates for which these hosts are waiting, with their back-off ended. The caller stores them.
 #[must_use]
 pub fn retry(tables: &Tables, hosts: &BTreeSet<&str>, now: Timestamp) -> Vec<Certificate> {
     let uses_acme = |host: &&str| matches!(certificate_source(tables, host), Some(CertificateSource::Acme(Some(_))));
@@ -316,11 +326,12 @@ pub enum Failure {
 
 /// Records a failed attempt, and chooses the time of the next.
 pub fn record_failure(certificate: &mut Certificate, failure: Failure, error: String, now: Timestamp) {
+    // The delay after `count` earlier failures. The last one in the list repeats.
     let delay = |delays: [u64; 6], count: u32| Duration::from_secs(delays[(count as usize).min(delays.len() - 1)]);
     let outages = std::mem::take(&mut certificate.outages);
     certificate.error = truncate_middle(error);
     if matches!(failure, Failure::Outage | Failure::Throttled(_)) && has_failed_test(certificate) {
-        // A repaired challenge must not end this wait.
+        // Forget the failed test. Otherwise a later test that passes would end this wait, which the CA has caused.
         certificate.self_test = None;
     }
     match failure {

@@ -25,6 +25,7 @@ impl ExternalAccount {
     fn parse(data: &[u8]) -> Result<Self, String> {
         let text = text::decode_lossy(data);
         let (id, key) = text.trim().rsplit_once(':').unwrap_or_default();
+        // The key may be in standard or URL-safe Base64, with or without padding.
         let key = key.trim_end_matches('=').replace('+', "-").replace('/', "_");
         let key = URL_SAFE_NO_PAD.decode(key).unwrap_or_default();
         if id.is_empty() || id.contains(char::is_whitespace) || key.is_empty() {
@@ -114,8 +115,9 @@ pub(crate) fn no_provider(host: &str) -> String {
 
 /// Returns the name in the certificate that an ACME host uses: its own, or the wildcard that covers it.
 ///
-/// An issued wildcard is renewed for as long as a host uses it, so the removal of its route disturbs no other stack. Nor
-/// does a wildcard that cannot be obtained: its hosts soon order their own. A user's own wildcard is never shared.
+/// An issued wildcard stays in use even without a route of its own, so that removing that route disturbs no other
+/// stack. If the wildcard cannot be obtained, its hosts soon order their own certificates. A wildcard certificate that
+/// a user supplies is never shared.
 pub(crate) fn certified_name(tables: &Tables, host: &str) -> String {
     let is_usable = |wildcard: &String| {
         let stored = tables.certificate_of(&CertificateSubject::Host(wildcard.clone()));
@@ -136,7 +138,8 @@ pub(crate) fn certified_name(tables: &Tables, host: &str) -> String {
     wildcard.unwrap_or_else(|| host.to_owned())
 }
 
-/// Returns the obtained certificate that the host serves. One that it has used before fills in while another is ordered.
+/// Returns the issued certificate that the host serves. While a new one is being ordered, the host's own or its
+/// wildcard's earlier certificate fills in.
 pub(crate) fn served_certificate<'a>(tables: &'a Tables, host: &str) -> Option<&'a Issued> {
     let issued = |name: String| tables.certificate_of(&CertificateSubject::Host(name))?.issued.as_ref();
     let uses_acme = matches!(certificate_source(tables, host), Some(CertificateSource::Acme(_)));

@@ -36,7 +36,7 @@ impl Leaf {
 
     /// Like [`Self::parse`], but skips the check of the key, which is slow.
     pub(crate) fn without_key(pem: &[u8]) -> Result<Self, String> {
-        // The parser's errors can quote the file.
+        // Drop the parser's error, because it can quote the file, which holds a private key.
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text::pem(pem).as_bytes()).collect();
         let der = chain
             .ok()
@@ -45,12 +45,11 @@ impl Leaf {
         let (_, parsed) =
             x509_parser::parse_x509_certificate(&der).map_err(|error| format!("invalid certificate: {error}"))?;
         let mut names = Vec::new();
-        for name in parsed
-            .subject_alternative_name()
-            .iter()
-            .flatten()
-            .flat_map(|list| &list.value.general_names)
-        {
+        let alternative_names: &[GeneralName<'_>] = match parsed.subject_alternative_name() {
+            Ok(Some(extension)) => extension.value.general_names.as_slice(),
+            Ok(None) | Err(_) => &[],
+        };
+        for name in alternative_names {
             if let GeneralName::DNSName(name) = name {
                 names.push(name.escape_debug().to_string());
             }
@@ -72,6 +71,7 @@ impl Leaf {
         if host == Route::CATCH_ALL {
             return true;
         }
+        // A wildcard is not a valid server name, so test an arbitrary name that it matches.
         let Ok(name) = ServerName::try_from(host.replace('*', "any")) else {
             return false;
         };

@@ -49,20 +49,20 @@ pub(crate) fn named_contents(routes: &ServiceRoutes) -> BTreeSet<(Content, &str)
     all
 }
 
-/// Finds the secret or config that a label names. In a stack, the name with the stack's prefix comes first, unless that
-/// belongs to another stack, whose own name begins with this one's.
+/// Finds the secret or config that a label names. In a stack, `STACK_X` is tried before `X`, unless that object
+/// belongs to another stack: `a_b_c` may be the object `c` of the stack `a_b`.
 pub(crate) fn named_object<'a>(
     tables: &'a Tables,
     service: &ServiceSpec,
     kind: SecretOrConfigKind,
     name: &str,
 ) -> Option<&'a Arc<SecretOrConfig>> {
-    let own = service.stack().and_then(|stack| {
+    let in_stack = service.stack().and_then(|stack| {
         let found = tables.secret_or_config_named(kind, &format!("{stack}_{name}"))?;
         let is_foreign = found.spec.labels.get(STACK_LABEL).is_some_and(|owner| owner != stack);
         if is_foreign { None } else { Some(found) }
     });
-    own.or_else(|| tables.secret_or_config_named(kind, name))
+    in_stack.or_else(|| tables.secret_or_config_named(kind, name))
 }
 
 /// Returns the config with the swarm's error page, if its defaults name one that exists.
@@ -74,8 +74,11 @@ pub(crate) fn default_error_page(tables: &Tables) -> Option<&Arc<SecretOrConfig>
     tables.secret_or_config_named(SecretOrConfigKind::Config, name)
 }
 
-/// Finds the service that `forward-auth` names. Services come and go while routes name them, so the allowance of a
-/// deployer's route is checked here too.
+/// Finds the service that the `forward-auth` option of the service `user` names. In a stack, the stack's own comes
+/// first.
+///
+/// A deployer's route may use a service outside its stack only with an allowance. That is checked on every lookup,
+/// because services come and go while routes name them.
 pub(crate) fn named_service<'a>(tables: &'a Tables, user: &ServiceSpec, name: &str) -> Option<&'a Arc<Service>> {
     let Some(stack) = user.stack() else {
         return tables.service_named(name);
@@ -86,8 +89,8 @@ pub(crate) fn named_service<'a>(tables: &'a Tables, user: &ServiceSpec, name: &s
             || !user.labels.contains_key(CONFINED)
             || is_allowed(tables, stack, Allowance::ForwardAuth, name)
     };
-    let own = tables.service_named(&format!("{stack}_{name}")).filter(is_own);
-    own.or_else(|| tables.service_named(name).filter(may_use))
+    let in_stack = tables.service_named(&format!("{stack}_{name}")).filter(is_own);
+    in_stack.or_else(|| tables.service_named(name).filter(may_use))
 }
 
 /// Returns the sign-in service of a route.

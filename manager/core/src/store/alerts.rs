@@ -1,4 +1,4 @@
-//! The records of problems, the channels and the silences.
+//! The tables of problem records, alert channels and silences.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

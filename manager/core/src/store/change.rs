@@ -1,4 +1,5 @@
-//! The change of one object, and what the store does with a change of any kind.
+//! Describes how one object changes, and implements what the store does with a change of any kind of object: ordering
+//! it, applying it, undoing it and writing it to the log.
 
 use std::sync::Arc;
 
@@ -91,6 +92,7 @@ impl<T: Object> AnyDifference for Difference<T> {
 
     fn rank(&self) -> i16 {
         let order = i16::from(T::ORDER);
+        // Removals get negative ranks in reverse order, so an object is removed before those that it refers to.
         if self.after.is_some() { order } else { -1 - order }
     }
 

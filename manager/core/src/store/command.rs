@@ -210,25 +210,20 @@ impl TaskPatch {
             failures,
             generic,
         } = before;
-        let same = (id, spec_version, service, slot, job_iteration, failures)
-            == (
-                &after.id,
-                &after.spec_version,
-                &after.service,
-                &after.slot,
-                &after.job_iteration,
-                &after.failures,
-            )
-            && (spec, service_name, service_labels, host_ports, generic)
-                == (
-                    &after.spec,
-                    &after.service_name,
-                    &after.service_labels,
-                    &after.host_ports,
-                    &after.generic,
-                );
+        let has_same_fixed_fields = *id == after.id
+            && *spec_version == after.spec_version
+            && *service == after.service
+            && *slot == after.slot
+            && *job_iteration == after.job_iteration
+            && *failures == after.failures
+            && *spec == after.spec
+            && *service_name == after.service_name
+            && *service_labels == after.service_labels
+            && *host_ports == after.host_ports
+            && *generic == after.generic;
+        // In a patch, `None` leaves the node unchanged, so it cannot express this.
         let loses_node = node.is_some() && after.node.is_none();
-        if !same || loses_node {
+        if !has_same_fixed_fields || loses_node {
             return None;
         }
         Some(Self {
@@ -296,6 +291,7 @@ impl TaskRecord {
     #[must_use]
     pub fn slot(&self) -> Slot {
         match (self.slot, self.node) {
+            // A task of a global service has the slot number 0.
             (0, Some(node)) => Slot::Node(node),
             (number, _) => Slot::Number(number),
         }

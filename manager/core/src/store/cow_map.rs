@@ -151,24 +151,27 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
     /// Returns the position of a key, or `Err` with the position where it belongs.
     fn find(&self, key: &K) -> Result<Position, Position> {
         let mut chunk = self.recent.0.load(Ordering::Relaxed);
-        let has_begun = |chunk: &Chunk<K, V>| chunk.from.cmp(key).is_le();
-        if !self.chunks.get(chunk).is_some_and(has_begun) || self.chunks.get(chunk + 1).is_some_and(has_begun) {
-            chunk = self.chunks.partition_point(has_begun).saturating_sub(1);
+        let starts_at_or_before_key = |chunk: &Chunk<K, V>| chunk.from.cmp(key).is_le();
+        let is_in_recent_chunk = self.chunks.get(chunk).is_some_and(starts_at_or_before_key)
+            && !self.chunks.get(chunk + 1).is_some_and(starts_at_or_before_key);
+        if !is_in_recent_chunk {
+            chunk = self.chunks.partition_point(starts_at_or_before_key).saturating_sub(1);
             self.recent.0.store(chunk, Ordering::Relaxed);
         }
         let Some(found) = self.chunks.get(chunk) else {
             return Err((0, 0));
         };
-        // A jump search has no dependent memory loads, so it takes half the time of a binary search.
+        // Skip whole blocks of `JUMP` smaller keys, and then scan one block. Such a jump search has no dependent memory
+        // loads, so it takes half the time of a binary search.
         const JUMP: usize = CHUNK_ENTRIES.isqrt();
-        let passed = found
+        let skipped = found
             .entries
             .chunks_exact(JUMP)
             .take_while(|part| part[JUMP - 1].0 < *key)
             .count()
             * JUMP;
-        let offset = passed
-            + found.entries[passed..]
+        let offset = skipped
+            + found.entries[skipped..]
                 .iter()
                 .take_while(|(other, _)| other < key)
                 .count();
@@ -228,6 +231,7 @@ impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for CowMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let mut entries: Vec<(K, V)> = entries.into_iter().collect();
         entries.sort_by(|(one, _), (other, _)| one.cmp(other));
+        // `dedup_by` keeps the first of equal entries, so swap the later one into its place.
         entries.dedup_by(|later, kept| {
             let is_same = later.0 == kept.0;
             if is_same {

@@ -1,4 +1,4 @@
-//! The holders of floating addresses.
+//! The table of floating addresses, whose records name the node that holds each address.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use shoal_proto::model::{FloatingAddress, FloatingAddressId, Id};
 
 use super::Tables;
 
-/// Returns the ID of an address's record. Admission refuses IPv4-mapped addresses, so no two have the same.
+/// Returns the ID of an address's record, which is the address in its IPv6 form. Admission refuses IPv4-mapped IPv6
+/// addresses, so no two addresses get the same ID.
 pub(crate) fn floating_id(address: IpAddr) -> FloatingAddressId {
     FloatingAddressId::from_random(match address {
         IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),

@@ -1,4 +1,5 @@
-//! Homes by ID, by service, by stack and by node, and the services with a home by what they may share with others.
+//! The table of homes, indexed by ID, service, stack and node. A *home* is the node on which a group of services runs.
+//! To find groups quickly, the services that need a home are also indexed by their [`Link`]s.
 
 use std::sync::Arc;
 
@@ -17,7 +18,8 @@ pub(super) struct Homes {
     services_by_link: CowMap<(Link, ServiceId), ()>,
 }
 
-/// Two services can be joined only if they have a link in common.
+/// Something that a service may share with others. Two services are joined into a group only if they have a link in
+/// common.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Link {
     /// Both mount the local volume with this name.

@@ -1,7 +1,7 @@
 //! Indexes tasks by service and slot, by node and by scheduling state, and tracks the resources that they use.
 //!
-//! The indexes are derived from the tasks, and one also from which nodes exist. [`TaskIndex::update`] sees every version
-//! of every task and applies the difference between two versions.
+//! The indexes are derived from the tasks, and one also from which nodes exist. [`TaskIndex::update`] sees every
+//! version of every task and applies the difference between two versions.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -107,12 +107,12 @@ impl TaskIndex {
         move_task(&mut self.unplaced, versions, if_unplaced);
         move_task(&mut self.leaving, versions, if_leaving);
         move_task(&mut self.leased, versions, if_leased);
-        let [was, is] = versions.map(|task| task.and_then(|task| Some((task.node?, task.id))));
-        if was != is {
-            if let Some(key) = was {
+        let [old_key, new_key] = versions.map(|task| task.and_then(|task| Some((task.node?, task.id))));
+        if old_key != new_key {
+            if let Some(key) = old_key {
                 self.by_node.remove(&key);
             }
-            if let Some(key) = is {
+            if let Some(key) = new_key {
                 self.by_node.insert(key, ());
             }
         }
@@ -123,18 +123,18 @@ impl TaskIndex {
 
     /// Updates the resources that the task uses on its node.
     fn update_load(&mut self, versions: Versions<'_>) {
-        let weight = |task: &Task| (task.node, is_active(task), task.spec.resources.reservations);
-        let [was, is] = versions.map(|task| task.filter(|task| occupies(task)));
-        if let (Some(was), Some(is)) = (was, is)
-            && weight(was) == weight(is)
-            && was.host_ports == is.host_ports
+        let load_fields = |task: &Task| (task.node, is_active(task), task.spec.resources.reservations);
+        let [old, new] = versions.map(|task| task.filter(|task| occupies(task)));
+        if let (Some(old), Some(new)) = (old, new)
+            && load_fields(old) == load_fields(new)
+            && old.host_ports == new.host_ports
         {
             return;
         }
-        if let Some((task, node)) = was.and_then(|task| Some((task, task.node?))) {
+        if let Some((task, node)) = old.and_then(|task| Some((task, task.node?))) {
             self.unload(node, task);
         }
-        if let Some((task, node)) = is.and_then(|task| Some((task, task.node?))) {
+        if let Some((task, node)) = new.and_then(|task| Some((task, task.node?))) {
             let load = self.loads.entry(node);
             let before = load.active;
             load.add(task);
@@ -181,33 +181,33 @@ impl TaskIndex {
 
     /// Updates the addresses that the task holds until it is terminal.
     fn update_addresses(&mut self, versions: Versions<'_>) {
-        let held = |task: &'_ Arc<Task>| !task.status.state.is_terminal() && !task.attachments.is_empty();
-        let [was, is] = versions.map(|task| task.filter(|task| held(task)));
-        if was.map(|task| &task.attachments) == is.map(|task| &task.attachments) {
+        let holds_addresses = |task: &'_ Arc<Task>| !task.status.state.is_terminal() && !task.attachments.is_empty();
+        let [old, new] = versions.map(|task| task.filter(|task| holds_addresses(task)));
+        if old.map(|task| &task.attachments) == new.map(|task| &task.attachments) {
             return;
         }
-        if let Some(task) = was {
-            for held in &task.attachments {
-                self.addresses.release(held.network, held.address.address);
-                self.by_network.remove(&(held.network, task.id));
+        if let Some(task) = old {
+            for attachment in &task.attachments {
+                self.addresses.release(attachment.network, attachment.address.address);
+                self.by_network.remove(&(attachment.network, task.id));
             }
         }
-        if let Some(task) = is {
-            for held in &task.attachments {
-                self.addresses.hold(held.network, held.address.address);
-                self.by_network.insert((held.network, task.id), ());
+        if let Some(task) = new {
+            for attachment in &task.attachments {
+                self.addresses.hold(attachment.network, attachment.address.address);
+                self.by_network.insert((attachment.network, task.id), ());
             }
         }
     }
 
     /// Updates the reference count of the task's shared spec.
     fn update_specs(&mut self, versions: Versions<'_>) {
-        let [was, is] = versions.map(|task| task.map(|task| (task.service, task.spec_version)));
-        if was == is {
+        let [old, new] = versions.map(|task| task.map(|task| (task.service, task.spec_version)));
+        if old == new {
             return;
         }
         let [_, after] = versions;
-        if let (Some(key), Some(task)) = (is, after) {
+        if let (Some(key), Some(task)) = (new, after) {
             match self.specs.get_mut(&key) {
                 Some((_, count)) => *count += 1,
                 None => {
@@ -215,7 +215,7 @@ impl TaskIndex {
                 }
             }
         }
-        if let Some(key) = was
+        if let Some(key) = old
             && let Some((_, count)) = self.specs.get_mut(&key)
         {
             *count -= 1;
@@ -226,13 +226,15 @@ impl TaskIndex {
     }
 }
 
-/// Moves a node whose number of active tasks has changed. A removed node may still have tasks, and stays out.
+/// Moves a node within `by_load` after its number of active tasks has changed. A removed node may still have tasks, but
+/// is not in the index and is not added again.
 fn reorder(by_load: &mut CowMap<(u64, NodeId), ()>, node: NodeId, before: u64, after: u64) {
     if before != after && by_load.remove(&(before, node)).is_some() {
         by_load.insert((after, node), ());
     }
 }
 
+/// This function and the `if_` functions below are the [`Key`]s of the indexes with the same names.
 fn if_fresh(task: &Task) -> Option<TaskId> {
     (task.status.state == TaskState::New).then_some(task.id)
 }
@@ -242,16 +244,11 @@ fn if_bound(task: &Task) -> Option<TaskId> {
 }
 
 fn if_unplaced(task: &Task) -> Option<(bool, ServiceId, Version, u64, TaskId)> {
-    let key = || {
-        (
-            !has_local_volumes(&task.spec) && !task.service_labels.contains_key(HOME),
-            task.service,
-            task.spec_version,
-            task.slot,
-            task.id,
-        )
-    };
-    (awaits_scheduling(task) && task.node.is_none()).then(key)
+    if !awaits_scheduling(task) || task.node.is_some() {
+        return None;
+    }
+    let has_local_data = has_local_volumes(&task.spec) || task.service_labels.contains_key(HOME);
+    Some((!has_local_data, task.service, task.spec_version, task.slot, task.id))
 }
 
 fn awaits_scheduling(task: &Task) -> bool {
@@ -269,13 +266,13 @@ fn if_leased(task: &Task) -> Option<(String, TaskId)> {
 
 /// Removes the old version of a task from an index, and inserts the new one under its key.
 fn move_task<K: Ord + Clone>(index: &mut CowMap<K, Arc<Task>>, versions: Versions<'_>, key: Key<K>) {
-    let [was, is] = versions.map(|task| task.and_then(|task| key(task)));
-    if let Some(was) = was.filter(|was| is.as_ref() != Some(was)) {
-        index.remove(&was);
+    let [old, new] = versions.map(|task| task.and_then(|task| key(task)));
+    if let Some(old) = old.filter(|old| new.as_ref() != Some(old)) {
+        index.remove(&old);
     }
     let [_, after] = versions;
-    if let (Some(is), Some(task)) = (is, after) {
-        index.insert(is, task.clone());
+    if let (Some(new), Some(task)) = (new, after) {
+        index.insert(new, task.clone());
     }
 }
 

@@ -1,4 +1,5 @@
-//! What a task spec uses of its node: local volumes with their names there, host paths and other services' namespaces.
+//! Reads what a task spec uses of its node: local volumes with their names there, host paths, and the namespaces of
+//! other services.
 
 use std::path::Path;
 
@@ -23,6 +24,8 @@ pub(crate) struct LocalMount<'a> {
 }
 
 impl<'a> LocalMount<'a> {
+    /// Returns `None` for other kinds of mounts, for a volume that belongs to one task, and for one that any node can
+    /// reach.
     fn new(mount: &'a Mount) -> Option<Self> {
         let MountKind::Volume { source, options } = &mount.kind else {
             return None;
@@ -190,8 +193,8 @@ pub(crate) fn data_paths(spec: &TaskSpec) -> impl Iterator<Item = &str> {
     file_paths(spec).filter(|path| path.is_writable).map(|path| path.source)
 }
 
-/// Returns the host paths that a service only reads, if `up` has tied it to a node for its paths. Another node may have
-/// other files under the same names.
+/// Returns the host paths that a service only reads, if `shoal up` has tied the service to a node because of its paths.
+/// They matter although they are read-only, because another node may have other files under the same names.
 pub(crate) fn paths_read_at_home(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     let is_tied = spec.labels.contains_key(HOME_PATHS_ON);
     file_paths(&spec.task)

@@ -1,4 +1,5 @@
-//! Moves by ID, and by the slot or the services that they hold.
+//! The table of moves, indexed by ID and by what they hold. A move *holds* a slot, or the member services of a group,
+//! while it decides on which node their tasks may run.
 
 use std::sync::Arc;
 
@@ -26,17 +27,17 @@ impl Tables {
         self.moves.by_id.values()
     }
 
-    /// Returns the move that decides where the task's slot may run. A slot has at most one. A service that has got another
-    /// home since is no longer held.
+    /// Returns the move that decides where the task's slot may run. A slot has at most one. A move no longer holds a
+    /// service that has been given another home since.
     #[must_use]
     pub fn move_holding(&self, task: &Task) -> Option<&Arc<Move>> {
-        let first = MoveId::from_random(0);
+        let lowest_id = MoveId::from_random(0);
         let slot = (task.service, task.slot);
         let has_same_home = |object: &Move| {
             self.home_of(&task.service_name)
                 .is_some_and(|home| home.node == object.home)
         };
-        if let Some(((held, id), ())) = self.moves.by_held_slot.iter_from((slot, first)).next()
+        if let Some(((held, id), ())) = self.moves.by_held_slot.iter_from((slot, lowest_id)).next()
             && *held == slot
         {
             let has_home = self
@@ -48,10 +49,11 @@ impl Tables {
         if self.moves.by_held_member.len() == 0 {
             return None;
         }
+        // The first entry may belong to another service, which `includes` rules out below.
         let ((_, id), ()) = self
             .moves
             .by_held_member
-            .iter_from((fold_case(&task.service_name), first))
+            .iter_from((fold_case(&task.service_name), lowest_id))
             .next()?;
         self.move_by_id(*id)
             .filter(|object| object.subject.includes(task) && has_same_home(object))

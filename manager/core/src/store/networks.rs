@@ -37,11 +37,9 @@ impl Networks {
         if let Some(network) = &network {
             self.by_name.insert(fold_case(&network.spec.name), id);
         }
-        if [&before, &network]
-            .into_iter()
-            .flatten()
-            .any(|network| network.spec.ingress)
-        {
+        let was_ingress = before.as_ref().is_some_and(|network| network.spec.ingress);
+        let is_ingress = network.as_ref().is_some_and(|network| network.spec.ingress);
+        if was_ingress || is_ingress {
             self.ingress = self
                 .by_id
                 .values()

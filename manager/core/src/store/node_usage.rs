@@ -23,7 +23,8 @@ pub struct NodeLoad {
     pub host_ports: BTreeMap<BoundPort, u32>,
 }
 
-/// A host-mode port and its address. `None` stands for all addresses, and for those of an interface, which only its node knows.
+/// A host-mode port and its address. `None` stands for all addresses. It is also used for a port that is bound to an
+/// interface, because only the node knows that interface's addresses.
 type BoundPort = (PortProtocol, u16, Option<IpAddr>);
 
 fn bound_port(port: &PortConfig) -> BoundPort {
@@ -83,10 +84,9 @@ impl NodeLoad {
     pub(crate) fn has_host_port(&self, port: &PortConfig) -> bool {
         let (protocol, number, address) = bound_port(port);
         let from_port = self.host_ports.range((protocol, number, None)..).map(|(held, _)| *held);
-        let mut addresses = from_port
-            .take_while(|held| (held.0, held.1) == (protocol, number))
-            .map(|held| held.2);
-        addresses.any(|held| held.is_none() || address.is_none() || held == address)
+        from_port
+            .take_while(|(held_protocol, held_number, _)| *held_protocol == protocol && *held_number == number)
+            .any(|(_, _, held_address)| held_address.is_none() || address.is_none() || held_address == address)
     }
 
     /// Marks generic resources as allocated.
@@ -154,11 +154,16 @@ impl NodeLoad {
             let picked = match (wanted.named_generic.get(kind), &free) {
                 (None, _) => free.first_n(count)?,
                 (Some(named), GenericAmount::Names(free)) if named.is_subset(free) => {
+                    // Take the named units first, and fill up with other free ones.
                     let units = named
                         .iter()
                         .chain(free.difference(named))
                         .take(usize::try_from(count).ok()?);
-                    Some(GenericAmount::Names(units.cloned().collect())).filter(|picked| picked.count() == count)?
+                    let picked = GenericAmount::Names(units.cloned().collect());
+                    if picked.count() != count {
+                        return None;
+                    }
+                    picked
                 }
                 (Some(_), _) => return None,
             };

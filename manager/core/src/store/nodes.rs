@@ -63,6 +63,7 @@ impl Nodes {
     }
 }
 
+/// Adds the node to the set, or removes it.
 fn mark(nodes: &mut BTreeSet<NodeId>, id: NodeId, is_member: bool) {
     if is_member {
         nodes.insert(id);

@@ -1,5 +1,7 @@
 //! The leader's view of the store: the committed state plus the changes that it has decided but not yet seen committed.
 //!
+//! The *open command* collects the changes that will become the next log entry.
+//!
 //! Only the leader appends to the log, so it knows the index that a write will get and the state that will result.
 //! Decisions build on each other in this state. Preparing a command turns them into the difference between the state
 //! before and after. The pending state is dropped when leadership ends.
@@ -22,8 +24,8 @@ pub struct PendingState {
     /// The log index that the open command will get.
     index: u64,
     now: Timestamp,
-    /// The net change of each object in the open command, in the order of their first writes. It is `None` if the object
-    /// was created and then removed.
+    /// The net change of each object in the open command, in the order of their first writes. It is `None` if the
+    /// object was created and then removed.
     changes: Vec<Option<Change>>,
     /// Each object's position in `changes`.
     touched: BTreeMap<ObjectKey, usize>,
@@ -35,6 +37,7 @@ pub struct PendingState {
     authors: BTreeMap<ObjectKey, String>,
 }
 
+/// The user on whose behalf changes are made.
 #[derive(Debug, Clone)]
 pub(crate) struct Author {
     pub(crate) name: String,
@@ -120,11 +123,11 @@ impl PendingState {
     /// Writes an object, unless only its metadata differs from the stored one.
     pub fn put<T: Object>(&mut self, mut object: T) {
         if let Some(stored) = T::get(&self.tables, object.id()) {
-            let own = std::mem::replace(object.meta_mut(), stored.meta());
+            let given_meta = std::mem::replace(object.meta_mut(), stored.meta());
             if **stored == object {
                 return;
             }
-            *object.meta_mut() = own;
+            *object.meta_mut() = given_meta;
         }
         self.rewrite(object);
     }
@@ -174,10 +177,12 @@ impl PendingState {
         }
         // Tasks stay in the order in which they were written, which makes them neighbours in most indexes.
         changes.sort_by_key(|change| {
-            (
-                change.rank(),
-                (!matches!(change, Change::Task(_))).then(|| change.key()),
-            )
+            let key = if matches!(change, Change::Task(_)) {
+                None
+            } else {
+                Some(change.key())
+            };
+            (change.rank(), key)
         });
         let writes: Vec<Write> = changes
             .iter()
@@ -189,6 +194,7 @@ impl PendingState {
             .cluster()
             .is_some_and(|cluster| cluster.format_version < required)
         {
+            // Raising the version adds a change to the open command, so prepare it again.
             self.change_cluster(|cluster| cluster.format_version = required);
             return self.prepare();
         }

@@ -1,9 +1,9 @@
 //! Declares the format version that each request, Raft write and assignment requires of the nodes that read it.
 //!
-//! The patterns here are exhaustive on purpose: a new variant or field does not compile until it is listed. A value requires
-//! a newer version if an older node would fail to decode it, or would drop a field that changes its meaning. Require the
-//! newer version only when the new field is set, so that mixed swarms can still use everything else. The types whose fields
-//! need no check are listed in `fields`.
+//! The patterns here are exhaustive on purpose: a new variant or field does not compile until it is listed. A value
+//! requires a newer version if an older node would fail to decode it, or would drop a field that changes its meaning.
+//! Require the newer version only when the new field is set, so that mixed swarms can still use everything else. The
+//! types whose fields need no check are listed in `fields`.
 
 mod fields;
 
@@ -76,22 +76,23 @@ fn for_service_labels(spec: &ServiceSpec) -> FormatVersion {
 
 /// The version that the managers need for the swarm's labels.
 fn for_swarm_labels(tables: &Tables, labels: &Labels) -> FormatVersion {
-    // Every update repeats the options of routes that an earlier release stored and ignored.
+    // Ignore the route options that are stored with the same value already. An earlier version of Shoal stored them
+    // without acting on them, and every update of the swarm repeats them.
     let stored = |key: &String| tables.cluster().and_then(|cluster| cluster.spec.labels.get(key));
     let labels = &mut labels.clone();
     labels.retain(|key, value| !key.starts_with(label::ROUTE_OPTION_PREFIX) || stored(key) != Some(value));
     // An older leader would ignore the default for waiting, and store a misplaced or misspelled label unchecked.
-    let waits = matches!(WaitForVolumes::from_labels(labels), Ok(Some(_)));
-    let routes = labels
+    let sets_wait_policy = matches!(WaitForVolumes::from_labels(labels), Ok(Some(_)));
+    let configures_routes = labels
         .keys()
         .any(|key| key.starts_with(ProxySettings::PREFIX) || key.starts_with(ACME_PREFIX));
-    let defaults = labels.keys().any(|key| key.starts_with(label::ROUTE_OPTION_PREFIX));
+    let sets_route_defaults = labels.keys().any(|key| key.starts_with(label::ROUTE_OPTION_PREFIX));
     let for_values = newest(&[
-        (defaults, V16),
+        (sets_route_defaults, V16),
         (is_manual(labels), V12),
         (is_requested(labels), V9),
-        (routes, V8),
-        (waits, V6),
+        (configures_routes, V8),
+        (sets_wait_policy, V6),
     ]);
     for_rows(labels, Object::Swarm, |row| row.manager_format).max(for_values)
 }
@@ -182,7 +183,8 @@ pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVe
     }
 }
 
-/// An older leader would take the catch-all for every host.
+/// The version that the managers need for a stack's allowances. An older leader would read the catch-all host as
+/// permission for every host.
 fn for_allowances(allowances: &Allowances) -> FormatVersion {
     let has_catch_all = allowances
         .get(&Allowance::Host)
@@ -211,7 +213,8 @@ fn for_release(release: &Release) -> FormatVersion {
     for_services.fold(for_policy.max(for_lists), Ord::max)
 }
 
-/// The version that a manager needs to apply a write.
+/// The version that a manager needs to apply a write. The first matching arm wins, so the arms of one kind of object go
+/// from the newest version to the oldest.
 pub(crate) fn for_write(write: &Write) -> FormatVersion {
     match write {
         Write::Service { object, .. } if object.skips_tasks() => V13,
@@ -228,7 +231,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Certificate { object, .. } if object.challenge_record.is_some() => V16,
         // An older manager that joined later would create unencrypted networks.
         Write::Cluster { object, .. } if encrypts_by_default(&object.spec) => FormatVersion::V15,
-        // It would also show the command to viewers.
+        // An older manager would show the floating addresses' command to viewers.
         Write::Cluster { object, .. } if object.spec.labels.contains_key(label::FLOATING_COMMAND) => FormatVersion::V15,
         Write::Cluster { object, .. } if object.restored_at.is_some() => V12,
         Write::Cluster { object, .. } if object.user_ca.is_some() => V10,
@@ -351,8 +354,8 @@ fn for_task_fields(spec: &TaskSpec) -> FormatVersion {
         .max(for_log_driver(log_driver.as_ref()))
 }
 
-/// Labels are not part of [`for_write`]: an older release may have stored them, and the leader must be able to write such
-/// a service while older managers remain.
+/// The version that a container's labels need. This is not part of [`for_write`]: an older release may have stored such
+/// labels, and the leader must be able to write that service while older managers remain.
 fn for_labels(spec: &ContainerSpec) -> FormatVersion {
     if HostAccess::is_requested(&spec.labels) { V4 } else { V1 }
 }
@@ -412,7 +415,8 @@ fn for_mount(kind: &MountKind) -> FormatVersion {
     match kind {
         MountKind::Bind { .. } | MountKind::Cluster { .. } => V1,
         MountKind::Image { .. } => V13,
-        // An older manager would not keep the image that fills it, and an older worker would create it empty.
+        // A volume's labels may name an image that fills it. An older manager would not keep that image, and an older
+        // worker would create the volume empty.
         MountKind::Volume { options, .. } => for_rows(&options.labels, Object::Volume, |row| row.worker_format),
         MountKind::Tmpfs {
             options:

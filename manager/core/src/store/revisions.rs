@@ -11,7 +11,7 @@ use super::{Tables, fold_case};
 pub(super) struct Revisions {
     by_id: CowMap<RevisionId, Arc<StackRevision>>,
     by_stack: CowMap<(String, u64), RevisionId>,
-    /// A stack has at most one.
+    /// The revision in progress of each stack, which has at most one.
     active: CowMap<String, RevisionId>,
     entries: CowMap<RevisionEntryId, Arc<RevisionEntry>>,
     entries_by_name: CowMap<(RevisionId, String), RevisionEntryId>,
@@ -62,7 +62,7 @@ impl Tables {
         self.revisions.entries.values()
     }
 
-    /// Returns the entries of a revision by name.
+    /// Returns the entries of a revision, sorted by the names of their services.
     #[must_use]
     pub fn entries_of(&self, revision: RevisionId) -> Vec<Arc<RevisionEntry>> {
         let ids = self
@@ -78,7 +78,7 @@ impl Tables {
         self.revision_entry(*self.revisions.entries_by_name.get(&(revision, fold_case(service)))?)
     }
 
-    /// Returns a stack whose release may yet apply a spec that matches.
+    /// Returns the name of a stack whose release in progress may yet apply or revert to a spec that `matches` accepts.
     pub(crate) fn release_that_needs(&self, matches: impl Fn(&ServiceSpec) -> bool) -> Option<&str> {
         let needs = |revision: &&Arc<StackRevision>| {
             self.entries_of(revision.id)

@@ -1,4 +1,5 @@
-//! The parsed routes of services, with the swarm's defaults, by service and by host, and the certificates by their subject.
+//! Indexes the routes of services by service and by host, and the certificates by ID and by subject. The routes are
+//! parsed from the services' labels, with the swarm's defaults applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,9 +25,10 @@ impl Routes {
     /// Indexes a service's routes. Labels that do not parse give none, as in `effective_routes`.
     pub(super) fn set_service(&mut self, id: ServiceId, service: Option<&Service>, cluster: Option<&Cluster>) {
         let defaults = defaults_of(cluster);
-        let spec = service
-            .and_then(|service| ServiceRoutes::with_defaults(&service.spec.labels, defaults).ok()?)
-            .map(Arc::new);
+        let spec = match service.map(|service| ServiceRoutes::with_defaults(&service.spec.labels, defaults)) {
+            Some(Ok(Some(routes))) => Some(Arc::new(routes)),
+            Some(Ok(None) | Err(_)) | None => None,
+        };
         if self.by_service.get(&id) == spec.as_ref() {
             return;
         }
@@ -102,7 +104,7 @@ impl Tables {
         entries.filter_map(|((_, id), is_tls)| Some((self.service(*id)?, self.route_spec(*id)?, *is_tls)))
     }
 
-    /// A host is repeated for each of its services.
+    /// Returns the hosts that have routes. A host is repeated for each of its services.
     pub fn routed_hosts(&self) -> impl Iterator<Item = &String> {
         self.routes.by_host.keys().map(|(host, _)| host)
     }

@@ -25,6 +25,7 @@ impl Slot {
     #[must_use]
     pub fn of(task: &Task) -> Slot {
         match (task.slot, task.node) {
+            // A task of a global service has the slot number 0.
             (0, Some(node)) => Slot::Node(node),
             (number, _) => Slot::Number(number),
         }

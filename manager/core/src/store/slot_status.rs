@@ -58,6 +58,7 @@ impl<'a> SlotSummary<'a> {
     }
 }
 
+/// Returns whether the task should run, has not ended, and either waits for any node or has been assigned.
 fn is_on_track(task: &Task) -> bool {
     let is_progressing = !task.status.state.is_terminal() && (task.node.is_none() || occupies(task));
     task.desired == TaskState::Running && is_progressing
@@ -86,11 +87,11 @@ impl SlotStatusIndex {
         }
     }
 
-    fn set(&mut self, slot: SlotKey, was: SlotStatus, is: SlotStatus) {
-        if was == is {
+    fn set(&mut self, slot: SlotKey, old_status: SlotStatus, new_status: SlotStatus) {
+        if old_status == new_status {
             return;
         }
-        match was {
+        match old_status {
             SlotStatus::Vacant => {}
             SlotStatus::Open => {
                 self.open.remove(&slot);
@@ -103,7 +104,7 @@ impl SlotStatusIndex {
                 }
             }
         }
-        match is {
+        match new_status {
             SlotStatus::Vacant => {}
             SlotStatus::Open => {
                 self.open.insert(slot, ());
@@ -115,13 +116,13 @@ impl SlotStatusIndex {
 
 impl TaskIndex {
     /// Replaces, inserts or removes a task in its slot, and updates the slot's status.
-    pub(super) fn update_slot(&mut self, [was, is]: [Option<&Arc<Task>>; 2]) {
-        let Some(task) = is.or(was) else { return };
+    pub(super) fn update_slot(&mut self, [old, new]: [Option<&Arc<Task>>; 2]) {
+        let Some(task) = new.or(old) else { return };
         let slot = (task.service, Slot::of(task));
         let relevant_state = |task: &Arc<Task>| (task.desired, is_on_track(task));
-        let matters = was.map(relevant_state) != is.map(relevant_state);
-        let before = matters.then(|| self.compute_slot_status(slot));
-        match is {
+        let may_change_status = old.map(relevant_state) != new.map(relevant_state);
+        let before = may_change_status.then(|| self.compute_slot_status(slot));
+        match new {
             Some(task) => self.slots.insert((slot, task.id), task.clone()),
             None => self.slots.remove(&(slot, task.id)),
         };

@@ -99,6 +99,7 @@ macro_rules! define_encoding {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 let Self { voters, learners, tables } = self;
                 let specs = || tables.task_index.specs.iter().map(|((id, version), (spec, _))| (id, version, spec));
+                // 7 is the number of fields besides the lists of the kinds.
                 let mut snapshot = serializer.serialize_struct("Image", 7 + [$($list),+].len())?;
                 snapshot.serialize_field("index", &tables.index)?;
                 snapshot.serialize_field("voters", voters)?;

@@ -1,4 +1,6 @@
 //! The store's objects by ID and by name, and the indexes that the reconcilers need.
+//!
+//! Many indexes have a key that ends in an ID. A range scan over one starts at `from_random(0)`, the lowest ID.
 
 use std::sync::Arc;
 
@@ -84,12 +86,10 @@ impl Tables {
     pub fn loaded_nodes(&self) -> impl Iterator<Item = (NodeId, &Arc<Node>, Option<&NodeLoad>)> {
         let mut loads = self.task_index.loads.iter().peekable();
         self.nodes.by_id.iter().map(move |(id, node)| {
+            // Both maps are in ID order. Skip the loads of nodes that have been removed.
             while loads.next_if(|(owner, _)| *owner < id).is_some() {}
-            (
-                *id,
-                node,
-                loads.next_if(|(owner, _)| *owner == id).map(|(_, load)| load),
-            )
+            let load = loads.next_if(|(owner, _)| *owner == id).map(|(_, load)| load);
+            (*id, node, load)
         })
     }
 
@@ -126,10 +126,10 @@ impl Tables {
 
     /// Returns the nodes with an address on the current or a removed ingress network, in ID order.
     pub fn addressed_nodes(&self) -> impl Iterator<Item = NodeId> {
-        let is_any = self.nodes.unaddressed.len() < self.nodes.by_id.len();
+        let has_addressed_node = self.nodes.unaddressed.len() < self.nodes.by_id.len();
         let nodes = self
             .nodes()
-            .filter(move |node| is_any && node.ingress_address.is_some());
+            .filter(move |node| has_addressed_node && node.ingress_address.is_some());
         nodes.map(|node| node.id)
     }
 
@@ -206,6 +206,7 @@ impl Tables {
             .iter_from(first)
             .map(|(id, _)| *id)
             .find(|id| Some(*id) != last);
+        // Start at the highest possible slot of `last`, which skips its tasks.
         let begin = if last.is_some() {
             Slot::Node(NodeId::from_random(u128::MAX))
         } else {
@@ -297,6 +298,7 @@ impl Tables {
         let of_service = self.slot_entries(first).map(|(key, _)| key);
         of_service
             .take_while(move |key| key.0 == first.0)
+            // Keep each slot once, although it has an entry for each of its tasks.
             .filter(move |key| last.replace(*key) != Some(*key))
     }
 
@@ -352,8 +354,8 @@ impl Tables {
         self.task_index.bound.values()
     }
 
-    /// Returns the pending tasks without a node, grouped by service version and ordered by slot. Those with local volumes
-    /// come first, so that no other task takes their room on the node that has their data.
+    /// Returns the pending tasks without a node, grouped by service version and ordered by slot. Those with local
+    /// volumes come first, so that no other task takes their room on the node that has their data.
     pub fn unassigned_tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
         self.task_index.unplaced.values()
     }
@@ -462,8 +464,12 @@ impl Tables {
             .specs
             .iter_from((service, Version(0)))
             .take_while(|((owner, _), _)| *owner == service);
-        let equal = shared.into_iter().find(|(_, (shared, _))| **shared == *spec);
-        Some(equal.map_or_else(|| Arc::new(spec.clone()), |(_, (shared, _))| shared.clone()))
+        for (_, (existing, _)) in shared {
+            if **existing == *spec {
+                return Some(existing.clone());
+            }
+        }
+        Some(Arc::new(spec.clone()))
     }
 }
 
@@ -508,17 +514,17 @@ impl Tables {
     }
 
     pub(super) fn set_network(&mut self, id: NetworkId, network: Option<Arc<Network>>) -> Option<Arc<Network>> {
-        let was = self.ingress().map(|network| network.id);
+        let old_ingress = self.ingress().map(|network| network.id);
         let before = self.networks.set(id, network);
-        let is = self.ingress().map(|network| network.id);
-        if was != is {
+        let new_ingress = self.ingress().map(|network| network.id);
+        if old_ingress != new_ingress {
             // Move the nodes' ingress addresses to the current ingress network.
             let addresses = &mut self.task_index.addresses;
             for address in self.nodes.by_id.values().filter_map(|node| node.ingress_address) {
-                if let Some(network) = was {
+                if let Some(network) = old_ingress {
                     addresses.release(network, address.address);
                 }
-                if let Some(network) = is {
+                if let Some(network) = new_ingress {
                     addresses.hold(network, address.address);
                 }
             }

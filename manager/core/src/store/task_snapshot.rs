@@ -180,6 +180,8 @@ impl TryFrom<Columns> for Block {
 }
 
 impl Columns {
+    /// Removes and returns the last task, with `spec` as a placeholder for its own. Returns `None` if a column is too
+    /// short.
     fn pop(&mut self, spec: &Arc<TaskSpec>) -> Option<Task> {
         Some(Task {
             id: self.ids.pop()?,
@@ -205,6 +207,7 @@ impl Columns {
         })
     }
 
+    /// Like `pop`, for the status. Older snapshots lack the columns `reasons` and `healthy`, so those get defaults.
     fn pop_status(&mut self) -> Option<TaskStatus> {
         Some(TaskStatus {
             timestamp: self.observed.pop()?,

@@ -21,7 +21,7 @@ impl Tables {
         self.users.by_id.get(&id)
     }
 
-    /// Returns the holder of a certificate, unless that has been revoked.
+    /// Returns the user to whom a certificate was issued, or `None` if the certificate has been revoked.
     #[must_use]
     pub fn user_with(&self, key: UserKey) -> Option<&Arc<User>> {
         self.user(key.id).filter(|user| user.serial == key.serial)
@@ -81,6 +81,7 @@ fn set<I: Ord + Clone, T>(
     name: fn(&T) -> &String,
 ) -> Option<Arc<T>> {
     let before = by_id.remove(&id);
+    // Keep the name if another object has taken it already, which can happen within one log entry.
     if let Some(before) = &before
         && by_name
             .get(name(before))

@@ -7,7 +7,8 @@ use shoal_proto::model::{Id, NodeId, VolumeRecord, VolumeRecordId};
 use super::cow_map::CowMap;
 use super::{Tables, fold_case};
 
-/// The table of volume records. The indexes have service names with folded case, and an empty one for no user.
+/// The table of volume records. In the indexes, service names have folded case, and a record that no service uses has
+/// the empty name and slot 0.
 #[derive(Debug, Clone, Default)]
 pub(super) struct VolumeRecords {
     by_id: CowMap<VolumeRecordId, Arc<VolumeRecord>>,

@@ -1,4 +1,4 @@
-//! Cluster volumes by ID, by mount source and by node.
+//! The table of cluster volumes, indexed by ID, by mount source and by node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

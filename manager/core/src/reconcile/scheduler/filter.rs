@@ -40,13 +40,14 @@ pub(super) fn rejections<'a>(
     CHECKS.iter().filter_map(move |check| check(task, node))
 }
 
+/// Rejects a node that is not ready, not active, or in maintenance.
 fn ready<'a>(_: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
     let state = node.node.status.state;
     let availability = node.node.spec.availability;
-    let is_planned = is_awaited(node.node);
+    let in_maintenance = is_awaited(node.node);
     match (state, availability) {
-        (NodeState::Ready, _) if is_planned => Some(FilterReason::Maintenance),
-        (NodeState::Down, _) if is_planned => Some(FilterReason::Rebooting),
+        (NodeState::Ready, _) if in_maintenance => Some(FilterReason::Maintenance),
+        (NodeState::Down, _) if in_maintenance => Some(FilterReason::Rebooting),
         (NodeState::Ready, Availability::Active) => None,
         (NodeState::Ready, Availability::Pause) => Some(FilterReason::Paused),
         (NodeState::Ready, Availability::Drain) => Some(FilterReason::Drained),
@@ -84,13 +85,8 @@ fn generic_resources<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Filt
     for (kind, names) in &wanted.named_generic {
         for name in names {
             let exists = matches!(declared.get(kind), Some(GenericAmount::Names(all)) if all.contains(name));
-            if !exists
-                || node
-                    .load
-                    .generic
-                    .get(kind)
-                    .is_some_and(|usage| usage.names.contains_key(name))
-            {
+            let usage = node.load.generic.get(kind);
+            if !exists || usage.is_some_and(|usage| usage.names.contains_key(name)) {
                 return Some(FilterReason::NamedGeneric { kind, name, exists });
             }
         }
@@ -112,6 +108,8 @@ fn bridge_capacity<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Filter
     (node.load.bridged >= u64::from(limit) && is_bridged(task)).then_some(FilterReason::BridgeFull { limit })
 }
 
+/// Rejects a node that lacks a volume, network or log driver of the task. A node that reports no network or log plugins
+/// at all is assumed to have every driver of that kind.
 fn plugin<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
     let plugins = &node.node.description.plugins;
     let lacks = |kind: &str, name: &str| !node.node.description.has_plugin(kind, name);
@@ -135,9 +133,12 @@ fn plugin<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a
             return Some(FilterReason::NetworkDriver(driver));
         }
     }
-    let log = task.spec.log_driver.as_ref().map_or("", |driver| driver.name.as_str());
-    (!log.is_empty() && log != "none" && reports_plugins("Log") && lacks("Log", log))
-        .then_some(FilterReason::LogDriver(log))
+    let log_driver = task.spec.log_driver.as_ref()?.name.as_str();
+    let names_driver = !log_driver.is_empty() && log_driver != "none";
+    if names_driver && reports_plugins("Log") && lacks("Log", log_driver) {
+        return Some(FilterReason::LogDriver(log_driver));
+    }
+    None
 }
 
 fn constraint<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
@@ -153,7 +154,8 @@ fn platform<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<
 }
 
 fn format_version<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
-    // No task needs more, and this runs for each pair of task and node.
+    // No task needs more than the current version. Returning early saves the lookup below, which would otherwise run
+    // for each pair of task and node.
     if node.node.description.format_version >= FormatVersion::CURRENT {
         return None;
     }
@@ -162,6 +164,7 @@ fn format_version<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterR
 }
 
 fn host_port<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    // Port 0 lets the node choose a free port, so it cannot collide.
     let wanted = task.host_ports.iter().filter(|port| port.published_port != 0);
     let mut taken = wanted.filter(|port| node.load.has_host_port(port));
     taken.next().map(|port| FilterReason::HostPort {
@@ -171,6 +174,7 @@ fn host_port<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason
 }
 
 fn max_replicas<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
+    // A limit of 0 means unlimited.
     let limit = task.spec.placement.max_replicas;
     (limit > 0 && node.service_tasks >= limit).then_some(FilterReason::MaxReplicas {
         limit,

@@ -3,6 +3,8 @@
 //!
 //! Suggested fixes contain no figures that change as tasks come and go. The nearest fix is part of a task's status, so
 //! every placement elsewhere would otherwise rewrite every pending task.
+//!
+//! The *nearest* fix is that of the node which is the easiest to make fit.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -185,12 +187,12 @@ impl FilterReason<'_> {
             Self::LogDriver(driver) => (format!("log driver {driver}"), drivers(node, "Log")),
             Self::Constraint { unmet, .. } => {
                 let constraint = Constraint::parse(unmet).ok();
-                let found = constraint.as_ref().and_then(|constraint| constraint.node_value(node));
-                let found = found.filter(|found| !found.is_empty());
-                (
-                    (*unmet).to_owned(),
-                    found.map_or_else(|| "nothing".to_owned(), Cow::into_owned),
-                )
+                let node_value = constraint.as_ref().and_then(|constraint| constraint.node_value(node));
+                let offered = match node_value {
+                    Some(value) if !value.is_empty() => Cow::into_owned(value),
+                    _ => "nothing".to_owned(),
+                };
+                ((*unmet).to_owned(), offered)
             }
             Self::Platform { wanted, own } => {
                 let names: Vec<String> = wanted
@@ -213,7 +215,7 @@ impl FilterReason<'_> {
         }
     }
 
-    /// Estimates the cost of a fix: the kind of effort, and its amount.
+    /// Estimates the cost of a fix: the kind of effort, and an amount that ranks fixes of that kind, lowest first.
     fn fix_cost(&self, node: &Node) -> (Effort, i64) {
         match self {
             Self::Paused | Self::Drained | Self::Maintenance => (Effort::Command, 0),
@@ -221,6 +223,7 @@ impl FilterReason<'_> {
                 (Effort::Label, 0)
             }
             Self::Cpus { needed, all, .. } | Self::Memory { needed, all, .. } if needed <= all => {
+                // The amount is negative so that the largest node, where room is easiest to find, ranks first.
                 (Effort::FreeCapacity, -*all)
             }
             Self::Cpus { needed, all, .. } | Self::Memory { needed, all, .. } => (Effort::Spec, needed - all),
@@ -230,6 +233,7 @@ impl FilterReason<'_> {
             Self::Constraint { .. } | Self::MaxReplicas { .. } | Self::HostPort { .. } => (Effort::Spec, 0),
             Self::BridgeFull { .. } => (Effort::FreeCapacity, 1),
             Self::Unreachable | Self::DaemonAway | Self::Down | Self::Rebooting => (Effort::Repair, 0),
+            // The causes after `OutsideTopology` mean that the volume exists and is accessible from the node.
             Self::Volume(obstacle) if obstacle.cause > ObstacleCause::OutsideTopology => (Effort::FreeCapacity, 0),
             Self::Generic { .. }
             | Self::NamedGeneric { .. }
@@ -332,6 +336,7 @@ impl fmt::Display for PlatformName<'_> {
 #[derive(Debug, Default)]
 pub(super) struct RejectionSummary {
     counts: BTreeMap<PlacementFilter, BTreeMap<String, usize>>,
+    /// The cost and the text of the cheapest fix so far.
     nearest: Option<(FixCost, String)>,
     /// A node that would fit if it were not down.
     fits_but_down: Option<String>,
@@ -339,9 +344,15 @@ pub(super) struct RejectionSummary {
     outdated: Vec<String>,
 }
 
-/// The cost of fixing one node: the number of fixes, the hardest effort, and the amount. The node ID breaks ties so
-/// that the result is stable.
-type FixCost = (usize, Effort, i64, NodeId);
+/// The cost of making one node fit. Costs compare by their fields, in this order.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct FixCost {
+    fixes: usize,
+    hardest_effort: Effort,
+    amount: i64,
+    /// Breaks ties, so that the result is stable.
+    node: NodeId,
+}
 
 impl RejectionSummary {
     /// Counts a node under the first filter that rejects it. A node that is assumed to be lost is not counted.
@@ -356,15 +367,27 @@ impl RejectionSummary {
                 .entry(first.detail())
                 .or_default() += 1;
         }
-        let none: FixCost = (0, Effort::Command, 0, node.id);
-        let cost = reasons.clone().fold(none, |(count, hardest, amount, id), reason| {
-            let (effort, more) = reason.fix_cost(node);
-            (count + 1, hardest.max(effort), amount.saturating_add(more), id)
-        });
-        if is_counted && cost.0 == 1 && matches!(first, FilterReason::Down) {
-            self.fits_but_down = self.fits_but_down.take().into_iter().chain([display_name(node)]).min();
+        let mut cost = FixCost {
+            fixes: 0,
+            hardest_effort: Effort::Command,
+            amount: 0,
+            node: node.id,
+        };
+        for reason in reasons.clone() {
+            let (effort, amount) = reason.fix_cost(node);
+            cost.fixes += 1;
+            cost.hardest_effort = cost.hardest_effort.max(effort);
+            cost.amount = cost.amount.saturating_add(amount);
         }
-        if cost.0 == 1 && matches!(first, FilterReason::Outdated { .. }) {
+        let is_only_reason = cost.fixes == 1;
+        if is_counted && is_only_reason && matches!(first, FilterReason::Down) {
+            // Of several such nodes, the message names the first in alphabetical order.
+            let name = display_name(node);
+            if self.fits_but_down.as_ref().is_none_or(|known| name < *known) {
+                self.fits_but_down = Some(name);
+            }
+        }
+        if is_only_reason && matches!(first, FilterReason::Outdated { .. }) {
             self.outdated.push(display_name(node));
         }
         if self.nearest.as_ref().is_none_or(|(nearest, _)| cost < *nearest) {
@@ -377,11 +400,11 @@ impl RejectionSummary {
         if !self.outdated.is_empty() {
             return format!("upgrade {}", name_list(self.outdated.clone()));
         }
-        let Some(((_, effort, ..), text)) = &self.nearest else {
+        let Some((cost, text)) = &self.nearest else {
             return String::new();
         };
         match &self.fits_but_down {
-            Some(name) if *effort != Effort::Repair => format!("{text} ({name} fits, but is down)"),
+            Some(name) if cost.hardest_effort != Effort::Repair => format!("{text} ({name} fits, but is down)"),
             _ => text.clone(),
         }
     }

@@ -25,7 +25,7 @@ pub(crate) fn evaluate_filters(tables: &Tables, task: &Task) -> FilterResults {
     let mut summary = RejectionSummary::default();
     let mut fits = false;
     let mut results = Vec::new();
-    let data = match VolumeAffinity::for_task(tables, task) {
+    let required_data = match VolumeAffinity::for_task(tables, task) {
         VolumeAffinity::Blocked { reason, remedy } => {
             return FilterResults {
                 nodes: Vec::new(),
@@ -36,18 +36,19 @@ pub(crate) fn evaluate_filters(tables: &Tables, task: &Task) -> FilterResults {
         VolumeAffinity::Node(data) if data.is_required => Some(data),
         VolumeAffinity::Node(_) | VolumeAffinity::Anywhere => None,
     };
-    let bound = task.node.or(data.as_ref().map(|data| data.node.id));
-    for node in tables.nodes().filter(|node| bound.is_none_or(|bound| bound == node.id)) {
+    let bound_node = task.node.or(required_data.as_ref().map(|data| data.node.id));
+    for node in tables.nodes().filter(|node| bound_node.is_none_or(|id| id == node.id)) {
         let candidate = Candidate::for_service(tables, node, task.service);
-        let all = rejections(task, &candidate);
-        summary.add(node, all.clone());
-        let first = all.clone().next().map(|first| {
+        let reasons = rejections(task, &candidate);
+        summary.add(node, reasons.clone());
+        let rejection = reasons.clone().next().map(|first| {
             let (needed, free) = first.needed_and_free(node);
             let reason = first.detail();
-            let remedy = data
-                .as_ref()
-                .map_or_else(|| first.remedy(node), |data| data.remedy(tables, task));
-            let failed_filters = all.count() as u64;
+            let remedy = match &required_data {
+                Some(data) => data.remedy(tables, task),
+                None => first.remedy(node),
+            };
+            let failed_filters = reasons.count() as u64;
             NodeRejection {
                 filter: first.filter(),
                 reason,
@@ -57,15 +58,15 @@ pub(crate) fn evaluate_filters(tables: &Tables, task: &Task) -> FilterResults {
                 failed_filters,
             }
         });
-        fits |= first.is_none();
+        fits |= rejection.is_none();
         results.push(NodeFilterResult {
             node: node.id,
             hostname: display_name(node),
-            rejection: first,
+            rejection,
         });
     }
     results.sort_by(|left, right| (&left.hostname, left.node).cmp(&(&right.hostname, right.node)));
-    let (rejection, remedy) = match data {
+    let (rejection, remedy) = match required_data {
         _ if fits => (None, String::new()),
         Some(data) => (Some(data.reason(tables, task)), data.remedy(tables, task)),
         None => (Some(summary.reason()), summary.remedy()),

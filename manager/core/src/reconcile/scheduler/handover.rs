@@ -1,7 +1,11 @@
 //! Keeps a task off data that a task of another service is about to give up, as after a rename.
 //!
-//! The managers cannot tell whether two nodes see the same files, so the task waits wherever the other one runs. Placing it
-//! on another node instead would start it without the data.
+//! A *former writer* is a task that still writes to a volume or host path although its service has been removed or has
+//! other mounts now.
+//!
+//! The managers cannot tell whether two nodes see the same files, so the new task stays unassigned until the former
+//! writer has stopped, whichever node that runs on. Placing the new task on another node instead would start it without
+//! the data.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -36,30 +40,44 @@ impl<'a> FormerWriters<'a> {
         }
     }
 
-    /// Returns a task that must stop before this one is assigned.
+    /// Returns a former writer that must stop before `task` is assigned.
     pub(super) fn before(&self, task: &Task) -> Option<&'a Arc<Task>> {
         if !writes_data(&task.spec) {
             return None;
         }
-        let hands_over = |version: &&FormerVersion<'a>| {
-            let keeps_sharing = version
-                .service
-                .is_some_and(|service| write_same_data(&service.spec.task, &task.spec));
-            !keeps_sharing && write_same_data(version.spec, &task.spec)
-        };
-        // The tasks of a global service each have their own node's data.
-        let is_elsewhere = |other: &Task| task.slot == 0 && other.slot == 0 && task.node != other.node;
-        let versions = self.versions.get_or_init(|| find(self.tables));
-        let mut tasks = versions
-            .iter()
-            .filter(hands_over)
-            .flat_map(|version| &version.tasks)
-            .copied();
-        tasks.find(|other| other.service != task.service && !is_elsewhere(other))
+        let versions = self.versions.get_or_init(|| find_former_versions(self.tables));
+        for version in versions {
+            if !version.hands_over_to(&task.spec) {
+                continue;
+            }
+            for &writer in &version.tasks {
+                if writer.service != task.service && !are_global_on_different_nodes(task, writer) {
+                    return Some(writer);
+                }
+            }
+        }
+        None
     }
 }
 
-fn find(tables: &Tables) -> Vec<FormerVersion<'_>> {
+impl FormerVersion<'_> {
+    /// Returns whether these tasks write the same data as `spec`, and their service is giving that data up.
+    fn hands_over_to(&self, spec: &TaskSpec) -> bool {
+        let keeps_sharing = self
+            .service
+            .is_some_and(|service| write_same_data(&service.spec.task, spec));
+        !keeps_sharing && write_same_data(self.spec, spec)
+    }
+}
+
+/// Tasks of global services use their own node's data, so those on different nodes never wait for each other.
+fn are_global_on_different_nodes(task: &Task, other: &Task) -> bool {
+    const GLOBAL_SLOT: u64 = 0;
+    task.slot == GLOBAL_SLOT && other.slot == GLOBAL_SLOT && task.node != other.node
+}
+
+/// Finds all former writers, grouped by their spec.
+fn find_former_versions(tables: &Tables) -> Vec<FormerVersion<'_>> {
     let mut versions = Vec::new();
     for (id, version, spec) in tables.task_specs() {
         let service = tables.service(id);
@@ -68,7 +86,8 @@ fn find(tables: &Tables) -> Vec<FormerVersion<'_>> {
         if has_same_mounts || !writes_data(spec) {
             continue;
         }
-        // An update may keep an old task until its new one runs, which may be waiting for data in turn.
+        // Only a task that is certain to stop is waited for. An update may keep an old task until its replacement runs,
+        // and the replacement may itself be waiting for data, so waiting for such a task could deadlock.
         let is_leaving = |task: &Task| service.is_none() || !is_live(task);
         let is_former = |task: &&Arc<Task>| {
             // A one-off task runs beside its service on purpose.

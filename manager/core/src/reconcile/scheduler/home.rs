@@ -1,4 +1,7 @@
 //! Chooses the home of a group: the node that has its data, or else one that can run every member.
+//!
+//! A *group* is a set of services, its *members*, that must run on one node because they share data or namespaces. That
+//! node is their *home*. [`Evidence`] says which nodes have the group's data.
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Node, NodeId, ServiceSpec, Task, WaitForVolumes};
@@ -50,7 +53,7 @@ impl NoHome {
     }
 }
 
-/// Returns the steps that record the group's home, which are none if it has the right one.
+/// Returns the steps that record the group's home. The list is empty if the recorded home is already right.
 pub(crate) fn choose_home(
     group: &Group<'_>,
     reports: &ReportedVolumes,
@@ -70,7 +73,8 @@ pub(crate) fn choose_home(
     }
     let evidence = Evidence::gather(group, Some(reports)).map_err(|node| NoHome::no_report(tables, node))?;
     let needs = Needs::new(group);
-    let id = if evidence.has_data() {
+    // The home is the node with the data. Without data, it is a recorded home that still suits, or else a new one.
+    let home_id = if evidence.has_data() {
         needs.locate(&evidence)?
     } else if let Some(home) = group
         .homes()
@@ -80,23 +84,23 @@ pub(crate) fn choose_home(
     } else {
         return Ok(group.set_home(needs.best_node(&|node| evidence.allows(node))?));
     };
-    let node = tables.node(id);
+    let node = tables.node(home_id);
     // The group gives up its data only if its policy allows that, and the node is removed or cannot run it.
-    let leaves = match node {
+    let gives_up_data = match node {
         Some(node) => group.may_leave() && !is_awaited(node) && needs.obstacle(node, is_lasting).is_some(),
         None => group.policy() != WaitForVolumes::Always,
     };
-    if leaves {
+    if gives_up_data {
         if occasion != Occasion::Task {
             return Ok(Vec::new());
         }
         if let Ok(next) = needs.best_node(&|_| true) {
-            return Ok([group.leave(id), group.set_home(next)].concat());
+            return Ok([group.leave(home_id), group.set_home(next)].concat());
         }
     } else if occasion == Occasion::Release {
         needs.check_release(&evidence, node.map(AsRef::as_ref))?;
     }
-    Ok(group.set_home(id))
+    Ok(group.set_home(home_id))
 }
 
 /// Returns whether every member could be placed on the node now.
@@ -143,7 +147,8 @@ impl<'a, 'g> Needs<'a, 'g> {
             .is_some_and(|node| self.mismatch(node).is_none())
     }
 
-    /// Like `obstacle` for [`is_mismatch`], without the cost of the node's load.
+    /// Describes the first way in which a member's spec rules the node out. It ignores the node's load, which makes it
+    /// cheaper than `obstacle`.
     fn mismatch(&self, node: &Node) -> Option<String> {
         let empty = Candidate::new(self.group.tables, node, None);
         for (_, task) in &self.tasks {
@@ -154,8 +159,9 @@ impl<'a, 'g> Needs<'a, 'g> {
         None
     }
 
-    /// Describes the first rejection that counts, when the node gets one task of each member.
-    fn obstacle(&self, node: &Node, counts: fn(&FilterReason<'_>) -> bool) -> Option<String> {
+    /// Describes why the node cannot take one task of each member. Only the rejections that `is_relevant` accepts
+    /// count.
+    fn obstacle(&self, node: &Node, is_relevant: fn(&FilterReason<'_>) -> bool) -> Option<String> {
         let tables = self.group.tables;
         let mut load = tables.load(node.id);
         for task in tables
@@ -166,8 +172,8 @@ impl<'a, 'g> Needs<'a, 'g> {
         }
         let mut candidate = Candidate::new(tables, node, Some(&load));
         for (spec, task) in &self.tasks {
-            // A cluster volume may be in use by the member's own task.
-            let applies = |reason: &FilterReason<'_>| counts(reason) && !matches!(reason, FilterReason::Volume(_));
+            // Cluster volumes are ignored, because the member's own task may be what is using them.
+            let applies = |reason: &FilterReason<'_>| is_relevant(reason) && !matches!(reason, FilterReason::Volume(_));
             if let Some(reason) = rejections(task, &candidate).find(applies) {
                 return Some(describe(task, node, &reason));
             }
@@ -188,7 +194,8 @@ impl<'a, 'g> Needs<'a, 'g> {
         !is_live(task) || self.group.contains(&task.service_name) || is_pruned(tables, &service.spec)
     }
 
-    /// Returns the one node that has all the data. The constraints choose among unused copies.
+    /// Returns the one node that has all the data. If several nodes do, a recorded home wins, and otherwise the
+    /// members' constraints must leave exactly one.
     fn locate(&self, evidence: &Evidence<'_>) -> Result<NodeId, NoHome> {
         let mut nodes = evidence.nodes();
         if let Some(home) = self.group.homes().find(|home| nodes.contains(&home.node)) {
@@ -256,22 +263,23 @@ impl<'a, 'g> Needs<'a, 'g> {
             let preference = preferred.iter().position(|other| *other == id).unwrap_or(usize::MAX);
             // The groups that were given this node may have no task yet.
             let tasks = load.map_or(0, |load| load.active) + tables.node_homes(id).count() as u64;
+            // Nodes rank by preference, then by resource pressure, then by their number of tasks.
             ranked.push((preference, node.status.pressure.is_any(), tasks, id));
         }
         ranked.sort_unstable();
-        let mut mismatch = None;
-        let mut obstacle = None;
+        let mut first_mismatch = None;
+        let mut first_obstacle = None;
         for node in ranked.into_iter().filter_map(|(.., id)| tables.node(id)) {
-            if let Some(found) = self.mismatch(node) {
-                mismatch.get_or_insert(found);
-            } else if let Some(found) = self.obstacle(node, |_| true) {
-                obstacle.get_or_insert(found);
+            if let Some(mismatch) = self.mismatch(node) {
+                first_mismatch.get_or_insert(mismatch);
+            } else if let Some(obstacle) = self.obstacle(node, |_| true) {
+                first_obstacle.get_or_insert(obstacle);
             } else {
                 return Ok(node.id);
             }
         }
         let problem = format!("no node can be the home of {}", self.group.names());
-        Err(match (obstacle, mismatch) {
+        Err(match (first_obstacle, first_mismatch) {
             (Some(obstacle), _) => NoHome::NoRoom(format!("{problem}: {obstacle}; make room there, or add a node")),
             (None, Some(mismatch)) => NoHome::Conflict(format!(
                 "{problem}: {mismatch}; make their constraints and platforms agree on one node"

@@ -1,4 +1,5 @@
-//! Applies the scheduling filters to the targets of moves.
+//! Applies the scheduling filters to the targets of moves. A move takes a slot or a group to another node, together
+//! with its volumes. In this module, `next` holds one task for each slot that moves, as it would run on the target.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use crate::names::display_name;
 use crate::store::{Slot, Tables};
 use crate::volumes::slot_set::is_wanted;
 
-/// The tasks of each service that are about to be added to each node.
+/// The number of tasks of each service that are about to be added to each node.
 type Added = BTreeMap<(ServiceId, NodeId), u64>;
 
 /// Checks that the node can run the next tasks of these slots together.
@@ -19,8 +20,10 @@ pub(crate) fn check_room(tables: &Tables, next: &[Task], node: &Node) -> Result<
     add_all(&mut Candidate::new(tables, node, Some(&load)), next, &mut Added::new())
 }
 
-/// Adds the tasks to the node, or fails with the first that does not fit. In a group, that of an idle slot, such as a
-/// finished job, only has to fit alone.
+/// Adds the tasks to the node, or fails with the first that does not fit.
+///
+/// In a group, the task of an idle slot, such as a finished job, will not run beside the others. It must pass the
+/// filters, but takes no room.
 fn add_all(candidate: &mut Candidate<'_>, next: &[Task], added: &mut Added) -> Result<(), String> {
     let Candidate { tables, node, .. } = *candidate;
     let is_alone = next.len() == 1;
@@ -33,6 +36,7 @@ fn add_all(candidate: &mut Candidate<'_>, next: &[Task], added: &mut Added) -> R
     };
     let (needed, idle): (Vec<&Task>, Vec<&Task>) = next.iter().partition(is_needed);
     for (index, task) in idle.iter().chain(&needed).enumerate() {
+        let takes_room = index >= idle.len();
         let count = added.entry((task.service, node.id)).or_default();
         candidate.service_tasks = tables.active_on(task.service, node.id) + *count;
         if let Some(reason) = first_rejection(task, candidate) {
@@ -43,7 +47,7 @@ fn add_all(candidate: &mut Candidate<'_>, next: &[Task], added: &mut Added) -> R
                 reason.detail()
             ));
         }
-        if index >= idle.len() {
+        if takes_room {
             candidate.add_task(task);
             *count += 1;
         }
@@ -72,10 +76,11 @@ impl<'a> MoveTargets<'a> {
         }
     }
 
-    /// Returns the best node for the tasks, of which there is at least one, among those that pass `check` and have room.
+    /// Returns the best node other than `source` that passes `check` and has room for the tasks in `next`, which must
+    /// not be empty.
     ///
     /// # Errors
-    /// Returns why the least loaded node other than `source` was rejected.
+    /// Returns why the best-ranked of those nodes was rejected.
     pub(crate) fn choose(
         &mut self,
         next: &[Task],
@@ -90,6 +95,7 @@ impl<'a> MoveTargets<'a> {
         self.nodes.sort_by_key(Candidate::rank);
         let mut first_reason = None;
         for candidate in self.nodes.iter_mut().filter(|candidate| candidate.node.id != source) {
+            // Try the tasks on copies, so that a node that rejects one of them stays unchanged.
             let mut filled = Candidate {
                 load: candidate.load.clone(),
                 ..*candidate

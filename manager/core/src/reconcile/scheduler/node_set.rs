@@ -4,8 +4,8 @@
 //! with the fewest tasks overall. Nodes with no task of the service therefore come first, in an order that is the same
 //! for every service. That order is kept once per class of tasks with equal requirements, and a node that rejects a
 //! class is checked only once. Nodes only fill up during a pass, so a rejection stays valid until it ends. The store
-//! keeps the nodes ordered by load, so a pass visits only those that it fills or that reject its tasks, unless it spreads
-//! tasks by label or explains why one fits nowhere.
+//! keeps the nodes ordered by load, so a pass visits only those that it fills or that reject its tasks, unless it
+//! spreads tasks by label or explains why one fits nowhere.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -23,7 +23,7 @@ use crate::store::Tables;
 /// All nodes, with the placements made in this pass.
 #[derive(Debug)]
 pub(super) struct NodeSet<'a> {
-    /// This module refers to a node by its index here.
+    /// The nodes that this pass has looked at. This module refers to a node by its index in this list.
     visited: Candidates<'a>,
     classes: BTreeMap<Requirements<'a>, Class>,
     /// The service being scheduled.
@@ -49,15 +49,18 @@ struct Class {
 }
 
 impl Class {
-    /// Pops the best node that has not rejected this class.
+    /// Pops the best node that has not rejected this class. It merges two sorted sources: the store's order by load,
+    /// for the nodes that the class has yet to see, and the queue `open`.
     fn next(&mut self, visited: &mut Candidates<'_>) -> Option<usize> {
         loop {
-            let next = visited.tables.node_by_load_after(self.seen);
-            let unseen = next.map(|(active, id)| ((false, active), id));
-            let open = self.open.peek().map(|Reverse(load)| *load);
-            let (weight, id) = match (unseen, open) {
-                (Some(unseen), open) if open.is_none_or(|open| unseen < open) => {
-                    self.seen = next;
+            let next_in_store = visited.tables.node_by_load_after(self.seen);
+            // The store knows only the number of active tasks, so assume for now that the node is not under pressure.
+            let is_under_pressure = false;
+            let unseen = next_in_store.map(|(active, id)| ((is_under_pressure, active), id));
+            let queued = self.open.peek().map(|Reverse(load)| *load);
+            let (weight, id) = match unseen {
+                Some(unseen) if queued.is_none_or(|queued| unseen < queued) => {
+                    self.seen = next_in_store;
                     unseen
                 }
                 _ => self.open.pop()?.0,
@@ -67,7 +70,8 @@ impl Class {
             if current_weight == weight {
                 return Some(index);
             }
-            // The node has received other tasks, or is under pressure, which the store's order ignores.
+            // The weight was out of date, so queue the node again with its real one. It has received other tasks, or it
+            // is under pressure, which the store's order ignores.
             self.open.push(Reverse((current_weight, id)));
         }
     }
@@ -110,7 +114,8 @@ impl<'a> NodeSet<'a> {
         }
     }
 
-    /// Accounts for a preassigned task on its node, or explains why it does not fit.
+    /// Accounts for a preassigned task on its node, or explains why it does not fit. Returns `None` if the task has no
+    /// node, or that node does not exist.
     pub(super) fn confirm(&mut self, task: &'a Task) -> Option<Result<NodeId, PlacementFailure>> {
         let id = task.node?;
         let index = self.visited.index_of(id)?;
@@ -131,18 +136,18 @@ impl<'a> NodeSet<'a> {
         self.place_unless(id, task, |_| true)
     }
 
-    /// Like `place_at`, but considers only the rejections for which `counts` is true.
+    /// Like `place_at`, but only the rejections for which `is_blocking` is true keep the task off the node.
     pub(super) fn place_unless(
         &mut self,
         id: NodeId,
         task: &'a Task,
-        counts: impl Fn(&FilterReason<'_>) -> bool,
+        is_blocking: impl Fn(&FilterReason<'_>) -> bool,
     ) -> bool {
         let Some(index) = self.visited.index_of(id) else {
             return false;
         };
         let node = &mut self.visited.nodes[index];
-        if rejections(task, node).any(|reason| counts(&reason)) {
+        if rejections(task, node).any(|reason| is_blocking(&reason)) {
             return false;
         }
         node.add_task(task);
@@ -182,22 +187,23 @@ impl<'a> NodeSet<'a> {
         assigned
     }
 
+    /// Gives one task each to the nodes that have none of the service, and then the rest to the nodes that have some.
     fn place_by_load(&mut self, count: usize, task: &'a Task) -> Vec<NodeId> {
         let class = self.classes.entry(Requirements::for_task(task)).or_default();
         let mut assigned = Vec::new();
-        let mut deferred = Vec::new();
+        let mut to_requeue = Vec::new();
         while assigned.len() < count
             && let Some(index) = class.next(&mut self.visited)
         {
             let node = &mut self.visited.nodes[index];
             if node.is_penalized() {
                 // This node ranks behind every node that has never run the service.
-                deferred.push(index);
+                to_requeue.push(index);
             } else if first_rejection(task, node).is_none() {
                 node.add_task(task);
                 assigned.push(node.node.id);
                 self.service_nodes.push(index);
-                deferred.push(index);
+                to_requeue.push(index);
             }
         }
         if assigned.len() < count {
@@ -208,10 +214,10 @@ impl<'a> NodeSet<'a> {
                 .collect();
             assigned.extend(fill(count - assigned.len(), &mut ranked, &mut self.visited.nodes, task));
         }
-        let deferred = deferred.into_iter().map(|index| &self.visited.nodes[index]);
+        let to_requeue = to_requeue.into_iter().map(|index| &self.visited.nodes[index]);
         class
             .open
-            .extend(deferred.map(|node| Reverse((node.weight(), node.node.id))));
+            .extend(to_requeue.map(|node| Reverse((node.weight(), node.node.id))));
         assigned
     }
 

@@ -3,8 +3,8 @@
 //! Rebalancing is off unless a label enables it, or a planned reboot has just emptied a node.
 //!
 //! A move must improve the service's spread by a whole task, by placement preference first and then by node. If the
-//! service's spread stays the same, it must improve the overall spread. Tasks that write to a local volume do not move. A
-//! migrating task counts on its destination. Every move therefore makes progress, and none is undone.
+//! service's spread stays the same, it must improve the overall spread. Tasks that write to a local volume do not move.
+//! A migrating task counts on its destination. Every move therefore makes progress, and none is undone.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +37,7 @@ pub fn is_rebalance_enabled(tables: &Tables, service: &Service) -> bool {
     chosen_setting(tables, service).unwrap_or(false)
 }
 
+/// Returns the value of the service's or the swarm's label, or `None` if neither is set.
 fn chosen_setting(tables: &Tables, service: &Service) -> Option<bool> {
     let swarm_label = || tables.cluster().and_then(|cluster| cluster.spec.labels.get(REBALANCE));
     service
@@ -60,9 +61,9 @@ fn has_rebooted(node: &Node) -> bool {
 #[must_use]
 pub fn rebalance(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    let refills = is_refilling(tables);
+    let is_refill = is_refilling(tables);
     let is_enabled = |service: &Service| {
-        chosen_setting(tables, service).unwrap_or_else(|| refills && !writes_local_data(&service.spec.task))
+        chosen_setting(tables, service).unwrap_or_else(|| is_refill && !writes_local_data(&service.spec.task))
     };
     let services: Vec<&Arc<Service>> = tables.services().filter(|service| is_enabled(service)).collect();
     if services.is_empty() {
@@ -75,9 +76,9 @@ pub fn rebalance(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
     let mut moves_left = REBALANCED_AT_ONCE;
     let mut stable = Vec::new();
     for service in services {
-        match stable_tasks(tables, service, now) {
-            Ok(tasks) => stable.push((service, tasks)),
-            Err(leaving) => {
+        match assess_stability(tables, service, now) {
+            Stability::Stable(tasks) => stable.push((service, tasks)),
+            Stability::Changing { leaving } => {
                 moves_left = moves_left.saturating_sub(leaving.len());
                 for task in leaving {
                     remove_from_load(&mut nodes, task);
@@ -110,13 +111,15 @@ pub fn rebalance(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
     plan
 }
 
-/// Returns the service's tasks if each slot has one running, movable task and no change is pending. Otherwise returns
-/// `Err` with the tasks that are being migrated.
-fn stable_tasks<'a>(
-    tables: &'a Tables,
-    service: &Service,
-    now: Timestamp,
-) -> Result<Vec<&'a Arc<Task>>, Vec<&'a Arc<Task>>> {
+/// Whether a service may start a rebalancing move.
+enum Stability<'a> {
+    /// Each slot has one running, movable task, and no change is pending. These are the tasks.
+    Stable(Vec<&'a Arc<Task>>),
+    /// No move may start. `leaving` holds the tasks whose replacements have been created already.
+    Changing { leaving: Vec<&'a Arc<Task>> },
+}
+
+fn assess_stability<'a>(tables: &'a Tables, service: &Service, now: Timestamp) -> Stability<'a> {
     let mut tasks = Vec::new();
     let mut leaving = Vec::new();
     let mut is_stable = !matches!(
@@ -126,24 +129,24 @@ fn stable_tasks<'a>(
     for (_, slot_tasks) in tables.service_slots(service.id) {
         is_stable &= !slot_tasks.last().is_some_and(|last| failed_recently(last, now));
         let mut live = slot_tasks.into_iter().filter(|task| is_live(task));
-        let Some(first) = live.next() else { continue };
+        let Some(oldest) = live.next() else { continue };
         if live.next().is_some() {
-            leaving.push(first);
+            leaving.push(oldest);
         }
-        is_stable &= first.status.state == TaskState::Running
-            && may_start_first(service, &first.spec)
-            && !has_data(tables, first)
-            && first.compose_container().is_none()
+        is_stable &= oldest.status.state == TaskState::Running
+            && may_start_first(service, &oldest.spec)
+            && !has_data(tables, oldest)
+            && oldest.compose_container().is_none()
             && !service.spec.has_home()
-            && !is_presumed_running(tables, service, first)
-            && !first.node.is_some_and(|node| is_disconnected(tables, node))
-            && is_current(tables, service, first);
-        tasks.push(first);
+            && !is_presumed_running(tables, service, oldest)
+            && !oldest.node.is_some_and(|node| is_disconnected(tables, node))
+            && is_current(tables, service, oldest);
+        tasks.push(oldest);
     }
     if is_stable && leaving.is_empty() {
-        Ok(tasks)
+        Stability::Stable(tasks)
     } else {
-        Err(leaving)
+        Stability::Changing { leaving }
     }
 }
 
@@ -152,8 +155,8 @@ fn failed_recently(task: &Task, now: Timestamp) -> bool {
     exited_on_its_own(task) && now < backoff::retry_at(task).max(task.status.timestamp + REBALANCE_COOLDOWN)
 }
 
-/// Returns whether the task writes to a named volume or to the host paths of an earlier home, reads what its slot has
-/// written, or stays where it ran in Docker. That data would be left behind.
+/// Returns whether a move would leave data behind. That is so if the task writes to a named volume, stays on the node
+/// where it ran in Docker, needs a volume that its slot has written, or writes to host paths on an earlier home.
 fn has_data(tables: &Tables, task: &Task) -> bool {
     let writes = task.spec.container.mounts.iter().any(|mount| match &mount.kind {
         MountKind::Volume { source, .. } => !source.is_empty() && !mount.read_only,
@@ -175,7 +178,8 @@ fn best_move<'a>(
     let mut placed: Vec<_> = tasks.iter().filter_map(|task| Some((*task, index_of(task)?))).collect();
     // Among equally placed tasks, the newest has the least to lose.
     placed.sort_by_key(|(task, index)| Reverse((&scores[*index].weights, task.meta.created_at, task.id)));
-    // If the worst task of a branch cannot move, neither can the others.
+    // A branch is the set of nodes with the same values for the spread labels. If its worst-placed task cannot move,
+    // neither can its others, so only the first task of each branch is tried.
     let mut branches = BTreeSet::new();
     let mut worst = placed
         .into_iter()
@@ -191,10 +195,10 @@ pub(super) fn rebalance_source(tables: &Tables, next: &Task) -> Option<NodeId> {
     }
     let service = tables.service(next.service)?;
     let tasks = tables.slot_tasks((service.id, Slot::of(next)));
-    let moves = |task: &&&Arc<Task>| {
+    let is_being_moved = |task: &&&Arc<Task>| {
         is_live(task) && task.status.state == TaskState::Running && is_current(tables, service, task)
     };
-    let node = tables.node(tasks.iter().find(moves)?.node?)?;
+    let node = tables.node(tasks.iter().find(is_being_moved)?.node?)?;
     accepts_tasks(node).then_some(node.id)
 }
 
@@ -203,6 +207,8 @@ pub(super) fn destination(task: &Task, from: usize, nodes: &[Candidate<'_>], now
     better_node(task, from, &SpreadScore::all(&task.spec, nodes), nodes, now)
 }
 
+/// Like [`destination`], with the scores already computed. A node that became ready only recently gets no task, unless
+/// it is back from a planned reboot.
 fn better_node(
     task: &Task,
     from: usize,
@@ -246,7 +252,9 @@ impl SpreadScore {
         let paths: Vec<Vec<String>> = nodes.iter().map(|node| path(node.node)).collect();
         let mut counts: BTreeMap<&[String], u64> = BTreeMap::new();
         for (path, node) in paths.iter().zip(nodes) {
-            (1..=path.len()).for_each(|length| *counts.entry(&path[..length]).or_default() += node.service_tasks);
+            for length in 1..=path.len() {
+                *counts.entry(&path[..length]).or_default() += node.service_tasks;
+            }
         }
         let weights = |(path, node): (&Vec<String>, &Candidate<'_>)| {
             let branches = (1..=path.len()).map(|length| counts[&path[..length]]);
@@ -263,9 +271,12 @@ impl SpreadScore {
     /// Returns whether moving a task from this node to `other` evens out some level without worsening an outer one.
     fn is_worse_than(&self, other: &Self) -> bool {
         for (level, (here, there)) in self.weights.iter().zip(&other.weights).enumerate() {
+            // A move within one branch does not change that branch's count.
             if level < self.path.len() && self.path[..=level] == other.path[..=level] {
                 continue;
             }
+            // A difference of two or more shrinks by the move. A difference of one only swaps the counts, so the next
+            // level decides.
             match here.cmp(&(there + 1)) {
                 Ordering::Greater => return true,
                 Ordering::Equal => {}

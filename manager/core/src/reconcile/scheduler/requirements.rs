@@ -12,8 +12,8 @@ use crate::store::{is_bridged, required};
 /// A task's scheduling equivalence class.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Requirements<'a> {
-    /// Nano-CPUs and bytes of memory.
-    resources: (i64, i64),
+    nano_cpus: i64,
+    memory_bytes: i64,
     generic: &'a BTreeMap<String, u64>,
     named_generic: &'a BTreeMap<String, BTreeSet<String>>,
     constraints: &'a [String],
@@ -48,7 +48,8 @@ impl<'a> Requirements<'a> {
             }
         };
         Self {
-            resources: (nano_cpus, memory_bytes),
+            nano_cpus,
+            memory_bytes,
             generic: &task.spec.resources.generic,
             named_generic: &task.spec.resources.named_generic,
             constraints,

@@ -9,7 +9,7 @@ use super::AssignedNode;
 use super::candidate::{Candidate, Rank};
 use super::filter::first_rejection;
 
-/// A tree of nodes grouped by the values of the preference labels.
+/// A tree of nodes grouped by the values of the preference labels. `tasks` counts the service's tasks in a subtree.
 #[derive(Debug)]
 pub(super) enum SpreadTree {
     /// One child per label value.
@@ -42,8 +42,8 @@ impl SpreadTree {
         root
     }
 
-    fn empty(branches: bool) -> Self {
-        if branches {
+    fn empty(is_branch: bool) -> Self {
+        if is_branch {
             Self::Branch {
                 tasks: 0,
                 children: BTreeMap::new(),
@@ -59,7 +59,7 @@ impl SpreadTree {
     /// Returns the node's leaf, adding its task count to each level on the way.
     fn descend(&mut self, labels: &[&str], node: &Candidate<'_>) -> &mut Self {
         let mut tree = self;
-        let mut rest = labels;
+        let mut remaining_labels = labels;
         loop {
             match tree {
                 SpreadTree::Leaf { tasks, .. } => {
@@ -68,9 +68,14 @@ impl SpreadTree {
                 }
                 SpreadTree::Branch { tasks, children } => {
                     *tasks += node.service_tasks;
-                    let value = rest.first().map_or_else(String::new, |name| value(name, node.node));
-                    rest = rest.get(1..).unwrap_or_default();
-                    tree = children.entry(value).or_insert_with(|| Self::empty(!rest.is_empty()));
+                    let value = match remaining_labels.first() {
+                        Some(label) => label_value(label, node.node).unwrap_or_default().to_owned(),
+                        None => String::new(),
+                    };
+                    remaining_labels = remaining_labels.get(1..).unwrap_or_default();
+                    tree = children
+                        .entry(value)
+                        .or_insert_with(|| Self::empty(!remaining_labels.is_empty()));
                 }
             }
         }
@@ -129,34 +134,38 @@ fn spread(
     task: &Task,
 ) -> Vec<AssignedNode> {
     let mut assigned = Vec::new();
+    // The label values of the children that have no room left. The other children are open.
     let mut full: BTreeSet<String> = BTreeSet::new();
     while assigned.len() < count && full.len() < children.len() {
         let open = children.iter().filter(|(value, _)| !full.contains(*value));
-        let usable: u64 = open.clone().map(|(_, child)| child.tasks()).sum();
-        let total = usable + (count - assigned.len()) as u64;
-        let number = (children.len() - full.len()) as u64;
-        // Each open child should have `want` tasks, and `rest` of them one more.
-        let want = total / number;
-        let mut rest = total % number;
-        let before = (assigned.len(), full.len());
+        let existing_tasks: u64 = open.map(|(_, child)| child.tasks()).sum();
+        let total = existing_tasks + (count - assigned.len()) as u64;
+        let open_count = (children.len() - full.len()) as u64;
+        // Each open child should have `share` tasks, and `remainder` of them one more.
+        let share = total / open_count;
+        let mut remainder = total % open_count;
+        let assigned_before = assigned.len();
+        let full_before = full.len();
         for (value, child) in children.iter_mut() {
-            let had = child.tasks();
-            let has_enough = had > want || (had == want && rest == 0);
+            let current = child.tasks();
+            let has_enough = current > share || (current == share && remainder == 0);
             if full.contains(value) || has_enough || assigned.len() == count {
                 continue;
             }
-            let requested = usize::try_from(want - had + u64::from(rest > 0))
+            let missing = share - current + u64::from(remainder > 0);
+            let requested = usize::try_from(missing)
                 .unwrap_or(usize::MAX)
                 .min(count - assigned.len());
-            let got = child.distribute(requested, nodes, task);
-            if got.len() < requested {
+            let placed = child.distribute(requested, nodes, task);
+            if placed.len() < requested {
                 full.insert(value.clone());
             } else {
-                rest = rest.saturating_sub(1);
+                remainder = remainder.saturating_sub(1);
             }
-            assigned.extend(got);
+            assigned.extend(placed);
         }
-        if (assigned.len(), full.len()) == before {
+        let made_progress = assigned.len() != assigned_before || full.len() != full_before;
+        if !made_progress {
             break;
         }
     }
@@ -178,16 +187,12 @@ enum SpreadLabel<'a> {
 
 /// Parses a spread descriptor. Returns `None` if it names no label.
 fn parse_descriptor(descriptor: &str) -> Option<SpreadLabel<'_>> {
-    let after = |prefix: &str| {
+    let key_after = |prefix: &str| {
         let (head, key) = descriptor.split_at_checked(prefix.len())?;
         head.eq_ignore_ascii_case(prefix).then_some(key)
     };
-    let of_node = after("node.labels.").map(SpreadLabel::Node);
-    of_node.or_else(|| after("engine.labels.").map(SpreadLabel::Engine))
-}
-
-fn value(descriptor: &str, node: &Node) -> String {
-    label_value(descriptor, node).unwrap_or_default().to_owned()
+    let of_node = key_after("node.labels.").map(SpreadLabel::Node);
+    of_node.or_else(|| key_after("engine.labels.").map(SpreadLabel::Engine))
 }
 
 /// Returns the node's value for the label in a spread descriptor, or `None` if the descriptor names no label or the

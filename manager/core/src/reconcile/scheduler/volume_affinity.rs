@@ -1,8 +1,11 @@
-//! Decides from the volume records where a task with local volumes may run.
+//! Decides from the volume records where a task with local volumes may run. A *copy* is a named volume on one node.
 //!
-//! A task goes to the node that has the volumes which its slot has written. If the slot has none, it goes to a copy that
-//! no service uses. `shoal.wait-for-volumes` says whether it waits if that node cannot take it. A service with a
-//! home runs only there. A move that holds the slot overrides this: the task may run only on the move's home, even if that is drained.
+//! A task goes to the node that has the volumes which its slot has written. If the slot has none, the task takes over a
+//! copy that no service uses. `shoal.wait-for-volumes` says whether the task waits if that node cannot take it. A
+//! service with a home runs only there.
+//!
+//! A move that *holds* the slot overrides all this: the task may run only on the node that has the move's authoritative
+//! copy (`Move::home`), even if that node is drained.
 //!
 //! A task always waits for its data on a node in maintenance, and starts there as soon as the node is back.
 
@@ -64,9 +67,13 @@ pub(super) struct DataNode<'a> {
 /// What ties a task to a node, besides the copies of its volumes.
 #[derive(Debug, Clone, Copy)]
 enum Tie<'a> {
+    /// Host paths. This is also the value if only the copies tie the task.
     Binds,
+    /// The anonymous volumes of the slot's last task, which this task takes over.
     AnonymousVolumes,
+    /// The home of the task's group.
     Home(&'a Home),
+    /// The data from when the slot ran in Docker.
     Migration,
 }
 
@@ -83,6 +90,8 @@ impl<'a> VolumeAffinity<'a> {
         let held_by = tables
             .move_holding(task)
             .filter(|holder| tables.node(holder.home).is_some());
+        // A switch replaces the slot's data, as in a restore or a failover. No task may start while it keeps the slot
+        // stopped.
         if let Some(switch) = switch_of(tables, &task.service_name, task.slot).filter(|switch| switch.stops_slot()) {
             return *Self::blocked(
                 format!("a {} is replacing its data", switch.activity()),
@@ -130,9 +139,11 @@ struct Search<'a, 't> {
     policy: WaitForVolumes,
 }
 
+/// The node with the task's data, `None` if no node has any, or `Err` if the task must wait.
 type Found<'a> = Result<Option<DataNode<'a>>, Box<VolumeAffinity<'a>>>;
 
 impl<'a> Search<'a, '_> {
+    /// Returns whether the task waits for the node that has its data, instead of starting elsewhere without it.
     fn waits(&self) -> bool {
         self.policy != WaitForVolumes::No
     }
@@ -143,7 +154,8 @@ impl<'a> Search<'a, '_> {
         copies
     }
 
-    /// For a volume that was removed or forgotten: the standby copy may be all that is left of its data.
+    /// Blocks a task that would start with an empty volume although its slot has a standby copy. The volume was removed
+    /// or forgotten, so the standby copy may be all that is left of its data.
     fn check_no_standby(&self) -> Result<(), Box<VolumeAffinity<'a>>> {
         if wants_standby(self.tables, self.task)
             && let Some(remedy) = advice::standby_remedy(self.tables, self.task)
@@ -158,17 +170,20 @@ impl<'a> Search<'a, '_> {
         Ok(())
     }
 
+    /// Finds the data of a slot that has neither a home nor a move. The first of these decides: its node in Docker, its
+    /// own volumes, its bind mounts and host paths, unused copies, its anonymous volumes, and its volumes that this
+    /// spec does not mount.
     fn find_data(&self) -> Found<'a> {
-        let own = self.awaited(records::needed_by(self.tables, self.task));
-        if let Some(found) = self.node_of_migration(&own) {
+        let slot_copies = self.awaited(records::needed_by(self.tables, self.task));
+        if let Some(found) = self.node_of_migration(&slot_copies) {
             return Ok(Some(found));
         }
-        if !own.is_empty() {
-            self.check_together(&own)?;
+        if !slot_copies.is_empty() {
+            self.check_together(&slot_copies)?;
             if lacks_volume(self.tables, self.task) {
                 self.check_no_standby()?;
             }
-            let found = self.newest(own)?;
+            let found = self.node_of_newest(slot_copies)?;
             let is_required = found
                 .as_ref()
                 .is_some_and(|found| found.is_required || self.will_fit(found.node));
@@ -181,21 +196,21 @@ impl<'a> Search<'a, '_> {
             let removed = || {
                 VolumeAffinity::blocked(
                     format!("its bind mounts are on the removed node {home}"),
-                    self.give_up(&own),
+                    self.give_up(&slot_copies),
                 )
             };
             let node = self.tables.node(home).ok_or_else(removed)?;
-            return Ok(Some(DataNode::new(node, own, Tie::Binds)));
+            return Ok(Some(DataNode::new(node, slot_copies, Tie::Binds)));
         }
         if let Some(node) = node_of_paths(self.tables, self.task).and_then(|node| self.tables.node(node))
             && (is_awaited(node) || self.will_fit(node))
         {
-            return Ok(Some(DataNode::new(node, own, Tie::Binds)));
+            return Ok(Some(DataNode::new(node, slot_copies, Tie::Binds)));
         }
         let unused = self.unused_copies();
         if !unused.is_empty() {
             self.check_unambiguous(&unused)?;
-            return Ok(self.newest(unused)?.map(|found| DataNode {
+            return Ok(self.node_of_newest(unused)?.map(|found| DataNode {
                 is_takeover: true,
                 ..found
             }));
@@ -205,27 +220,30 @@ impl<'a> Search<'a, '_> {
             let is_required = self.waits() || is_awaited(node) || self.will_fit(node);
             return Ok(Some(DataNode {
                 is_required,
-                ..DataNode::new(node, own, Tie::AnonymousVolumes)
+                ..DataNode::new(node, slot_copies, Tie::AnonymousVolumes)
             }));
         }
         // Keep the slot's volumes on one node, in case a later spec mounts them together.
-        let mut others = records::slot_data(self.tables, self.task);
-        others.retain(|copy| self.tables.node(copy.node).is_some());
-        Ok(self.newest(others)?.map(|found| DataNode {
+        let mut unmounted_copies = records::slot_data(self.tables, self.task);
+        unmounted_copies.retain(|copy| self.tables.node(copy.node).is_some());
+        Ok(self.node_of_newest(unmounted_copies)?.map(|found| DataNode {
             is_required: false,
             ..found
         }))
     }
 
-    /// Returns the node on which the slot ran in Docker, until this service has records of its own. Those of an earlier
-    /// service are from before a revert. Only the slot's first task waits for the node.
-    fn node_of_migration(&self, own: &Records) -> Option<DataNode<'a>> {
+    /// Returns the node on which the slot ran in Docker, which the label [`SLOTS_ON`] lists as `SLOT=NODE`.
+    ///
+    /// The label applies until this service has volume records of its own. The records of an earlier service with the
+    /// same name do not count, because they date from before the migration was reverted. The slot's first task waits
+    /// for the node; a later one does so only while the node is in maintenance.
+    fn node_of_migration(&self, slot_copies: &Records) -> Option<DataNode<'a>> {
         let Self { tables, task, .. } = *self;
         let prefix = format!("{}=", task.slot);
         let entries = label::entries(&self.service.spec.labels, SLOTS_ON);
         let id = entries.iter().find_map(|entry| entry.strip_prefix(&prefix))?;
         let node = tables.node(id.parse().ok()?)?;
-        let is_recorded = own
+        let is_recorded = slot_copies
             .iter()
             .flat_map(|copy| &copy.user)
             .any(|user| user.service == task.service);
@@ -255,6 +273,8 @@ impl<'a> Search<'a, '_> {
     fn at_home(&self) -> Found<'a> {
         let Self { tables, task, .. } = *self;
         if lacks_home(tables, task) {
+            // The reconciler of homes has stored its problem and its remedy in the task's error, separated by a
+            // semicolon.
             let (reason, remedy) = task.status.error.split_once("; ").unwrap_or((&task.status.error, ""));
             return Err(VolumeAffinity::blocked(reason.to_owned(), remedy));
         }
@@ -276,18 +296,19 @@ impl<'a> Search<'a, '_> {
                 format!("if the host still has the data, join it again first; {remedy}"),
             ));
         };
-        // The services that remain no longer form a group with this one, and may have been given another home.
-        let is_new = |name: String| {
+        // A service that the running release removes must not create a volume here. The services that remain no longer
+        // form a group with it, and may have been given another home.
+        let has_no_data_here = |name: String| {
             !tables
                 .copy_records(node.id, &name)
                 .any(|record| records::has_data(record))
         };
         let mut written = local_mounts(&task.spec).filter(|mount| mount.is_writable);
-        if groups::is_pruned(tables, &self.service.spec) && written.any(|mount| is_new(mount.name(task))) {
+        if groups::is_pruned(tables, &self.service.spec) && written.any(|mount| has_no_data_here(mount.name(task))) {
             let reason = "the running release removes its service, so it creates no volume".to_owned();
             return Err(VolumeAffinity::blocked(reason, ""));
         }
-        let own = records::needed_by(tables, task);
+        let slot_copies = records::needed_by(tables, task);
         let group = Group::of(tables, &task.service_name);
         if let Some(group) = &group {
             self.check_earlier_spec(group, node)?;
@@ -301,10 +322,10 @@ impl<'a> Search<'a, '_> {
                 "",
             ));
         }
-        Ok(Some(DataNode::new(node, own, Tie::Home(home))))
+        Ok(Some(DataNode::new(node, slot_copies, Tie::Home(home))))
     }
 
-    /// The home is for the service's newest spec. A task with an earlier one may mount data that is on another node.
+    /// Blocks a task whose spec is older than the one for which the home was chosen, if it mounts data on another node.
     fn check_earlier_spec(&self, group: &Group<'_>, home: &Node) -> Result<(), Box<VolumeAffinity<'a>>> {
         let Self { tables, task, .. } = *self;
         let newest = group.members.iter().find(|spec| spec.name == task.service_name);
@@ -343,7 +364,7 @@ impl<'a> Search<'a, '_> {
     }
 
     /// Returns the node of the copy that was recorded last.
-    fn newest(&self, mut copies: Records) -> Found<'a> {
+    fn node_of_newest(&self, mut copies: Records) -> Found<'a> {
         let Some(id) = copies.iter().max_by_key(|copy| copy.meta.version).map(|copy| copy.node) else {
             return Ok(None);
         };
@@ -383,6 +404,7 @@ impl<'a> Search<'a, '_> {
         }
     }
 
+    /// Blocks the task if its own volumes are spread over several nodes.
     fn check_together(&self, copies: &Records) -> Result<(), Box<VolumeAffinity<'a>>> {
         if !self.waits() || is_on_one_node(copies) {
             return Ok(());
@@ -395,6 +417,7 @@ impl<'a> Search<'a, '_> {
         Err(VolumeAffinity::blocked(self.locations(copies), remedy))
     }
 
+    /// Blocks the task if several nodes have a copy that it could take over.
     fn check_unambiguous(&self, copies: &Records) -> Result<(), Box<VolumeAffinity<'a>>> {
         if !self.waits() || is_on_one_node(copies) {
             return Ok(());
@@ -451,6 +474,7 @@ impl<'a> Search<'a, '_> {
         })
     }
 
+    /// Returns the node that has the authoritative copy of the move that holds the slot, or why the task must wait.
     fn at_home_of(&self, holder: &'a Move) -> Found<'a> {
         let Self { tables, task, .. } = *self;
         let Some(node) = tables.node(holder.home) else {
@@ -461,16 +485,16 @@ impl<'a> Search<'a, '_> {
             .slot_tasks((task.service, Slot::of(task)))
             .iter()
             .any(|task| !is_stopped(tables, task));
-        let what = if holder.subject.members().is_empty() {
+        let subject = if holder.subject.members().is_empty() {
             format!("its volume {volumes}")
         } else {
             "its group".to_owned()
         };
-        let on_home = |reason| format!("{what} is on {}, but {reason}", display_name(node));
+        let on_home = |reason| format!("{subject} is on {}, but {reason}", display_name(node));
         let is_copying_while_in_use = is_in_use && holder.phase < MovePhase::Stopping;
         let is_copying = holder.phase == MovePhase::Stopping || is_copying_while_in_use;
         let reason = if is_copying {
-            format!("{what} is being moved to {}", node_name(tables, holder.target))
+            format!("{subject} is being moved to {}", node_name(tables, holder.target))
         } else if is_in_use {
             on_home("another task of its slot has not stopped")
         } else if holder.phase.is_outcome() && holder.awaits(holder.home) {
@@ -500,9 +524,10 @@ impl<'a> Search<'a, '_> {
         let has_record = found
             .as_ref()
             .is_some_and(|found| found.is_required && !found.is_takeover);
-        let is_home = found.as_ref().is_some_and(|found| matches!(found.tie, Tie::Home(_)));
-        let is_first = found.as_ref().is_none_or(|found| found.copies.is_empty()) && has_local_volumes(&task.spec);
-        let needs_record = !has_record || is_first;
+        let is_at_home = found.as_ref().is_some_and(|found| matches!(found.tie, Tie::Home(_)));
+        let has_unrecorded_volumes =
+            found.as_ref().is_none_or(|found| found.copies.is_empty()) && has_local_volumes(&task.spec);
+        let needs_record = !has_record || has_unrecorded_volumes;
         if needs_record && tables.volume_record_count() >= VOLUME_RECORDS_MAX {
             let reason = format!("the swarm has reached its limit of {VOLUME_RECORDS_MAX} volume records");
             return Err(VolumeAffinity::blocked(
@@ -525,8 +550,8 @@ impl<'a> Search<'a, '_> {
             .filter(|copy| is_mounted(tables, task, copy))
             .cloned()
             .collect();
-        let is_shared = is_home || !mounted.is_empty() || matches!(found.tie, Tie::AnonymousVolumes);
-        if found.held_by.is_some() || !is_shared || found.node.status.state == NodeState::Down {
+        let may_be_in_use = is_at_home || !mounted.is_empty() || matches!(found.tie, Tie::AnonymousVolumes);
+        if found.held_by.is_some() || !may_be_in_use || found.node.status.state == NodeState::Down {
             return Ok(VolumeAffinity::Node(found));
         }
         if mounted.iter().any(|copy| is_being_moved(tables, copy)) {
@@ -564,7 +589,9 @@ impl<'a> Search<'a, '_> {
         let may_overlap = [&spec.update, &spec.rollback]
             .iter()
             .any(|config| config.order == UpdateOrder::StartFirst);
-        // The restart reconciler holds a task that is only being prepared.
+        // A live earlier task may overlap with this one only in a start-first update. If the earlier task is stopping,
+        // this one may be assigned as long as it is only being prepared, because the restart reconciler holds its
+        // start.
         if is_live(earlier) {
             !may_overlap
         } else {
@@ -611,9 +638,16 @@ const SEE_MOVES: &str = "see shoal move ls";
 
 /// Returns the node on which the slot has written to host paths, if that was its home or is in maintenance.
 fn node_of_paths(tables: &Tables, task: &Task) -> Option<NodeId> {
-    data_paths(&task.spec).next()?;
-    let last = records::last_started(tables, (task.service, Slot::of(task))).and_then(|last| tables.node(last.node?));
-    earlier_home(tables, task).or(last.filter(|node| is_in_maintenance(node)).map(|node| node.id))
+    let writes_host_paths = data_paths(&task.spec).next().is_some();
+    if !writes_host_paths {
+        return None;
+    }
+    if let Some(node) = earlier_home(tables, task) {
+        return Some(node);
+    }
+    let last_task = records::last_started(tables, (task.service, Slot::of(task)))?;
+    let node = tables.node(last_task.node?)?;
+    if is_in_maintenance(node) { Some(node.id) } else { None }
 }
 
 fn is_on_one_node(copies: &Records) -> bool {
@@ -661,7 +695,9 @@ impl<'a> DataNode<'a> {
         }
     }
 
-    /// Returns whether the task goes to the node despite this rejection. A failed move restarts what it stopped.
+    /// Returns whether the task goes to the node despite this rejection. Maintenance never keeps a task from its data.
+    /// Nor does a drain or a pause while a move holds the slot, because a failed move must restart the task that it
+    /// stopped.
     pub(super) fn overrides(&self, reason: &FilterReason<'_>) -> bool {
         let is_unavailable = matches!(reason, FilterReason::Drained | FilterReason::Paused);
         let is_restarted_by_move = self.held_by.is_some() && is_unavailable;
@@ -751,7 +787,8 @@ impl<'a> DataNode<'a> {
     }
 }
 
-/// Returns whether a started task is on the node that has its data, and its replacement would have to wait for that node.
+/// Returns whether a started task is on the node that has its data, and its replacement would have to wait for that
+/// node.
 pub(crate) fn is_pinned_by_data(tables: &Tables, service: &Service, task: &Task) -> bool {
     let has_volumes_here = || {
         has_local_volumes(&task.spec)

@@ -19,7 +19,7 @@ pub(super) struct VolumeObstacle<'a> {
     pub(super) cause: ObstacleCause<'a>,
 }
 
-/// Ordered from the furthest from success to the closest.
+/// The causes are ordered from the furthest from success to the closest. Of several volumes, the closest is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ObstacleCause<'a> {
     Missing,
@@ -83,7 +83,8 @@ pub(crate) fn chosen_volumes(tables: &Tables, task: &Task, node: NodeId) -> Volu
 
 type VolumeChoice = BTreeMap<VolumeId, VolumeUse>;
 
-/// Selects a volume for each mount. Within a group, a volume that is already published on the node is preferred.
+/// Selects a volume for each cluster mount. A `group:NAME` source matches several volumes. Of those, one that no other
+/// mount has chosen is preferred, and then one that is already published on the node.
 pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Result<VolumeChoice, VolumeObstacle<'a>> {
     let mut chosen = VolumeChoice::new();
     for (index, mount) in task.spec.container.mounts.iter().enumerate() {
@@ -116,9 +117,10 @@ pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Res
             mounts: BTreeSet::new(),
             writes: false,
         };
-        let volume_user = chosen
-            .entry(found.ok_or(VolumeObstacle { source, cause })?.id)
-            .or_insert(unused);
+        let Some(volume) = found else {
+            return Err(VolumeObstacle { source, cause });
+        };
+        let volume_user = chosen.entry(volume.id).or_insert(unused);
         volume_user.mounts.insert(index);
         volume_user.writes |= !mount.read_only;
     }
@@ -137,6 +139,7 @@ pub(super) fn nodes_with_idle_volumes(tables: &Tables, task: &Task) -> BTreeSet<
     idle.flat_map(|volume| volume.publications.keys().copied()).collect()
 }
 
+/// Checks that the volume exists, is active, and can be attached to the node in addition to the `chosen` volumes.
 fn check_accessible<'a>(
     tables: &Tables,
     volume: &'a Volume,
@@ -149,8 +152,8 @@ fn check_accessible<'a>(
         .description
         .csi_node(driver)
         .ok_or(ObstacleCause::NoPlugin(driver))?;
-    let is_here = |(key, value)| plugin.topology.get::<String>(key) == Some(value);
-    let others = || {
+    let node_has_segment = |(key, value)| plugin.topology.get::<String>(key) == Some(value);
+    let other_volumes_of_plugin = || {
         let on_node = tables
             .node_volumes(node.id)
             .chain(chosen.keys().filter_map(|id| tables.volume(*id)));
@@ -161,17 +164,23 @@ fn check_accessible<'a>(
     };
     if volume.removed {
         Err(ObstacleCause::Missing)
-    } else if !info.topologies.is_empty() && !info.topologies.iter().any(|topology| topology.iter().all(is_here)) {
+    } else if !info.topologies.is_empty()
+        && !info
+            .topologies
+            .iter()
+            .any(|topology| topology.iter().all(node_has_segment))
+    {
         Err(ObstacleCause::OutsideTopology)
     } else if volume.spec.availability != Availability::Active {
         Err(ObstacleCause::NotActive)
-    } else if plugin.volumes_max > 0 && others().len() as u64 >= plugin.volumes_max {
+    } else if plugin.volumes_max > 0 && other_volumes_of_plugin().len() as u64 >= plugin.volumes_max {
         Err(ObstacleCause::NodeFull)
     } else {
         Ok(())
     }
 }
 
+/// Checks that the volume's access mode allows one more user on the node.
 fn check_sharing(volume: &Volume, node: NodeId, writes: bool) -> Result<(), ObstacleCause<'static>> {
     let access = &volume.spec.access;
     let excludes = |user: &VolumeUse| {
@@ -179,7 +188,8 @@ fn check_sharing(volume: &Volume, node: NodeId, writes: bool) -> Result<(), Obst
         let is_other_writer = access.sharing == VolumeSharing::OneWriter && user.writes && writes;
         pins_other_node || is_other_writer || access.sharing == VolumeSharing::None
     };
-    // A task that the managers have abandoned may keep writing until its node has unmounted the volume.
+    // A task that the managers have abandoned may keep writing until its node has unmounted the volume. A node that
+    // still has the volume published without a user therefore counts as a writer.
     let is_leaving = |other: &NodeId| *other != node && volume.users.values().all(|user| user.node != *other);
     let may_be_written =
         access.sharing == VolumeSharing::OneWriter && writes && volume.publications.keys().any(is_leaving);

@@ -39,14 +39,16 @@ impl StatusWriter<'_> {
         }
     }
 
-    /// Records why old tasks stop first despite a start-first order.
+    /// Records why old tasks stop first despite a start-first order. Only the first conflict is kept.
     pub(super) fn record_conflict(&self, conflict: &str, plan: &mut Plan) {
-        let known = self
+        let without_conflict = self
             .service
             .update_status
             .as_ref()
             .filter(|status| status.stopped_first.is_empty());
-        let Some(status) = known.cloned() else { return };
+        let Some(status) = without_conflict.cloned() else {
+            return;
+        };
         let message = with_conflict(status.message.clone(), conflict);
         plan.push(self.store(UpdateStatus {
             message,
@@ -70,11 +72,13 @@ impl StatusWriter<'_> {
         }
     }
 
-    /// Marks the update as completed once every node's data path has converged. `lagging` are the nodes that have not;
-    /// they get a limited time. It begins with the first call after `monitored_until`, which is long past for a promoted
-    /// canary.
+    /// Marks the update as completed once every node's data path has converged, or once the `lagging` nodes, which have
+    /// not, have had [`CONVERGENCE_MAX`] to do so.
+    ///
+    /// That wait begins with the first call after `monitored_until`, the end of the monitor period. It is not measured
+    /// from `monitored_until` itself, because for a promoted canary that time is long past.
     pub(super) fn complete(&self, rolling_back: bool, lagging: &[NodeId], monitored_until: Timestamp, plan: &mut Plan) {
-        let (state, waiting, text) = if rolling_back {
+        let (state, waiting_state, text) = if rolling_back {
             (
                 UpdateState::RollbackCompleted,
                 UpdateState::RollbackStarted,
@@ -92,18 +96,20 @@ impl StatusWriter<'_> {
         let mut text = format!("{text}{suffix}");
         if !lagging.is_empty() {
             let names = node_names(self.tables, lagging);
-            let known = self
+            let stored_since = self
                 .service
                 .update_status
                 .as_ref()
                 .and_then(|status| status.lagging_since);
-            let since = known.filter(|since| *since >= monitored_until).unwrap_or(self.now);
+            let since = stored_since
+                .filter(|since| *since >= monitored_until)
+                .unwrap_or(self.now);
             if self.now < since + CONVERGENCE_MAX {
                 let text = format!("waiting for {names} to confirm the new service routing{suffix}");
                 let status = UpdateStatus {
                     lagging_since: Some(since),
                     stored_cause,
-                    ..self.status(waiting, text)
+                    ..self.status(waiting_state, text)
                 };
                 if self.service.update_status.as_ref() != Some(&status) {
                     plan.push(self.store(status));
@@ -139,11 +145,12 @@ impl StatusWriter<'_> {
             .collect()
     }
 
+    /// Builds a status that keeps the stored conflict and the stored abandoned image.
     fn status(&self, state: UpdateState, message: impl Into<String>) -> UpdateStatus {
-        let known = self.service.update_status.as_ref();
-        let stopped_first = known.map(|status| status.stopped_first.clone()).unwrap_or_default();
+        let stored = self.service.update_status.as_ref();
+        let stopped_first = stored.map(|status| status.stopped_first.clone()).unwrap_or_default();
         let message = with_conflict(message.into(), &stopped_first);
-        let abandoned_image = known.map(|status| status.abandoned_image.clone()).unwrap_or_default();
+        let abandoned_image = stored.map(|status| status.abandoned_image.clone()).unwrap_or_default();
         UpdateStatus {
             stopped_first,
             abandoned_image,

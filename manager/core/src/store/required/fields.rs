@@ -1,10 +1,12 @@
-//! Lists the fields of the stored types that `required` does not destructure, so that a new one does not compile.
+//! Lists the fields of the stored types that `required` does not destructure. A field that is added to one of those
+//! types causes a compile error until it is listed here too.
 //!
 //! Before you add a field here, decide what happens when an older manager drops it or an older worker ignores it. If
 //! that changes a result, make `required` ask for the new format version when the field is set.
 
 use shoal_proto::model;
 
+/// Destructures each type without `..`, in a closure that is never called, so that the compiler checks the list.
 macro_rules! checked_fields {
     ($($name:ident { $($field:ident),+ })+) => {
         $(const _: fn(&model::$name) = |model::$name { $($field: _),+ }| ();)+
