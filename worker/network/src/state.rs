@@ -23,7 +23,7 @@ use super::{
     NetworkError, NetworkScope, host_routes,
 };
 
-/// The files of one scope.
+/// The state files of one [`NetworkScope`], which are all below one directory.
 #[derive(Debug)]
 pub(super) struct StateFiles {
     root: PathBuf,
@@ -52,7 +52,9 @@ pub(super) struct EndpointRecord {
     pub(super) endpoint: Endpoint,
     #[serde(rename = "place")]
     pub(super) layout: EndpointLayout,
-    /// Whether the namespace is fully set up if it is mounted. A new one is mounted last, and a reused one first.
+    /// Whether a mounted namespace proves that the endpoint is fully set up. A new namespace is mounted as the last
+    /// step, so this is true from the start. A reused namespace is mounted first, so this is false until the setup
+    /// ends.
     pub(super) complete: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) bridge_links: Vec<BridgeLink>,
@@ -131,6 +133,7 @@ impl EndpointRecord {
     }
 }
 
+/// Adds an interface's addresses and link to the result that the caller gets.
 fn list_interface(endpoint: &mut Endpoint, interface: &Interface) {
     endpoint.addresses.push((interface.network, interface.address));
     if let Some(ipv6) = interface.ipv6 {
@@ -285,7 +288,8 @@ fn entries(directory: &Path) -> Result<Vec<PathBuf>, NetworkError> {
     }
 }
 
-/// Returns how many tasks fit on the gateway bridge: on its subnet, or on the one that it would get now.
+/// Returns how many tasks fit on the gateway bridge. If the bridge has no stored subnet yet, the result is for the IPv4
+/// subnet that it would get now.
 #[must_use]
 pub fn gateway_bridge_capacity(exec_root: &Path, settings: &BridgeSettings) -> u32 {
     let stored = StateFiles::new(exec_root.to_owned())

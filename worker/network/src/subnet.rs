@@ -46,38 +46,39 @@ pub(super) fn free_subnet(pools: &[AddressPool], taken: &[Cidr]) -> Option<Cidr>
 /// `None` unless that is a host address in an IPv4 subnet with room for a container.
 pub(super) fn gateway(subnet: Cidr) -> Option<Cidr> {
     let (lowest, highest) = subnet.bounds();
-    let number = number_of(subnet.address).max(lowest.checked_add(1)?);
-    let is_usable = subnet.address.is_ipv4() && (1..=30).contains(&subnet.prefix) && number < highest;
+    // An address without host bits is the network address, `lowest`. The gateway is then the address after it.
+    let gateway_number = number_of(subnet.address).max(lowest.checked_add(1)?);
+    let is_usable = subnet.address.is_ipv4() && (1..=30).contains(&subnet.prefix) && gateway_number < highest;
     if !is_usable {
         return None;
     }
     Some(Cidr {
-        address: subnet.address_from_bits(number)?,
+        address: subnet.address_from_bits(gateway_number)?,
         prefix: subnet.prefix,
     })
 }
 
-/// Returns the next free address after `last` in a range of a subnet, wrapping around. Addresses are reused as late as
-/// possible, so that packets for a previous owner do not reach the new one.
+/// Returns the next free address after `last_allocated`, wrapping around. `range` limits the search to a part of the
+/// subnet. Addresses are reused as late as possible, so that packets for a previous owner do not reach the new one.
 pub(super) fn next_in_range(
     subnet: Cidr,
     range: Option<Cidr>,
     taken: &BTreeSet<IpAddr>,
-    last: Option<IpAddr>,
+    last_allocated: Option<IpAddr>,
 ) -> Option<IpAddr> {
     let (lowest, highest) = subnet.bounds();
     let (range_first, range_last) = range.unwrap_or(subnet).bounds();
     // Exclude the network and broadcast addresses.
     let first = range_first.max(lowest.checked_add(1)?);
     let end = range_last.min(highest.checked_sub(1)?).checked_add(1)?;
-    let start = last.map_or(first, |last| number_of(last).saturating_add(1));
-    let start = if (first..end).contains(&start) { start } else { first };
-    let free = |number: u128| {
+    let next = last_allocated.map_or(first, |address| number_of(address).saturating_add(1));
+    let start = if (first..end).contains(&next) { next } else { first };
+    let address_if_free = |number: u128| {
         subnet
             .address_from_bits(number)
             .filter(|address| !taken.contains(address))
     };
-    (start..end).chain(first..start).find_map(free)
+    (start..end).chain(first..start).find_map(address_if_free)
 }
 
 /// Returns an address as a number, like the bounds of a subnet.

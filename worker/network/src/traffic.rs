@@ -14,7 +14,7 @@ use super::netlink::on_temporary_thread;
 
 /// Reads the traffic counters of these tasks from their namespaces. Tasks that no longer exist are omitted.
 pub async fn count_traffic(namespaces: BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTraffic> {
-    // One thread visits all of them.
+    // Entering a namespace changes the calling thread, so one temporary thread visits all namespaces and then ends.
     let counting = spawn_blocking(move || on_temporary_thread(|| Ok(count_all(&namespaces))));
     match counting.await {
         Ok(Ok(counted)) => counted,
@@ -42,7 +42,9 @@ fn count_all(namespaces: &BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTra
     let mut counted = BTreeMap::new();
     for (task, namespace) in namespaces {
         match count(namespace) {
-            Ok(traffic) => drop(counted.insert(*task, traffic)),
+            Ok(traffic) => {
+                counted.insert(*task, traffic);
+            }
             Err(error) => tracing::debug!(%task, %error, "failed to read a task's traffic counters"),
         }
     }
@@ -57,8 +59,9 @@ fn count(namespace: &Path) -> io::Result<TaskTraffic> {
     Ok(traffic(&protocols, &links))
 }
 
+/// Extracts a task's counters from the texts of `/proc/net/snmp` (`protocols`) and `/proc/net/dev` (`links`).
 fn traffic(protocols: &str, links: &str) -> TaskTraffic {
-    // The file has a line of names followed by a line of values.
+    // Two lines start with `Tcp:`. The first has the names of the counters, and the second has their values.
     let mut lines = protocols.lines().filter_map(|line| line.strip_prefix("Tcp:"));
     let names = lines.next().unwrap_or_default().split_whitespace();
     let values = lines

@@ -1,4 +1,4 @@
-//! Decides what the node at the other end of a stream is now, as opposed to when its certificate was issued.
+//! Decides which rights the node at the other end of a stream has now, which may differ from what its certificate says.
 //!
 //! A certificate stays valid after its holder is demoted or removed, so a handler never sees the role in it. A caller
 //! gets rights in two ways: it passes [`Caller::require_manager`], or the leader has named its ID for the request, in an
@@ -20,7 +20,8 @@ use crate::{CertificateHolder, Peers};
 pub enum Managers {
     /// On a manager: the members of the Raft group.
     Nodes(Vec<NodeId>),
-    /// On a worker: host:port of each. The worker connects to them to see whether a caller is at one.
+    /// On a worker: the host:port of each manager. A worker does not know the managers' IDs, so it connects to these
+    /// addresses to see whether the caller answers at one of them.
     Addresses(Vec<String>),
 }
 
@@ -62,6 +63,7 @@ impl Caller {
         )
     }
 
+    /// Returns whether the caller listens at one of the managers' addresses. A positive result is cached.
     async fn is_at_one_of(&self, addresses: &[String]) -> bool {
         let was_found_before = self
             .peers
@@ -72,7 +74,8 @@ impl Caller {
         if was_found_before {
             return true;
         }
-        // Other managers log the failed handshake, so they are tried only for a caller with several addresses or NAT.
+        // Try the addresses with the caller's source IP first. Connecting to another manager fails the handshake, which
+        // that manager logs. The other addresses matter only if the caller has several or is behind NAT.
         let (likely, others) = split_by_ip(addresses, self.source);
         let is_listed = self.answers_at_any(&likely).await || self.answers_at_any(&others).await;
         if is_listed {
@@ -104,7 +107,8 @@ fn split_by_ip(addresses: &[String], ip: IpAddr) -> (Vec<&str>, Vec<&str>) {
     addresses.iter().map(String::as_str).partition(has_ip)
 }
 
-/// The nodes that were found at the addresses of one list of managers.
+/// A cache of the nodes that have answered at a manager's address. It is valid for one list of addresses, until it
+/// expires.
 #[derive(Default)]
 pub(crate) struct FoundManagers {
     list: Vec<String>,

@@ -30,6 +30,7 @@ impl Listener {
     pub async fn bind(address: SocketAddr, tls: &ServerConfig, peers: Peers) -> io::Result<Self> {
         let mut tls = tls.clone();
         tls.alpn_protocols = vec![PROTOCOL.to_vec()];
+        // Disable session resumption, so that every stream presents a current certificate.
         tls.session_storage = Arc::new(NoServerSessionStorage {});
         tls.send_tls13_tickets = 0;
         let socket = TcpListener::bind(address).await?;
@@ -54,6 +55,7 @@ impl Listener {
 async fn accept(socket: TcpListener, acceptor: TlsAcceptor, peers: Peers) {
     let mut handshakes = JoinSet::new();
     loop {
+        // Forget the finished handshakes, so that only running ones count against the limit.
         while handshakes.try_join_next().is_some() {}
         if handshakes.len() >= HANDSHAKES_MAX {
             handshakes.join_next().await;

@@ -1,4 +1,4 @@
-//! A stream whose reader may pause for any length of time, as a user's pager does.
+//! A stream whose reader may pause for any length of time, for example because a user's pager has stopped reading.
 //!
 //! The TCP user timeout of a [`Stream`] cannot tell a closed receive window from a vanished host, so it is turned off.
 //! The caller probes the other host instead. Shutting down the writing half sends only TLS's close_notify, and TCP's
@@ -28,6 +28,7 @@ use crate::limits::{PROBE_INTERVAL, PROBE_TIMEOUT};
 #[derive(Debug)]
 pub struct PausableStream {
     tls: Box<TlsStream<TcpStream>>,
+    /// The task that probes the other host, which ends when the stream is dropped. An accepted stream has none.
     probes: JoinSet<()>,
 }
 
@@ -42,10 +43,13 @@ impl PausableStream {
         let socket = stream.socket().as_fd().try_clone_to_owned()?;
         stream.probes.spawn(boxed(async move {
             let probe = Probe::shared(address);
-            let mut last = Instant::now();
-            while let Ok(next) = timeout_at(last + PROBE_TIMEOUT, probe.response_after(last)).await {
-                last = next;
+            let mut last_response = Instant::now();
+            while let Ok(response) =
+                timeout_at(last_response + PROBE_TIMEOUT, probe.response_after(last_response)).await
+            {
+                last_response = response;
             }
+            // The host has stopped answering. Shutting the socket down ends the stream's pending reads and writes.
             let _already_closed = shutdown(socket, Shutdown::Both);
         }));
         Ok(stream)
@@ -60,10 +64,11 @@ impl PausableStream {
     /// Fails if file descriptors have run out.
     pub fn accepted(stream: Stream) -> io::Result<(Self, impl Future<Output = ()> + Send)> {
         let mut stream = Self::new(stream)?;
-        let moved = duplicate(stream.socket())?;
+        // A Tokio socket is tied to the runtime that created it, so replace it with a duplicate from this runtime.
+        let in_this_runtime = duplicate(stream.socket())?;
         let socket = duplicate(stream.socket())?;
-        let (registered, _) = stream.tls.get_mut();
-        *registered = moved;
+        let (tls_socket, _) = stream.tls.get_mut();
+        *tls_socket = in_this_runtime;
         let closed = async move {
             while socket
                 .ready(Interest::READABLE)
@@ -104,6 +109,7 @@ struct Probe {
 }
 
 impl Probe {
+    /// Returns the probe for an address, and creates it if no stream uses one. Forgets the probes that are unused.
     fn shared(address: SocketAddr) -> Arc<Self> {
         static PROBES: std::sync::Mutex<BTreeMap<SocketAddr, Arc<Probe>>> = std::sync::Mutex::new(BTreeMap::new());
         let mut probes = PROBES.lock().unwrap_or_else(PoisonError::into_inner);
@@ -148,7 +154,8 @@ impl AsyncRead for PausableStream {
 }
 
 impl AsyncWrite for PausableStream {
-    /// As on a Unix socket, an empty write fails if the caller has gone.
+    /// An empty write bypasses TLS, which would ignore it. It then fails if the other end has gone, as on a Unix
+    /// socket, so the writer can detect that without sending data.
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if bytes.is_empty() {
             return Pin::new(self.tls.get_mut().0).poll_write(context, bytes);

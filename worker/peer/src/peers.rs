@@ -163,7 +163,10 @@ impl Peers {
             .clone()
             .ok_or_else(|| io::Error::other(PeerError::NotInSwarm))?;
         let (stream, refusal) = open(&*credentials, None, address, service).await?;
-        refusal.map_or(Ok(stream), |reason| Err(io::Error::other(reason)))
+        match refusal {
+            Some(reason) => Err(io::Error::other(reason)),
+            None => Ok(stream),
+        }
     }
 
     /// Returns, within four seconds, whether `node` is listening at `address` (host:port).
@@ -226,6 +229,7 @@ impl Peers {
     }
 }
 
+/// Connects like [`dial`] and asks for a service. Returns the stream with the other node's answer.
 async fn open(
     credentials: &dyn Credentials,
     node: Option<NodeId>,
@@ -248,8 +252,11 @@ async fn dial(credentials: &dyn Credentials, node: Option<NodeId>, address: &str
     // A resumed session would keep its original certificate, whose role may be stale.
     tls.resumption = Resumption::disabled();
     // Every node certificate has the node's ID and its role as DNS names.
-    let name = ServerName::try_from(node.map_or_else(|| "swarm-manager".to_owned(), |node| node.to_string()))
-        .map_err(io::Error::other)?;
+    let expected_name = match node {
+        Some(node) => node.to_string(),
+        None => "swarm-manager".to_owned(),
+    };
+    let name = ServerName::try_from(expected_name).map_err(io::Error::other)?;
     let socket = TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
     let stream = Stream::new(TlsConnector::from(Arc::new(tls)).connect(name, socket).await?)?;

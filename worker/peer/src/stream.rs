@@ -23,7 +23,7 @@ impl Stream {
     /// Wraps a connection, and makes the kernel end it if the peer vanishes.
     pub(crate) fn new(stream: impl Into<TlsStream<TcpStream>>) -> io::Result<Self> {
         let stream = stream.into();
-        let socket = stream.get_ref().0;
+        let (socket, _) = stream.get_ref();
         sockopt::set_socket_keepalive(socket, true)?;
         sockopt::set_tcp_keepidle(socket, KEEP_ALIVE_INTERVAL)?;
         sockopt::set_tcp_keepintvl(socket, KEEP_ALIVE_INTERVAL)?;
@@ -33,7 +33,8 @@ impl Stream {
 
     /// Returns the peer's DER certificate, which the handshake verified, if it presented one.
     pub(crate) fn certificate(&self) -> Option<&[u8]> {
-        Some(self.0.get_ref().1.peer_certificates()?.first()?)
+        let (_, session) = self.0.get_ref();
+        Some(session.peer_certificates()?.first()?)
     }
 
     /// Returns the address of the other end of the connection.

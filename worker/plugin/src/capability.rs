@@ -39,6 +39,7 @@ impl Capability {
             })
     }
 
+    /// Returns Docker's name for the interface, as a plugin announces it.
     pub(crate) fn interface(self) -> &'static str {
         match self {
             Self::Volume => "VolumeDriver",
@@ -49,6 +50,7 @@ impl Capability {
         }
     }
 
+    /// Returns what error messages call a plugin with this capability.
     pub(crate) fn noun(self) -> &'static str {
         match self {
             Self::Volume => "volume driver",

@@ -30,6 +30,7 @@ use crate::{PluginError, Registration};
 pub struct Plugin {
     pub(crate) name: String,
     pub(crate) address: Address,
+    /// `None` for a socket plugin.
     pub(crate) managed: Option<Registration>,
 }
 
@@ -47,16 +48,18 @@ impl Plugin {
     /// Translates a path in the plugin's file system to the host's.
     #[must_use]
     pub fn host_path(&self, path: &Path) -> PathBuf {
-        self.managed
-            .as_ref()
-            .map_or_else(|| path.to_owned(), |managed| managed.host_path(path))
+        match &self.managed {
+            Some(managed) => managed.host_path(path),
+            None => path.to_owned(),
+        }
     }
 
     /// Like [`Registration::check_confined`]. A socket plugin may use any path.
     pub fn check_confined(&self, host_path: &Path) -> io::Result<()> {
-        self.managed
-            .as_ref()
-            .map_or(Ok(()), |managed| managed.check_confined(host_path))
+        match &self.managed {
+            Some(managed) => managed.check_confined(host_path),
+            None => Ok(()),
+        }
     }
 
     /// Calls a method such as `VolumeDriver.Mount`. Use [`serde::de::IgnoredAny`] for a response without data.
@@ -94,7 +97,8 @@ impl Plugin {
         }
     }
 
-    /// Waits for a managed plugin, which may be starting or restarting.
+    /// Connects to the plugin. A managed plugin may be starting or restarting, so it is retried for a while. A socket
+    /// plugin gets one attempt.
     pub(crate) async fn connect(&self, deadline: Instant) -> Result<Box<dyn Connection>, PluginError> {
         let last_attempt = deadline.min(Instant::now() + MANAGED_SOCKET_WAIT);
         loop {
@@ -120,12 +124,12 @@ impl Registration {
     #[must_use]
     pub fn host_path(&self, path: &Path) -> PathBuf {
         let path = below_root(path);
-        let propagated = self
-            .propagated_mount
-            .as_ref()
-            .and_then(|(inside, host)| Some((host, path.strip_prefix(below_root(inside)).ok()?)));
-        let (base, rest) = propagated.unwrap_or((&self.rootfs, &path));
-        base.components().chain(rest.components()).collect()
+        if let Some((mount_in_plugin, mount_on_host)) = &self.propagated_mount
+            && let Ok(below_mount) = path.strip_prefix(below_root(mount_in_plugin))
+        {
+            return mount_on_host.components().chain(below_mount.components()).collect();
+        }
+        self.rootfs.components().chain(path.components()).collect()
     }
 
     /// Checks a result of [`Self::host_path`], which need not exist. Blocks while a mount on the path does not respond.
@@ -133,12 +137,16 @@ impl Registration {
     /// # Errors
     /// Fails if a symbolic link leads out of the plugin's directories, to a part of the host that it was not granted.
     pub fn check_confined(&self, host_path: &Path) -> io::Result<()> {
+        // Resolve the longest part of the path that exists.
         let resolved = host_path
             .ancestors()
             .find_map(|path| path.canonicalize().ok())
             .unwrap_or_default();
-        let propagated = self.propagated_mount.iter().map(|(_, host)| host);
-        if propagated.chain([&self.rootfs]).any(|own| resolved.starts_with(own)) {
+        let is_in_propagated_mount = self
+            .propagated_mount
+            .as_ref()
+            .is_some_and(|(_, mount_on_host)| resolved.starts_with(mount_on_host));
+        if is_in_propagated_mount || resolved.starts_with(&self.rootfs) {
             return Ok(());
         }
         let path = host_path.display().to_string();
@@ -169,6 +177,7 @@ async fn connect(address: &Address) -> io::Result<Box<dyn Connection>> {
     })
 }
 
+/// Sends one request, and returns the status and the body of the response.
 async fn post(
     connection: Box<dyn Connection>,
     authority: &str,

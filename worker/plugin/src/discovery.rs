@@ -87,21 +87,22 @@ impl Directories {
 
     /// Returns the names of all plugins that have a socket or a valid spec file.
     pub(crate) fn names(&self) -> BTreeSet<String> {
-        let entries = self
-            .specs
-            .iter()
-            .chain([&self.sockets])
-            .flat_map(std::fs::read_dir)
-            .flatten()
-            .flatten();
-        let plugin = |file: String| {
-            let stem = [".sock", ".spec", ".json"]
-                .into_iter()
-                .find_map(|extension| file.strip_suffix(extension));
-            stem.unwrap_or(&file).to_owned()
-        };
-        let files = entries.filter_map(|entry| entry.file_name().into_string().ok());
-        files.map(plugin).filter(|name| self.find(name).is_ok()).collect()
+        let mut names = BTreeSet::new();
+        for directory in self.specs.iter().chain([&self.sockets]) {
+            let Ok(entries) = std::fs::read_dir(directory) else {
+                continue;
+            };
+            for entry in entries.flatten() {
+                let Ok(file_name) = entry.file_name().into_string() else {
+                    continue;
+                };
+                let name = plugin_name(&file_name);
+                if self.find(name).is_ok() {
+                    names.insert(name.to_owned());
+                }
+            }
+        }
+        names
     }
 }
 
@@ -113,6 +114,15 @@ impl Address {
             Self::Host(host) => host,
         }
     }
+}
+
+/// Returns the plugin that a directory entry may stand for: a socket or spec file without its extension, or else the
+/// whole name, which may be that of a plugin's subdirectory.
+fn plugin_name(file_name: &str) -> &str {
+    [".sock", ".spec", ".json"]
+        .into_iter()
+        .find_map(|extension| file_name.strip_suffix(extension))
+        .unwrap_or(file_name)
 }
 
 /// Returns the candidate paths `DIR/NAME.EXT` and `DIR/NAME/NAME.EXT`.
@@ -145,7 +155,8 @@ fn parse_address(path: &Path, text: &str) -> Option<Address> {
         "unix" if location.starts_with('/') => Some(Address::Socket(location.into())),
         "tcp" | "http" => {
             let host = location.trim_end_matches('/');
-            host.rsplit_once(':')?.1.parse::<u16>().ok()?;
+            let (_, port) = host.rsplit_once(':')?;
+            let _valid_port: u16 = port.parse().ok()?;
             Some(Address::Host(host.to_owned()))
         }
         _ => None,

@@ -6,11 +6,12 @@ use std::time::Duration;
 pub(crate) const SOCKET_WAIT: Duration = Duration::from_secs(10);
 /// How long a call waits for a managed plugin to listen. It may take as long after a boot as when it was enabled.
 pub(crate) const MANAGED_SOCKET_WAIT: Duration = Duration::from_secs(30);
-/// The delay between attempts to connect to such a plugin.
+/// The delay between attempts to connect to a plugin that may still be starting.
 pub(crate) const CONNECT_RETRY: Duration = Duration::from_millis(100);
 /// The timeout of `Plugin.Activate`, which a plugin answers without doing any work.
 pub(crate) const ACTIVATE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the plugin directories are read. A socket does not show that its plugin has died, so inotify would not do.
+/// How often the plugin directories are read. They are polled, not watched with inotify, because a socket file does not
+/// change when its plugin dies.
 pub(crate) const SCAN_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum size of a response: a list of tens of thousands of volumes.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 8 << 20;

@@ -2,6 +2,9 @@
 //!
 //! A managed plugin hides a socket plugin of the same name. `NAME` and `NAME:latest` are the same plugin. No lock is
 //! held while a plugin is called.
+//!
+//! To *activate* a socket plugin is to call `Plugin.Activate`, to which it answers with the interfaces that it
+//! implements.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -61,7 +64,8 @@ struct State {
     activated: BTreeMap<String, Activation>,
     /// The socket plugins that the last scan reached.
     scanned: Drivers,
-    /// By short name.
+    /// By short name. Each [`Reference`] holds a strong pointer, so the strong count is the number of the plugin's
+    /// users.
     references: BTreeMap<String, Weak<()>>,
 }
 
@@ -112,7 +116,7 @@ impl Plugins {
         self.update(|state| drop(state.managed.remove(id)));
     }
 
-    /// Counts a user of a plugin, which need not exist.
+    /// Marks a plugin as in use until the result is dropped. The plugin need not exist.
     #[must_use]
     pub fn acquire(&self, name: &str) -> Reference {
         let mut state = self.state();
@@ -194,7 +198,8 @@ impl Plugins {
         if capabilities(&interfaces).contains(&wanted) {
             return Ok(plugin);
         }
-        // An unsupported interface gives the more helpful error.
+        // If the plugin has an interface that Shoal does not support, report that, because it explains more than
+        // `WrongKind`.
         for interface in &interfaces {
             Capability::parse(interface)?;
         }
@@ -225,6 +230,7 @@ impl Plugins {
         }
     }
 
+    /// Activates every socket plugin in the directories, and publishes those that answer.
     pub(crate) async fn scan(&self) {
         let names = self.0.directories.names();
         let activations = join_all(names.iter().map(|name| self.activate(name))).await;
@@ -240,7 +246,8 @@ impl Plugins {
         });
     }
 
-    /// Returns a socket plugin that accepts connections, and its interfaces.
+    /// Returns a socket plugin that accepts connections, and its interfaces. Each run of a plugin is activated once;
+    /// later calls only check that it accepts a connection.
     async fn activate(&self, name: &str) -> Result<(Plugin, Vec<String>), PluginError> {
         let name = if self.0.directories.find(name).is_ok() {
             name
@@ -308,6 +315,7 @@ impl Plugins {
 }
 
 impl State {
+    /// Finds a managed plugin by ID or name.
     fn find(&self, name: &str) -> Option<&Registration> {
         self.managed
             .values()

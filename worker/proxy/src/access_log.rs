@@ -10,6 +10,8 @@
 //! ```text
 //! PROXY NUMBER UNIX_MICROS CLIENT STATUS MICROS SERVICE [FAILED_TASK,]...TASK METHOD URL
 //! ```
+//!
+//! [`LogEntry`] describes them.
 
 use std::fmt::Write as _;
 use std::io::Write;
@@ -135,7 +137,7 @@ impl AccessLog {
         if recent.text.len() > LOG_BYTES {
             recent.drop_older_half();
         }
-        // The copying thread waits only when it has caught up.
+        // The copying thread waits only when it has caught up, so only then must it be woken.
         if recent.is_all_copied() {
             self.changed.notify_one();
         }
@@ -190,6 +192,7 @@ impl Recent {
         self.copied == self.text.len()
     }
 
+    /// Drops the whole lines in the first half of the text, even if they have not been copied.
     fn drop_older_half(&mut self) {
         let half = &self.text.as_bytes()[..self.text.len() / 2];
         let end = half

@@ -1,4 +1,5 @@
-//! What happens on a client's connection, for its time limits and for `head_scan`.
+//! Records what happens on a client's connection. The watchdog in `connection` reads that to enforce the time limits,
+//! and `head_scan` to tell where a request begins.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,15 +19,19 @@ pub(crate) struct Activity {
     pub(crate) is_http2: AtomicBool,
     /// hyper has sent all of an HTTP/1 response, holds no input, and waits for the next request.
     pub(crate) is_idle: AtomicBool,
-    /// The headers of the current HTTP/1 request include `Content-Length`. hyper hides that beside `Transfer-Encoding`.
+    /// The headers of the current HTTP/1 request include `Content-Length`. hyper drops that header if the request also
+    /// has `Transfer-Encoding`, and the proxy must refuse such a request.
     pub(crate) has_length: AtomicBool,
-    /// The size of the last request's body, or `u64::MAX` if it is chunked or a tunnel may follow.
+    /// The size of the last request's body, or `u64::MAX` if the size is unknown because the body is chunked or the
+    /// request asks for a protocol upgrade.
     pub(crate) body_bytes: AtomicU64,
     /// The longest `timeout` of the routes that the connection has used, in seconds.
     longest_timeout: AtomicU64,
 }
 
 impl Activity {
+    /// Lets the connection carry no data for at least `limit`, so that the watchdog does not cut a route's `timeout`
+    /// short.
     pub(crate) fn allow_silence(&self, limit: Duration) {
         self.longest_timeout.fetch_max(limit.as_secs(), Relaxed);
     }

@@ -16,8 +16,10 @@ use crate::lock;
 /// One hash is computed at a time, so that guessing cannot take the cores from other requests.
 static HASHER: Semaphore = Semaphore::const_new(1);
 
+/// The users of one htpasswd file.
 #[derive(Debug)]
 pub(crate) struct Users {
+    /// The bcrypt hash of each user's password.
     hashes: HashMap<String, String>,
     /// The digest of the credentials that each user was last admitted with.
     admitted: Mutex<HashMap<String, Vec<u8>>>,
@@ -52,20 +54,22 @@ impl Users {
             .ok_or(StatusCode::UNAUTHORIZED)?;
         let (user, password) = credentials.split_once(':').ok_or(StatusCode::UNAUTHORIZED)?;
         let digest = digest(&SHA256, credentials.as_bytes());
-        let is_known = || {
+        let was_admitted_before = || {
             lock(&self.admitted)
                 .get(user)
                 .is_some_and(|known| known == digest.as_ref())
         };
-        if is_known() {
+        if was_admitted_before() {
             return Ok(());
         }
-        let _place = self.waiting.try_acquire().map_err(|_| StatusCode::TOO_MANY_REQUESTS)?;
-        let turn = HASHER.acquire().await;
-        if is_known() {
+        let _queue_permit = self.waiting.try_acquire().map_err(|_| StatusCode::TOO_MANY_REQUESTS)?;
+        let hasher_permit = HASHER.acquire().await;
+        // Another request may have verified the same credentials during the wait.
+        if was_admitted_before() {
             return Ok(());
         }
-        // An unknown user takes as long as a known one.
+        // An unknown user's password is checked against another user's hash, so that the response time does not reveal
+        // which users exist. The request is refused below in any case.
         let hash = self
             .hashes
             .get(user)
@@ -73,9 +77,9 @@ impl Users {
             .cloned()
             .unwrap_or_default();
         let password = password.to_owned();
-        // The blocking thread holds the turn, so that the next hash waits for this one even if the client leaves.
-        let hashing = spawn_blocking(move || (bcrypt::verify(password, &hash).unwrap_or(false), turn));
-        let (password_matches, _turn) = hashing.await.map_err(|_| StatusCode::UNAUTHORIZED)?;
+        // The blocking thread holds the permit, so that the next hash waits for this one even if the client leaves.
+        let hashing = spawn_blocking(move || (bcrypt::verify(password, &hash).unwrap_or(false), hasher_permit));
+        let (password_matches, _hasher_permit) = hashing.await.map_err(|_| StatusCode::UNAUTHORIZED)?;
         if !password_matches || !self.hashes.contains_key(user) {
             return Err(StatusCode::UNAUTHORIZED);
         }

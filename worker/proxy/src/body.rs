@@ -35,19 +35,23 @@ pub(crate) trait Guard: Unpin {
 
 impl Guard for () {}
 
+/// Where a body's frames come from.
 #[derive(Default)]
 enum Source {
     #[default]
     Empty,
+    /// A complete body in memory, such as one of the proxy's own responses.
     Text(Bytes),
     Stream(Incoming),
+    /// Another body behind a wrapper, such as a compressor.
     Filter(Pin<Box<dyn hyper::body::Body<Data = Bytes, Error = BodyError> + Send>>),
 }
 
-/// `guard` is dropped when the body has been sent or abandoned.
+/// The body of a request or a response. `guard` is dropped when the body has been sent or abandoned.
 #[derive(Default)]
 pub(crate) struct Body<G = ()> {
     source: Source,
+    /// How much more data the size limit allows, or `None` without a limit.
     bytes_left: Option<u64>,
     is_request: bool,
     pub(crate) guard: G,
@@ -79,7 +83,8 @@ impl<G: Guard + Default> Body<G> {
         matches!(self.source, Source::Text(_))
     }
 
-    /// Fails at once if the body is known to be larger, and otherwise when the limit is passed.
+    /// Limits the size of the body; `None` means no limit. Fails at once if the body is known to be larger. Otherwise
+    /// reading the body fails when it passes the limit.
     pub(crate) fn limit(&mut self, bytes: Option<u64>) -> Result<(), StatusCode> {
         if bytes.is_some_and(|limit| self.size_hint().lower() > limit) {
             return Err(StatusCode::PAYLOAD_TOO_LARGE);
@@ -93,7 +98,8 @@ impl<G: Guard + Default> Body<G> {
     where
         F: hyper::body::Body<Data = Bytes, Error = BodyError> + Send + 'static,
     {
-        self.source = Source::Filter(Box::pin(wrap(Body::new(take(&mut self.source), self.is_request))));
+        let unfiltered = Body::new(take(&mut self.source), self.is_request);
+        self.source = Source::Filter(Box::pin(wrap(unfiltered)));
     }
 }
 

@@ -1,4 +1,7 @@
 //! Chooses between a service's canary and its stable version, and records how each request ends.
+//!
+//! During a *comparison*, a share of the requests goes to the canary, and the outcomes are counted for each version
+//! (each `Side`). The leader judges the canary by those counts.
 
 use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
@@ -23,6 +26,7 @@ pub(crate) struct Split {
     pub(crate) share: Share,
     /// The name of the cookie that keeps a browser on one version, whose pages name assets that the other may lack.
     pub(crate) cookie: String,
+    /// When this proxy began the comparison.
     since: Instant,
     state: Mutex<TrafficSplit>,
     /// Asks the daemon to take a sample.
@@ -57,8 +61,9 @@ impl Split {
         format!("{}-{side:?}", self.id.0)
     }
 
-    /// Chooses a request's version. `None` means the stable one, outside the comparison. `session` is the value of the
-    /// sticky cookie, or else of the version's cookie.
+    /// Chooses a request's version, and starts to observe the request. `None` means that the request goes to the stable
+    /// version and is not counted. `session` is the value of the route's sticky cookie or, if the route has none, of
+    /// [`Self::cookie`]. It keeps a client on the version that it had before.
     pub(crate) fn choose(
         self: &Arc<Self>,
         stable: &Upstream,
@@ -87,7 +92,8 @@ impl Split {
     }
 }
 
-/// Returns the version that the client asks for. A misspelled value must not pass for a test of the canary.
+/// Returns the version that the client asks for in the `Shoal-Canary` header, if any. An invalid value is refused,
+/// because the client would otherwise believe that it had tested the canary.
 pub(crate) fn requested_side(headers: &HeaderMap) -> Result<Option<Side>, StatusCode> {
     let Some(value) = headers.get("shoal-canary") else {
         return Ok(None);
@@ -105,6 +111,7 @@ pub(crate) struct Observation {
     split: Arc<Split>,
     pub(crate) side: Side,
     start: Instant,
+    /// `None` until the response's headers have arrived.
     outcome: Option<RequestOutcome>,
     /// Since when the task has sent nothing, and the timer for a stall.
     wait: Option<(Instant, Pin<Box<Sleep>>)>,
@@ -149,7 +156,8 @@ impl Observation {
         self.wait = None;
     }
 
-    /// Records a request that got no complete response.
+    /// Ends the observation, if there is one, of a request that got no complete response. The request counts as an
+    /// error only if the task is at fault.
     pub(crate) fn abort(observation: &mut Option<Self>, is_fault_of_task: bool) {
         if let Some(mut observation) = observation.take() {
             observation.wait = None;

@@ -95,11 +95,12 @@ pub(crate) fn apply(reply: &mut Reply, encoding: Option<Encoding>) {
         .upper()
         .is_some_and(|bytes| bytes < COMPRESS_BYTES_MIN);
     let headers = reply.headers_mut();
-    let is_final = headers.contains_key(CONTENT_ENCODING)
+    let must_stay_unchanged = headers.contains_key(CONTENT_ENCODING)
         || items(headers, CACHE_CONTROL).any(|item| item.eq_ignore_ascii_case("no-transform"));
-    // A 304 has no type, and its `Vary` replaces the cached one.
+    // A 304 has no content type, so it may stand for a compressed response. It needs `Vary` too, because its headers
+    // replace the cached ones.
     let may_be_compressible = is_text(headers) || status == StatusCode::NOT_MODIFIED;
-    if is_final || !may_be_compressible {
+    if must_stay_unchanged || !may_be_compressible {
         return;
     }
     if !items(headers, VARY).any(|item| item == "*" || item.eq_ignore_ascii_case("accept-encoding")) {
@@ -119,7 +120,7 @@ pub(crate) fn apply(reply: &mut Reply, encoding: Option<Encoding>) {
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static(encoding.name()));
     headers.remove(CONTENT_LENGTH);
     headers.remove(ACCEPT_RANGES);
-    // A strong tag would promise the bytes that the task sent.
+    // Make the ETag weak, because a strong one promises exactly the bytes that the task sent.
     if let Some(tag) = headers.get_mut(ETAG)
         && !tag.as_bytes().starts_with(b"W/")
         && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
@@ -181,6 +182,7 @@ impl Encoder {
         }
     }
 
+    /// Compresses one piece of the body, and returns all output so far.
     fn encode(&mut self, data: &[u8]) -> io::Result<Vec<u8>> {
         self.writer().write_all(data)?;
         self.writer().flush()?;
@@ -191,6 +193,7 @@ impl Encoder {
         }))
     }
 
+    /// Compresses the last piece of the body, and returns the rest of the output.
     fn finish(mut self, data: &[u8]) -> io::Result<Vec<u8>> {
         self.writer().write_all(data)?;
         match self {

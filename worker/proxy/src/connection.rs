@@ -1,6 +1,7 @@
 //! Serves one client's connection, within its time limits.
 //!
-//! hyper's buffers would be most of an idle HTTP/1 connection's memory, so hyper gives the stream back after a response.
+//! hyper's buffers would be most of an idle HTTP/1 connection's memory. So after a response, the stream is taken back
+//! from hyper, which frees them, and is given to a new hyper connection when the next request arrives.
 
 use std::future::poll_fn;
 use std::net::IpAddr;
@@ -36,7 +37,8 @@ pub(crate) struct Accepted {
     pub(crate) permit: OwnedSemaphorePermit,
 }
 
-/// Completes the handshakes, and leaves the rest to tasks of its own. `None` means that the client did not get that far.
+/// Reads the PROXY header and completes the TLS handshake, where they apply. Then spawns one Tokio task that serves the
+/// connection and one that watches its time limits. Returns `None` if the client did not get that far.
 pub(crate) async fn open(proxy: Arc<ProxyState>, accepted: Accepted) -> Option<()> {
     let Accepted {
         stream,
@@ -59,6 +61,7 @@ pub(crate) async fn open(proxy: Arc<ProxyState>, accepted: Accepted) -> Option<(
         activity: Arc::default(),
         origin: Origin::new(address, tls.is_some()),
     });
+    // Nothing is sent on this channel. The watchdog drops `close` to ask for a graceful shutdown.
     let (close, closing) = oneshot::channel();
     let stream: Box<dyn Stream> = match tls {
         Some(tls) => {
@@ -78,7 +81,7 @@ pub(crate) async fn open(proxy: Arc<ProxyState>, accepted: Accepted) -> Option<(
     let stream = Watched::new(stream, Arc::clone(&peer.activity), permit);
     let serving = shoal_spawn::spawn(serve(Box::new(stream), Arc::clone(&peer), closing));
     let connection = serving.abort_handle();
-    // A task of its own, so that its timers are not polled for each request.
+    // The watchdog has a Tokio task of its own, so that its timers are not polled for each request.
     shoal_spawn::spawn(async move {
         tokio::select! {
             _ = serving => {}
@@ -107,7 +110,9 @@ async fn serve(mut stream: Box<Watched>, peer: Arc<Peer>, mut closing: oneshot::
     }
 }
 
-/// Returns the stream once it is idle and `hold` has passed. This task is then woken by the next input, or by `closing`.
+/// Serves HTTP/1 requests with hyper. Returns the stream once it is idle and `hold` has passed, or `None` if the
+/// connection has ended. The stream and `closing` keep this Tokio task's waker, so either one ends the caller's
+/// [`next_wake`].
 async fn serve_http1(
     stream: Box<Watched>,
     peer: &Arc<Peer>,
@@ -124,6 +129,7 @@ async fn serve_http1(
         if !hold.is_zero() {
             sleep(hold).await;
         }
+        // This needs no waker: the flag changes only while `connection` is polled, which `select!` does first.
         poll_fn(|_| {
             if peer.activity.is_idle.load(Relaxed) {
                 Poll::Ready(())
@@ -139,7 +145,11 @@ async fn serve_http1(
         _ = closing => {}
         () = idle => {
             let parts = connection.into_parts()?;
-            return parts.read_buf.is_empty().then(|| parts.io.into_inner());
+            if !parts.read_buf.is_empty() {
+                // The input that hyper has buffered would be lost, so the connection cannot continue.
+                return None;
+            }
+            return Some(parts.io.into_inner());
         }
     }
     Pin::new(&mut connection).graceful_shutdown();
@@ -177,18 +187,18 @@ async fn serve_http2(stream: Box<Watched>, peer: &Arc<Peer>, closing: oneshot::R
 }
 
 /// Asks the connection to close when it is idle or the proxy stops, and aborts it when it does not make progress.
-async fn watch(peer: &Peer, first_request: Instant, close: oneshot::Sender<()>, connection: AbortHandle) {
+async fn watch(peer: &Peer, first_request_deadline: Instant, close: oneshot::Sender<()>, connection: AbortHandle) {
     let activity = &peer.activity;
     let stopping = async {
         let mut is_stopping = peer.proxy.is_stopping.subscribe();
         drop(is_stopping.wait_for(|is_stopping| *is_stopping).await);
-        // An HTTP/1 client learns of it only with its next response.
+        // HTTP/1 can announce the close only in a response, so leave time for a request that is already on its way.
         if !activity.is_http2.load(Relaxed) {
             sleep(LINGER_TIME).await;
         }
     };
     let quiet = async {
-        sleep_until(first_request).await;
+        sleep_until(first_request_deadline).await;
         if activity.started.load(Relaxed) > 0 {
             until_quiet(activity).await;
         }
@@ -201,6 +211,7 @@ async fn watch(peer: &Peer, first_request: Instant, close: oneshot::Sender<()>, 
         }
         () = &mut quiet => {
             drop(close);
+            // Give the graceful shutdown a moment before the abort.
             sleep(Duration::from_secs(1)).await;
         }
     }
@@ -214,6 +225,7 @@ async fn until_quiet(activity: &Activity) {
     while idle < IDLE_TIME && stalled < activity.stall_time() {
         let finished = activity.finished.load(Relaxed);
         sleep(WATCH_INTERVAL).await;
+        // The connection was idle if no request was open before the sleep and none has started since.
         idle = if activity.started.load(Relaxed) == finished {
             idle + WATCH_INTERVAL
         } else {

@@ -23,22 +23,27 @@ use crate::access_log::LogEntry;
 use crate::limits::{DESCRIPTORS_MAX, MESSAGE_BYTES_MAX};
 pub use crate::stats::Traffic;
 
+/// The tag before a request or a reply.
 const MESSAGE: u8 = 0;
+/// The tag with which the proxy asks the daemon to send [`ProxyRequest::Sample`] now. No message follows it.
 const URGENT: u8 = 1;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ProxyRequest {
-    /// The first one on a connection replaces the whole table.
+    /// Changes the routes. The first `Apply` on a connection replaces the whole table.
     Apply(RouteDiff),
+    /// Reads the counters of all routes and tasks, into `routes` and `tasks`.
     Stats,
     /// Reads only the counters of routes, into `service_routes`.
     RouteStats,
-    /// Takes the samples for the leader.
+    /// Takes a sample for the leader, into `load`: the open requests of autoscaled services and the counts of canaries.
     Sample,
-    /// The requests in memory after the one with this sequence number.
+    /// Reads the access log in memory after this sequence number, into `log`.
     Log(u64),
 }
 
+/// The proxy's answer to any request. `is_draining` and `busy_tasks` are always set, and the other fields only for the
+/// request that asks for them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
     /// A task that was removed only just now still has open requests.
@@ -77,6 +82,7 @@ impl Channel {
         self.0.async_io(Interest::WRITABLE, send).await
     }
 
+    /// Sends a request and waits for its reply. The reply notes whether the proxy asked for a sample meanwhile.
     pub async fn call(&mut self, request: &ProxyRequest) -> io::Result<Reply> {
         self.send(request).await?;
         let mut is_urgent = false;

@@ -53,7 +53,8 @@ impl Guard for Guards {
     }
 
     fn on_broken(&mut self) {
-        Observation::abort(&mut self.observation, true);
+        let is_fault_of_task = true;
+        Observation::abort(&mut self.observation, is_fault_of_task);
     }
 }
 
@@ -62,7 +63,7 @@ pub(crate) type Reply = Response<Body<Guards>>;
 /// The client's side of a WebSocket or another upgrade, and the protocols that it offers.
 pub(crate) type Upgrade = (OnUpgrade, HeaderValue);
 
-/// One request's way to a task of its route.
+/// Forwards one request to a task of its route.
 pub(crate) struct Forward<'a> {
     pub(crate) rule: &'a Rule,
     pub(crate) thread: usize,
@@ -73,7 +74,7 @@ pub(crate) struct Forward<'a> {
 impl<'a> Forward<'a> {
     /// Chooses between the stable version and the canary, sends the request, and prepares the response for the client.
     pub(crate) async fn run(mut self, mut request: Request<Body>) -> Result<Reply, StatusCode> {
-        self.frame(&mut request)?;
+        self.adapt_to_task_protocol(&mut request)?;
         let rule = self.rule;
         let mut measured = rule.gauge.as_ref().map(|gauge| gauge.open(rule.can_sleep));
         let requested = if rule.canary.is_some() {
@@ -86,6 +87,7 @@ impl<'a> Forward<'a> {
             .canary
             .as_ref()
             .filter(|(split, canary)| requested.is_none() && split.is_active(canary));
+        // A sticky cookie names a task, and so also a version. Only a route without one needs the comparison's cookie.
         let cookie = rule.cookie.as_ref().or(comparison.map(|(split, _)| &split.cookie));
         let session = cookie.and_then(|name| headers::cookie(request.headers(), name));
         let mut observation =
@@ -104,17 +106,18 @@ impl<'a> Forward<'a> {
         if response.headers().contains_key(TRANSFER_ENCODING) {
             response.headers_mut().remove(CONTENT_LENGTH);
         }
-        let accepted = headers::upgrade(response.headers());
+        let accepted_protocols = headers::upgrade(response.headers());
+        // Remove only the hop-by-hop headers.
         headers::remove(response.headers_mut(), |_| false);
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            let (client, offered) = self.upgrade.ok_or(StatusCode::BAD_GATEWAY)?;
+            let (client, offered_protocols) = self.upgrade.ok_or(StatusCode::BAD_GATEWAY)?;
             lease.backend.drive(tunnel(
                 client,
                 hyper::upgrade::on(&mut response),
                 Arc::clone(&lease.backend),
                 measured.take(),
             ));
-            headers::set_upgrade(response.headers_mut(), accepted.unwrap_or(offered));
+            headers::set_upgrade(response.headers_mut(), accepted_protocols.unwrap_or(offered_protocols));
         }
         // A session must not get stuck on a canary that fails.
         let may_stick = observation.is_none() || !response.status().is_server_error();
@@ -141,8 +144,9 @@ impl<'a> Forward<'a> {
         Ok(reply)
     }
 
-    /// Gives the request the form of the task's protocol.
-    fn frame(&self, request: &mut Request<Body>) -> Result<(), StatusCode> {
+    /// Adapts the request to the protocol that the task speaks: HTTP/2 if the route has `h2c`, and otherwise HTTP/1.1.
+    /// An upgrade always uses HTTP/1.1.
+    fn adapt_to_task_protocol(&self, request: &mut Request<Body>) -> Result<(), StatusCode> {
         *request.version_mut() = Version::HTTP_11;
         if let Some((_, protocols)) = &self.upgrade {
             headers::set_upgrade(request.headers_mut(), protocols.clone());
@@ -166,23 +170,25 @@ impl<'a> Forward<'a> {
         Ok(())
     }
 
-    /// Waits until the upstream has a task, if one is about to start. Returns `None` if none does.
+    /// Waits for a task if one is expected: the service is asleep and will be woken, or its last task is being
+    /// replaced. Returns `None` if no task appears in time, or too many requests are waiting already.
     async fn wait_for_task(&self, upstream: &Upstream) -> Option<()> {
-        let permit = match &self.rule.gauge {
+        let wake_permit = match &self.rule.gauge {
             Some(gauge) if self.rule.can_sleep => Some(gauge.waiting.try_acquire().ok()?),
             _ => None,
         };
-        let latest = self.record.start + WAKE_TIME;
+        let wake_deadline = self.record.start + WAKE_TIME;
         loop {
             let changed = upstream.changed.notified();
             if !upstream.backends.load().is_empty() {
                 return Some(());
             }
-            // The last task's open requests postpone its stop, and so its replacement.
-            let deadline = if permit.is_some() {
-                latest
+            // The last task's open requests postpone its stop and its replacement, so the deadline is computed again
+            // after each wait.
+            let deadline = if wake_permit.is_some() {
+                wake_deadline
             } else {
-                upstream.expects_task_until()?.min(latest)
+                upstream.expects_task_until()?.min(wake_deadline)
             };
             if deadline <= Instant::now() {
                 return None;
@@ -193,7 +199,8 @@ impl<'a> Forward<'a> {
         }
     }
 
-    /// Records the task of a new attempt. The task of the last one is charged with an error, even if this one answers.
+    /// Records the task of a new attempt. The task of the previous attempt is charged with an error, even if the new
+    /// attempt succeeds.
     fn record_attempt(&mut self, backend: &Backend) {
         if let Some(failed) = self.record.task.replace(Arc::clone(&backend.counters)) {
             failed.add(StatusCode::BAD_GATEWAY, self.record.start.elapsed());
@@ -202,8 +209,8 @@ impl<'a> Forward<'a> {
         }
     }
 
-    /// Tries tasks until one responds. A request that was drawn for the canary goes to the stable version if it has to
-    /// be tried again.
+    /// Tries tasks until one responds. A request that the comparison assigned to the canary falls back to the stable
+    /// version if the canary fails or has no task.
     async fn send(
         &mut self,
         mut request: Request<Body>,
@@ -214,7 +221,11 @@ impl<'a> Forward<'a> {
         let is_drawn_for_canary = observation
             .as_ref()
             .is_some_and(|observation| observation.side == Side::Canary);
-        let mut fallback = is_drawn_for_canary.then_some(&*self.rule.upstream);
+        let mut fallback = if is_drawn_for_canary {
+            Some(&*self.rule.upstream)
+        } else {
+            None
+        };
         let is_http2 = request.version() == Version::HTTP_2;
         let can_repeat = request.method().is_idempotent() && request.body().is_end_stream();
         // A request that cannot be repeated avoids old connections, which the task may be about to close.
@@ -224,11 +235,11 @@ impl<'a> Forward<'a> {
             self.record.start.checked_sub(FRESH_TIME)
         };
         let mut tried = Vec::new();
-        // The session of the task that got the request and did not answer.
-        let mut silent: Option<String> = None;
+        // The sticky cookie value of the task that received the request and did not answer. Retries prefer that task.
+        let mut unanswered_session: Option<String> = None;
         for attempt in 0..ATTEMPTS_MAX {
             let mut lease = loop {
-                if let Some(lease) = upstream.pick(silent.as_deref().or(session), &tried, self.thread) {
+                if let Some(lease) = upstream.pick(unanswered_session.as_deref().or(session), &tried, self.thread) {
                     break lease;
                 }
                 match fallback.take() {
@@ -242,13 +253,14 @@ impl<'a> Forward<'a> {
                 }
             };
             // A request that may have crashed one task must not go on to crash the others.
-            let would_spread = silent
-                .as_ref()
-                .is_some_and(|silent| *silent != lease.backend.session && upstream.has_session(silent));
+            let would_spread = unanswered_session.as_ref().is_some_and(|unanswered_session| {
+                *unanswered_session != lease.backend.session && upstream.has_session(unanswered_session)
+            });
             if would_spread || tried.contains(&lease.backend.task) {
                 break;
             }
             self.record_attempt(&lease.backend);
+            // Only the first attempt uses a pooled connection. A retry opens a new one.
             let mut connection = if attempt == 0 {
                 lease.reuse(is_http2, fresh_since)
             } else {
@@ -256,42 +268,52 @@ impl<'a> Forward<'a> {
             };
             let is_reused = connection.is_some();
             if !is_reused {
-                let is_last = fallback.is_none() && tried.len() + 1 >= upstream.backends.load().len().min(ATTEMPTS_MAX);
-                let limit = if is_last { 5 * CONNECT_TIME } else { CONNECT_TIME };
+                // Wait longer for the connection if there is no other task to try.
+                let is_last_chance =
+                    fallback.is_none() && tried.len() + 1 >= upstream.backends.load().len().min(ATTEMPTS_MAX);
+                let limit = if is_last_chance { 5 * CONNECT_TIME } else { CONNECT_TIME };
                 match Box::pin(lease.connect(upstream.trust.as_deref(), is_http2, limit)).await {
                     Ok(connected) => connection = Some(connected),
                     Err(error) => Observation::abort(observation, is_fault_of_task(error.kind())),
                 }
             }
             if let Some(connection) = connection {
-                let copy = can_repeat.then(|| copy_head(&request));
+                let repeatable_copy = can_repeat.then(|| copy_head(&request));
                 match observed(lease.send(connection, request), observation).await {
                     Ok(response) => return Ok((response, lease)),
                     Err(mut error) => {
+                        // hyper returns the request if it has sent none of it.
                         let unsent = error.take_message();
                         let status = status_of(error.error());
                         if unsent.is_none() || !is_reused {
                             Observation::abort(observation, status.is_server_error());
                         }
                         if unsent.is_none() {
-                            silent = Some(lease.backend.session.clone());
+                            unanswered_session = Some(lease.backend.session.clone());
                         }
-                        request = unsent.or(copy).ok_or(status)?;
+                        request = unsent.or(repeatable_copy).ok_or(status)?;
                     }
                 }
             }
-            // A task may close an idle connection at any time, which is no fault.
+            // The attempt has failed. A task may close an idle connection at any time, so a failure on a pooled
+            // connection does not count against the task. The access log names the task only if it may have received
+            // the request.
             if is_reused {
                 let task = self.record.task.take();
-                if silent.is_some() {
-                    self.record.failed.extend(task);
+                if unanswered_session.is_some()
+                    && let Some(task) = task
+                {
+                    self.record.failed.push(task);
                 }
             } else {
                 lease.backend.penalize();
                 tried.push(lease.backend.task);
             }
-            if observation.is_none() {
-                upstream = fallback.take().unwrap_or(upstream);
+            // Once the canary's observation has been aborted, further attempts go to the stable version.
+            if observation.is_none()
+                && let Some(stable) = fallback.take()
+            {
+                upstream = stable;
             }
         }
         Err(StatusCode::BAD_GATEWAY)
@@ -326,11 +348,13 @@ fn copy_head(request: &Request<Body>) -> Request<Body> {
     copy
 }
 
-/// A host that cannot be reached says nothing about the version. A failed TLS handshake is `InvalidData`.
+/// Returns whether a failure to connect counts against the task's version: the task refused the connection, or its TLS
+/// handshake failed (`InvalidData`). A host that cannot be reached says nothing about the version.
 fn is_fault_of_task(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::ConnectionRefused | ErrorKind::InvalidData)
 }
 
+/// Returns the status for a failed attempt. An error in the request's own body is the client's fault.
 fn status_of(error: &hyper::Error) -> StatusCode {
     match error.source().and_then(|cause| cause.downcast_ref()) {
         Some(BodyError::TooLarge) => StatusCode::PAYLOAD_TOO_LARGE,
@@ -339,6 +363,8 @@ fn status_of(error: &hyper::Error) -> StatusCode {
     }
 }
 
+/// Copies data in both directions after a protocol upgrade. `_open` keeps the request counted for autoscaling
+/// meanwhile.
 async fn tunnel(client: OnUpgrade, task: OnUpgrade, backend: Arc<Backend>, _open: Option<Measured>) {
     let Ok((client, task)) = tokio::try_join!(client, task) else {
         return;

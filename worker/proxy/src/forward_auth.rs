@@ -21,7 +21,7 @@ use crate::page::Answer;
 use crate::stats::Record;
 use crate::table::{Chain, Rule};
 
-/// The status if the sign-in service is missing, down or slow. Traefik and nginx have the same.
+/// The status if the sign-in service is missing, down or slow. Traefik and nginx use the same status.
 const FAILED: StatusCode = StatusCode::INTERNAL_SERVER_ERROR;
 
 /// The request to the sign-in service, without the client's headers.
@@ -61,7 +61,8 @@ impl AuthRequest {
         })
     }
 
-    /// Returns the identity headers, or the service's refusal. `headers` are those of the client's request.
+    /// Asks the sign-in service. If it admits the request, returns the identity headers of its response, which tell the
+    /// task who the user is. Otherwise returns the answer for the client. `headers` are those of the client's request.
     pub(crate) async fn send(
         self,
         chain: &Chain,
@@ -85,7 +86,7 @@ impl AuthRequest {
             read_whole(reply).await
         };
         let response = timeout(AUTH_TIME, exchange).await.unwrap_or(None);
-        // The log names only the tasks of the route's own service.
+        // Forget the sign-in service's tasks, because the access log names only the tasks of the route's own service.
         record.task = None;
         record.failed.clear();
         let mut response = response.ok_or(FAILED)?;
@@ -107,8 +108,8 @@ fn is_withheld(chain: &Chain, name: &str) -> bool {
         // The service needs the client's credentials, even if they are among the identity headers.
         "authorization" | "cookie" => false,
         "content-length" | "trailer" | "x-forwarded-prefix" | "shoal-canary" => true,
-        // Sign-in services also accept nginx's way to describe the request. A service might also echo an identity
-        // header that the client has forged.
+        // Sign-in services also read the request's description from nginx's `X-Original-*` headers, so a client must
+        // not set those. A service might also echo an identity header that the client has forged.
         _ => name.starts_with("x-original-") || chain.headers.is_identity(name),
     }
 }

@@ -1,4 +1,5 @@
-//! Measures the open requests of an autoscaled service.
+//! Measures the mean number of open requests of an autoscaled service. The mean is taken over a *window*, which ends at
+//! the first sample after `GAUGE_WINDOW` has passed.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -22,13 +23,13 @@ struct State {
     open: u32,
     changed_at: Instant,
     window_start: Instant,
-    /// The time that all requests were open within the window.
+    /// The sum of the times for which each request was open within the window.
     total: Duration,
     /// The mean of the last complete window, in thousandths.
     mean: u64,
     /// A request was open within the window.
     is_active: bool,
-    /// The same for the last complete window.
+    /// A request was open within the last complete window.
     was_active: bool,
 }
 
@@ -64,8 +65,8 @@ impl Gauge {
         })
     }
 
-    /// Counts a request as open. The first one after a pause is reported at once, because the service may be about to
-    /// sleep.
+    /// Counts a request as open. If the service can scale to zero, the first request after an idle window triggers a
+    /// sample at once, so that the leader wakes the service or keeps it running.
     pub(crate) fn open(self: &Arc<Self>, can_sleep: bool) -> Measured {
         let mut state = lock(&self.state);
         if can_sleep && !state.is_active && !state.was_active {
@@ -90,7 +91,11 @@ impl Gauge {
             state.was_active = is_active;
             state.is_active = state.open > 0;
         }
-        (is_active || state.was_active).then_some(state.mean)
+        if is_active || state.was_active {
+            Some(state.mean)
+        } else {
+            None
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Reads the head of an HTTP/1 request before hyper does, for two things that hyper has no setting for.
 //!
-//! It notes `Content-Length`, which hyper hides beside `Transfer-Encoding`. And it escapes the characters that hyper refuses
-//! in a target, such as the quotes in `?query=up{job="web"}`. Browsers escape them, but scripts often do not.
+//! First, it notes whether the request has `Content-Length`. hyper drops that header if there is also a
+//! `Transfer-Encoding`, and the proxy must refuse that combination. Second, it escapes the characters that hyper
+//! refuses in a target, such as the quotes in `?query=up{job="web"}`. Browsers escape them, but scripts often do not.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -13,8 +14,8 @@ const CONTENT_LENGTH: &[u8] = b"content-length:";
 const REFUSED_IN_PATH: &[u8] = b"<>`";
 const REFUSED_IN_QUERY: &[u8] = b"<>\"";
 
-/// Scans a connection's input from the end of one response to the next empty line. A pipelined request is missed, but
-/// hyper frames its body anew in any case.
+/// Scans a connection's input from the end of one response to the next empty line. A pipelined request is not scanned.
+/// That is safe, because hyper writes its own framing for the body that it sends to the task.
 #[derive(Debug, Default)]
 pub(crate) struct HeadScan {
     /// The number of requests before the one that is scanned.
@@ -36,19 +37,21 @@ pub(crate) struct HeadScan {
 impl HeadScan {
     /// Scans the next bytes of the input. Returns them with escapes if they need any, and otherwise `None`.
     pub(crate) fn read(&mut self, activity: &Activity, bytes: &[u8]) -> Option<Vec<u8>> {
-        let request = activity.finished.load(Relaxed);
-        let is_request_open = activity.started.load(Relaxed) != request;
+        let finished_requests = activity.finished.load(Relaxed);
+        let is_request_open = activity.started.load(Relaxed) != finished_requests;
         if activity.is_http2.load(Relaxed) || is_request_open {
             self.bytes_after_head += bytes.len() as u64;
             return None;
         }
-        if request != self.request {
+        // The scanned request has been answered, so these bytes begin the next one.
+        if finished_requests != self.request {
             *self = Self {
-                request,
+                request: finished_requests,
                 is_unaligned: !self.is_between_requests(activity),
                 ..Self::default()
             };
         }
+        // `escaped` is allocated at the first refused byte. It then holds the escaped form of `bytes[..copied]`.
         let mut escaped: Option<Vec<u8>> = None;
         let mut copied = 0;
         for (index, byte) in bytes.iter().enumerate() {
@@ -88,10 +91,12 @@ impl HeadScan {
         }
     }
 
+    /// Tracks the lines of the head, and notes a line that starts with `Content-Length:`.
     fn advance(&mut self, activity: &Activity, byte: u8) {
         match byte {
             b'\r' => {}
             b'\n' => {
+                // An empty line ends the head, unless it comes before the request line.
                 self.is_past_head = self.column == 0 && self.is_past_request_line;
                 self.is_past_request_line |= self.column > 0;
                 self.column = 0;

@@ -10,7 +10,8 @@ use hyper::header::{
 };
 use shoal_proto::model::Middleware;
 
-/// HSTS has no `includeSubDomains`, which would reach other sites.
+/// The response headers of the `security_headers` option. HSTS omits `includeSubDomains`, which would affect other
+/// sites.
 const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
     (STRICT_TRANSPORT_SECURITY, "max-age=31536000"),
     (X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -47,7 +48,8 @@ impl HeaderEdits {
         let is_edited = |name: &str| self.request.iter().any(|(edited, _)| reads_as(name, edited.as_str()));
         remove_matching(headers, &|name| self.is_identity(name) || is_edited(name));
         if !self.identity.is_empty() {
-            // Some servers merge trailers into the headers. hyper sends only those that this header announces.
+            // Some servers merge trailers into the headers, so a client could forge an identity header in a trailer.
+            // hyper forwards only the trailers that this header announces, so removing it drops them all.
             headers.remove(TRAILER);
         }
         for (name, value) in self.request.iter().filter(|(_, value)| !value.is_empty()) {
@@ -74,7 +76,7 @@ impl HeaderEdits {
     }
 }
 
-/// Admission has refused the names and values that are not valid.
+/// Parses a route's header names and values. Invalid ones are skipped, but the leader has already refused them.
 fn parse(headers: &[(String, String)]) -> Vec<(HeaderName, HeaderValue)> {
     headers
         .iter()

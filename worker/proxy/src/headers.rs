@@ -83,7 +83,8 @@ pub(crate) fn host_name(authority: &HeaderValue) -> Result<String, StatusCode> {
     }
 }
 
-/// Returns what a trusted load balancer says about the client: the last address that is not itself trusted.
+/// Returns the client's address and scheme according to a trusted load balancer. Each proxy appends its own peer to
+/// `X-Forwarded-For`, so the client is the last address there that is not itself trusted.
 pub(crate) fn stated_origin(
     headers: &HeaderMap,
     peer: &Origin,
@@ -169,7 +170,8 @@ pub(crate) fn remove(headers: &mut HeaderMap, matches: impl Fn(&str) -> bool) {
     }
 }
 
-/// CGI and its descendants read an underscore as a hyphen. PHP does that with a dot, and some servers with any symbol.
+/// Returns whether a server could read this character of a header name as a hyphen. CGI and its descendants do that
+/// with an underscore, PHP also with a dot, and some servers with any symbol.
 fn is_separator(character: char) -> bool {
     !character.is_ascii_alphanumeric() && character != '-'
 }
@@ -192,7 +194,7 @@ pub(crate) fn rewrite_request(head: &mut Parts, authority: HeaderValue, origin: 
     let headers = &mut head.headers;
     let takes_trailers = items(headers, TE).any(|item| item == "trailers");
     let is_kept = |name: &str| is_trusted && name.starts_with("x-forwarded-") && !name.contains(is_separator);
-    // hyper has answered `Expect` by the time the task could.
+    // `Expect` is removed too, because hyper answers it before the task could.
     remove(headers, |name| {
         let may_be_forged = is_forwarding(name) && !is_kept(name);
         may_be_forged || name == "expect"
@@ -207,6 +209,7 @@ pub(crate) fn rewrite_request(head: &mut Parts, authority: HeaderValue, origin: 
             headers.insert(COOKIE, joined);
         }
     }
+    // Make room for the five headers below at once.
     headers.reserve(5);
     headers.insert(HOST, authority.clone());
     headers.entry(FORWARDED_HOST).or_insert(authority);
@@ -215,6 +218,7 @@ pub(crate) fn rewrite_request(head: &mut Parts, authority: HeaderValue, origin: 
     headers.insert(FORWARDED_PROTO, HeaderValue::from_static(origin.scheme()));
 }
 
+/// Returns the value of the cookie with this name.
 pub(crate) fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
     let all = String::from_utf8_lossy(headers.get(COOKIE)?.as_bytes());
     all.split(';')

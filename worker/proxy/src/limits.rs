@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-/// Each thread has its own connections to tasks, so more would mostly add idle ones.
+/// The threads that serve clients. Each has its own connections to tasks, so more threads would mostly add idle
+/// connections.
 pub(crate) const THREADS_MAX: usize = 8;
 
-/// Further clients wait in the kernel's queue. The limit on open files can lower it.
+/// The open client connections. Further clients wait in the kernel's queue. The limit on open files can lower this.
 pub(crate) const CONNECTIONS_MAX: usize = 50_000;
 
 /// The concurrent requests of an HTTP/2 connection.
@@ -21,10 +22,11 @@ pub(crate) const HEADER_BYTES_MAX: usize = 64 << 10;
 /// The headers of a task's HTTP/1 response. Room for them is allocated for each response.
 pub(crate) const RESPONSE_HEADERS_MAX: usize = 500;
 
-/// From a connection's start to the end of its first request's headers, with the TLS handshake.
+/// The time allowed from a connection's start to the end of its first request's headers, including the TLS handshake.
 pub(crate) const HEADER_TIME: Duration = Duration::from_secs(10);
 
-/// From a response to the end of the next request's headers. Load balancers commonly wait 60 s.
+/// The time allowed from a response to the end of the next request's headers. It exceeds the 60 s for which load
+/// balancers commonly keep an idle connection.
 pub(crate) const IDLE_TIME: Duration = Duration::from_secs(75);
 
 /// An HTTP/1 connection whose requests follow each other within this time keeps hyper's buffers for as long. Releasing
@@ -35,14 +37,15 @@ pub(crate) const BUSY_TIME: Duration = Duration::from_millis(100);
 /// to WebSockets.
 pub(crate) const STALL_TIME: Duration = Duration::from_secs(300);
 
-/// How often a connection is compared with those two limits.
+/// How often a connection is checked against `IDLE_TIME` and `STALL_TIME`.
 pub(crate) const WATCH_INTERVAL: Duration = Duration::from_secs(15);
 
-/// How long the rest of a request's body is read after nobody wants it, and the longest pause within that. nginx has the same.
+/// How long the rest of an abandoned request body is read and discarded, and the longest pause in it. nginx has the
+/// same values.
 pub(crate) const DISCARD_TIME: Duration = Duration::from_secs(30);
 pub(crate) const DISCARD_PAUSE: Duration = Duration::from_secs(5);
 
-/// TCP keepalive finds the peers that have vanished.
+/// The idle time before TCP keepalive probes, which find the peers that have vanished.
 pub(crate) const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
 
 /// How long a connection to a task may take if another task could be tried. Otherwise it is five times this.
@@ -51,7 +54,7 @@ pub(crate) const CONNECT_TIME: Duration = Duration::from_secs(1);
 /// The attempts of one request.
 pub(crate) const ATTEMPTS_MAX: usize = 4;
 
-/// A task that failed looks idle, so it is avoided for this long.
+/// How long a task is avoided after a failure. It has no open requests then, so it would otherwise be preferred.
 pub(crate) const PENALTY_TIME: Duration = Duration::from_secs(2);
 
 /// How long requests wait after a service's last task has left and finished its requests, as in a stop-first update.
@@ -72,8 +75,9 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 /// During a canary, a request has stalled if its task sends nothing for this long.
 pub(crate) const HANG_TIME: Duration = Duration::from_secs(5);
 
-/// How long a removed task's open requests delay this node's confirmation of the change. An older leader knows no other
-/// way to delay the stop signal, and the task's node then waits at most 3 s.
+/// How long a removed task's open requests may delay this node's confirmation of the route change. With a leader of an
+/// older release, that delay is the only way to postpone the task's stop signal, and the task's node waits at most 3 s
+/// for the confirmation.
 pub(crate) const DRAIN_TIME: Duration = Duration::from_millis(2500);
 
 /// A removed task that has open requests and does not answer a connection in this time is taken to be cut off.
@@ -82,7 +86,7 @@ pub(crate) const PROBE_TIME: Duration = Duration::from_millis(1500);
 /// The idle connections to one task, per thread.
 pub(crate) const POOL_SIZE: usize = 512;
 
-/// Idle connections to tasks are closed after one to two times this.
+/// Idle connections to tasks are swept at this interval, and closed if they have been idle for this long.
 pub(crate) const POOL_TIME: Duration = Duration::from_secs(15);
 
 /// A request that cannot be repeated uses no connection that was idle for longer, because the task may be closing it.

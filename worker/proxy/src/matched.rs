@@ -1,4 +1,5 @@
-//! The steps that every request takes once its route is known.
+//! Applies the steps that every request takes once its route is known: the check of the client's address, the
+//! redirects, and the rewriting of the request for the task.
 
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
@@ -67,9 +68,10 @@ impl Matched<'_> {
 
     /// Appends the request's query to `path`.
     pub(crate) fn with_query(&self, path: &str) -> String {
-        self.uri
-            .query()
-            .map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"))
+        match self.uri.query() {
+            Some(query) => format!("{path}?{query}"),
+            None => path.to_owned(),
+        }
     }
 
     /// Returns the port that the client named, with its colon.
@@ -93,7 +95,8 @@ impl Matched<'_> {
         } else {
             ("http", table.settings.http_port, 80)
         };
-        // A client that named no port used the default one, so something in front of the proxy may translate its ports.
+        // A client that named no port connected to 80 or 443. If the proxy may be listening on another port, something
+        // in front of it translates the ports, and the redirect must not name the proxy's own port.
         let may_listen_elsewhere = origin.is_tls || table.settings.http_port != 80;
         let is_translated = self.port().is_empty() && may_listen_elsewhere;
         Some(if port == default_port || is_translated {

@@ -22,7 +22,8 @@ use crate::stats::Record;
 use crate::table::{Chain, Rule};
 use crate::{path, silence};
 
-/// A request that has passed the steps which need the table.
+/// A request on its way through the middleware. It has passed the steps that borrow the route table, and owns all that
+/// the remaining steps need, because those may wait.
 pub(crate) struct Exchange {
     rule: Arc<Rule>,
     chain: Arc<Chain>,
@@ -82,12 +83,14 @@ impl Exchange {
             }
         };
         self.chain.headers.edit_response(reply.headers_mut(), self.is_tls);
+        // A text body is the proxy's own page or a sign-in service's refusal, and is not compressed.
         if self.chain.options.compress && !reply.body().is_text() {
             compress::apply(&mut reply, encoding);
         }
         reply
     }
 
+    /// Authenticates the request, applies the header edits and the size limit, and sends the request to a task.
     async fn forward(
         &mut self,
         peer: &Peer,
@@ -152,6 +155,8 @@ fn admit(
     }
 }
 
+/// Answers a request to a route with `redirect-to`. The request's query is kept, and so is the rest of its path if the
+/// route asks for that.
 fn redirect(matched: &Matched<'_>, target: &Redirect, method: &Method) -> Answer {
     let fragment_start = target.location.find('#').unwrap_or(target.location.len());
     let (address, fragment) = target.location.split_at(fragment_start);
@@ -162,7 +167,7 @@ fn redirect(matched: &Matched<'_>, target: &Redirect, method: &Method) -> Answer
     if location.is_empty() {
         location.push('/');
     }
-    // The request must not choose the host.
+    // If the target is only a path, a request for `//other.example` could turn it into a redirect to that host.
     if path::names_host(&location) {
         return StatusCode::BAD_REQUEST.into();
     }

@@ -21,9 +21,11 @@ const DEFAULT_PAGE: &str = r#"<!doctype html>
 <p>{{message}}</p>
 "#;
 
-/// Why a request goes to no task.
+/// A response that does not come from the route's tasks.
 pub(crate) enum Answer {
+    /// An error whose page has yet to be rendered.
     Error(StatusCode),
+    /// A complete response, such as a redirect.
     Reply(Box<Reply>),
 }
 

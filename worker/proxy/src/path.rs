@@ -17,13 +17,16 @@ use crate::table::{Rule, VirtualHost};
 /// Returns the route of a path in normal form. Refuses a path that a lenient server would take for another route's.
 pub(crate) fn find_rule<'a>(host: &'a VirtualHost, normal: &str) -> Result<&'a Arc<Rule>, StatusCode> {
     let rule = host.rule(normal).ok_or(StatusCode::NOT_FOUND)?;
+    // Without routes for parts of the host, every reading of the path has the same route.
     if !host.has_paths() && !rule.is_strict {
         return Ok(rule);
     }
+    // Lenient servers give these characters a special meaning, which may lead to another route.
     if normal.contains(['%', '\\', ';']) {
         let lenient = lenient_reading(normal);
-        let is_same = |path: &str| host.rule(path).is_some_and(|other| other.route.path == rule.route.path);
-        if names_host(stripped(rule, normal)) || !is_same(&lenient) || !is_same(&normalize_path(&lenient)) {
+        let has_same_route = |path: &str| host.rule(path).is_some_and(|other| other.route.path == rule.route.path);
+        if names_host(stripped(rule, normal)) || !has_same_route(&lenient) || !has_same_route(&normalize_path(&lenient))
+        {
             return Err(StatusCode::BAD_REQUEST);
         }
     }
@@ -33,9 +36,12 @@ pub(crate) fn find_rule<'a>(host: &'a VirtualHost, normal: &str) -> Result<&'a A
     Ok(rule)
 }
 
-/// Returns whether the path hides a `..`, or may be one that the same tasks serve behind other restrictions. Servers also
-/// ignore case, decode twice, cut a segment at an escaped control character, or drop its final dots.
+/// Returns whether a server could find a `..` in the path, or take it for one of the route's `guarded_paths`.
+///
+/// This goes beyond the lenient reading, because some servers also ignore case, decode twice, cut a segment at an
+/// escaped control character, or drop a segment's final dots.
 fn may_leave_route(rule: &Rule, normal: &str) -> bool {
+    // Undo one level of double encoding, and cut each segment at its first remaining escape.
     let loose = lenient_reading(&normal.replace("%25", "%"));
     let segments: Vec<&str> = loose
         .split('/')
@@ -79,7 +85,8 @@ fn keeps_route(host: &VirtualHost, rule: &Rule, original: &str) -> bool {
         let has_parent = lenient_reading(original).split('/').any(|segment| segment == "..");
         rule.route.matches(original) && !has_parent && !names_host(stripped(rule, original))
     } else {
-        // The path must not climb above the root. It would then remove the segment `?`, which no path contains itself.
+        // The path must not climb above the root. To detect that, put a marker segment in front: normalizing removes it
+        // only if the path has one `..` too many. The marker is `?`, which no path contains itself.
         normalize_path(&format!("/?{original}")).starts_with("/?/")
     }
 }
@@ -93,7 +100,8 @@ fn stripped<'a>(rule: &Rule, path: &'a str) -> &'a str {
     }
 }
 
-/// Some servers decode a path before they split it, also split at backslashes, or drop what follows a semicolon.
+/// Returns the path as the least strict servers read it: they decode it before they split it, also split at
+/// backslashes, and drop what follows a semicolon in a segment. Segments that are `..` stay in the result.
 fn lenient_reading(path: &str) -> String {
     let mut decoded = path.replace('\\', "/");
     for (escape, plain) in [

@@ -1,4 +1,5 @@
-//! Holds the requests of a paused host.
+//! Holds the requests for a host name that is paused for maintenance, until the pause ends or they have waited too
+//! long.
 
 use std::time::Instant;
 
@@ -36,7 +37,10 @@ impl Pause {
     pub(crate) fn hold(&self, start: Instant) -> Option<Hold> {
         let until = start + self.settings.hold;
         let can_wait = until > Instant::now() && self.held.receiver_count() < HELD_REQUESTS_MAX;
-        can_wait.then(|| Hold {
+        if !can_wait {
+            return None;
+        }
+        Some(Hold {
             pause: self.held.subscribe(),
             until,
         })
@@ -51,7 +55,7 @@ impl Pause {
 }
 
 impl Hold {
-    /// Returns whether the pause has ended or changed in time.
+    /// Waits for the pause to end or change. Returns false if the request's time ran out first.
     pub(crate) async fn wait(mut self) -> bool {
         timeout_at(self.until.into(), self.pause.changed()).await.is_ok()
     }

@@ -4,7 +4,9 @@ use std::net::IpAddr;
 
 use tokio::io::{AsyncRead, AsyncReadExt};
 
+/// The start of a version 2 header.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
+/// The longest header of version 1, according to the specification.
 const LINE_BYTES_MAX: usize = 107;
 
 /// The commands of version 2, with the version in the upper half.
@@ -21,12 +23,13 @@ pub(crate) async fn read_client(stream: &mut (impl AsyncRead + Unpin), peer: IpA
     let mut header = vec![0; SIGNATURE.len()];
     stream.read_exact(&mut header).await.ok()?;
     if header == SIGNATURE {
-        let [command, family, high, low] = stream.read_u32().await.ok()?.to_be_bytes();
-        let mut rest = vec![0; u16::from_be_bytes([high, low]).into()];
-        stream.read_exact(&mut rest).await.ok()?;
+        let [command, family, length_high, length_low] = stream.read_u32().await.ok()?.to_be_bytes();
+        let mut addresses = vec![0; u16::from_be_bytes([length_high, length_low]).into()];
+        stream.read_exact(&mut addresses).await.ok()?;
+        // The client's address comes first in the address block.
         return match (command, family) {
-            (COMMAND_PROXY, TCP_OVER_IPV4) => Some((*rest.first_chunk::<4>()?).into()),
-            (COMMAND_PROXY, TCP_OVER_IPV6) => Some((*rest.first_chunk::<16>()?).into()),
+            (COMMAND_PROXY, TCP_OVER_IPV4) => Some((*addresses.first_chunk::<4>()?).into()),
+            (COMMAND_PROXY, TCP_OVER_IPV6) => Some((*addresses.first_chunk::<16>()?).into()),
             (COMMAND_LOCAL, _) | (COMMAND_PROXY, UNSPECIFIED) => Some(peer),
             _ => None,
         };

@@ -41,17 +41,17 @@ impl Limiter {
     }
 
     fn take_at(&self, client: IpAddr, now: Duration) -> Result<(), Duration> {
-        let interval = self.limit.period / self.limit.requests.max(1);
+        let token_interval = self.limit.period / self.limit.requests.max(1);
         let mut buckets = lock(&self.buckets);
         let full_at = buckets.find(client, now);
         let time_until_full = full_at.saturating_sub(now);
         // The bucket has a token as long as it lacks fewer than `burst` of them.
-        let tolerance = interval.saturating_mul(self.limit.burst.saturating_sub(1));
+        let tolerance = token_interval.saturating_mul(self.limit.burst.saturating_sub(1));
         let wait = time_until_full.saturating_sub(tolerance);
         if !wait.is_zero() {
             return Err(wait);
         }
-        *full_at = now.saturating_add(time_until_full).saturating_add(interval);
+        *full_at = now.saturating_add(time_until_full).saturating_add(token_interval);
         Ok(())
     }
 }
@@ -66,7 +66,7 @@ impl Buckets {
         }
         let key = match client {
             IpAddr::V4(_) => client,
-            // One subscriber has at least a /64.
+            // One subscriber has at least a /64, so all addresses in it share a bucket.
             IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         };
         if self.full_at.len() < RATE_CLIENTS_MAX || self.full_at.contains_key(&key) {

@@ -30,6 +30,9 @@ use crate::{headers, path};
 /// For the health checks of load balancers. It needs no host, and is not logged.
 const HEALTH_PATH: &str = "/.well-known/shoal-health";
 
+/// The token of an ACME challenge has at least 128 bits, in base64url.
+const ACME_TOKEN_CHARS_MIN: usize = 22;
+
 /// Counts and logs a request even if its client leaves before the response.
 struct Logged<'a> {
     log: &'a AccessLog,
@@ -55,16 +58,19 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
     let open = OpenRequest::new(&peer.activity);
     let is_http2 = request.version() == Version::HTTP_2;
     peer.activity.is_http2.store(is_http2, Relaxed);
+    // `head_scan` needs the size of the body to find the next request. After an upgrade, the size is unknown.
     let body_bytes = if request.headers().contains_key(UPGRADE) {
         None
     } else {
         request.body().size_hint().exact()
     };
     peer.activity.body_bytes.store(body_bytes.unwrap_or(u64::MAX), Relaxed);
+    // The access log has the whole method, so its length must be bounded.
     if request.method().as_str().len() > LOG_TEXT_BYTES {
         return Ok(page::plain(StatusCode::NOT_IMPLEMENTED));
     }
     if request.uri().path() == HEALTH_PATH && request.body().is_end_stream() {
+        // `route` normally clears this flag for the next request, but a health check does not get there.
         peer.activity.has_length.store(false, Relaxed);
         return Ok(page::plain(StatusCode::OK));
     }
@@ -89,8 +95,8 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
     let is_malformed = matches!(outcome, Err(Answer::Error(StatusCode::BAD_REQUEST)));
     let mut reply = outcome.unwrap_or_else(|answer| {
         let table = peer.proxy.table.load();
-        // The swarm's page is for requests without a route. A route that asks for it has middleware, which has already
-        // made its reply.
+        // Only a request without a route gets the swarm's error page here. A route that has an error page has
+        // middleware, which has already rendered the error.
         let custom = if record.route.is_none() {
             table.settings.error_page.as_deref()
         } else {
@@ -98,7 +104,8 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
         };
         Pages { wants_html, custom }.reply(answer)
     });
-    // The client may not send a body that was not asked for.
+    // If the proxy answers by itself, the client may never send the body that it announced, as with `Expect:
+    // 100-continue`. The connection cannot be used for another request then.
     let is_body_refused = has_body && reply.body().is_text();
     let must_close = || is_malformed || is_body_refused || *peer.proxy.is_stopping.borrow();
     if !is_http2 && must_close() {
@@ -107,7 +114,7 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
             .entry(CONNECTION)
             .or_insert(HeaderValue::from_static("close"));
     }
-    // hyper omits the body only in HTTP/1.
+    // A response to HEAD has no body, but hyper omits the body only in HTTP/1.
     if is_http2 && is_head && reply.body().is_text() {
         *reply.body_mut() = Body::default();
     }
@@ -116,8 +123,10 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
     Ok(reply)
 }
 
+/// Routes a request and forwards it. An error is a response that the proxy gives by itself.
 async fn respond(peer: &Peer, request: Request<Incoming>, record: &mut Record) -> Result<Reply, Answer> {
     let (mut head, mut body) = request.map(Body::<()>::request).into_parts();
+    // An upgrade needs both the handle that hyper has put in the extensions and a protocol that the proxy allows.
     let upgrade = head.extensions.remove().zip(headers::upgrade(&head.headers));
     let rule = loop {
         match route(peer, &mut head, record)? {
@@ -165,6 +174,8 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, A
     let authority = headers::check(head, has_length)?;
     let name = headers::host_name(&authority)?;
     let mut origin = Cow::Borrowed(&peer.origin);
+    // With the PROXY protocol, the load balancer has already stated the address, and the headers are those of the
+    // client.
     let is_trusted = !settings.proxy_protocol && settings.trusts(origin.address);
     if is_trusted {
         origin = Cow::Owned(headers::stated_origin(&head.headers, &origin, settings)?);
@@ -181,8 +192,10 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, A
     if let Some(pause) = &host.pause {
         let rule = host.rule(&normal).map(|rule| &**rule);
         if rule.is_none_or(|rule| rule.allows(origin.address)) {
-            // These counters are never read, so that a pause raises no alert.
+            // The request gets throwaway counters, which only name its service in the access log. The 503 responses of
+            // a pause therefore raise no alert.
             record.route = rule.map(|rule| Counters::new(&rule.service.name, rule.route.to_string()));
+            // Put the target back, because the request is routed again after the wait.
             head.uri = uri.clone();
             let hold = pause
                 .hold(record.start)
@@ -211,6 +224,7 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, A
     Ok(Routed::To(Arc::clone(rule)))
 }
 
+/// Returns the maintenance page for a request to a paused host.
 fn maintenance(pause: &Pause, rule: Option<&Rule>, settings: &ProxySettings, head: &Parts, origin: &Origin) -> Reply {
     let custom = rule.map_or(settings.error_page.as_deref(), |rule| rule.page(settings));
     let pages = Pages {
@@ -232,9 +246,11 @@ fn shortened(text: &str) -> &str {
 fn challenge_answer(host: &VirtualHost, path: &str) -> Option<String> {
     let thumbprint = host.record.as_ref()?.thumbprint.as_ref()?;
     let token = path.strip_prefix("/.well-known/acme-challenge/")?;
-    // A token has at least 128 bits, in base64url.
     let is_base64url = token
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
-    (token.len() >= 22 && is_base64url).then(|| format!("{token}.{thumbprint}"))
+    if token.len() < ACME_TOKEN_CHARS_MIN || !is_base64url {
+        return None;
+    }
+    Some(format!("{token}.{thumbprint}"))
 }

@@ -37,7 +37,7 @@ pub fn run(socket: &Path, on_idle: fn()) -> io::Result<()> {
             maximum,
         },
     )?;
-    let runtime = || {
+    let new_runtime = || {
         Builder::new_current_thread()
             .enable_all()
             .on_thread_park(on_idle)
@@ -45,9 +45,10 @@ pub fn run(socket: &Path, on_idle: fn()) -> io::Result<()> {
     };
     let mut threads = Vec::new();
     for _ in 0..std::thread::available_parallelism()?.get().min(THREADS_MAX) {
-        let runtime = runtime()?;
+        let runtime = new_runtime()?;
         threads.push(runtime.handle().clone());
-        // The timer lets `on_idle` run after the last client has left.
+        // The thread only drives its runtime, on which the acceptor spawns connections. The timer wakes it now and
+        // then, so that `on_idle` also runs after the last client has left.
         std::thread::Builder::new().spawn(move || {
             runtime.block_on(async {
                 loop {
@@ -56,7 +57,7 @@ pub fn run(socket: &Path, on_idle: fn()) -> io::Result<()> {
             })
         })?;
     }
-    runtime()?.block_on(async {
+    new_runtime()?.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         serve(UnixListener::bind(socket)?, threads, io::stdout(), terminate.recv()).await
     })
@@ -91,7 +92,7 @@ pub async fn serve(
         accepting: JoinSet::new(),
         draining: Vec::new(),
     };
-    let answer = async {
+    let answer_daemon = async {
         loop {
             match control.accept().await {
                 Ok((stream, _)) => {
@@ -103,7 +104,7 @@ pub async fn serve(
             }
         }
     };
-    let sweep = async {
+    let close_idle_connections = async {
         loop {
             sleep(POOL_TIME).await;
             for upstream in proxy.table.load().upstreams() {
@@ -115,13 +116,13 @@ pub async fn serve(
     };
     tokio::select! {
         _ = stop => {}
-        _ = answer => {}
-        _ = sweep => {}
+        _ = answer_daemon => {}
+        _ = close_idle_connections => {}
     }
     drop(control);
     server.accepting.shutdown().await;
     proxy.is_stopping.send_replace(true);
-    // Each open connection holds a permit.
+    // Each open connection holds a permit, so acquiring all permits waits until the last connection has ended.
     drop(timeout(SHUTDOWN_TIME, server.acceptor.connections.acquire_many(capacity as u32)).await);
     proxy.log.close();
     drop(logging.join());
@@ -140,6 +141,7 @@ struct Server {
 }
 
 impl Server {
+    /// Answers the requests of one connection from the daemon, until that connection fails.
     async fn answer(&mut self, mut channel: Channel) -> io::Result<()> {
         let proxy = Arc::clone(&self.acceptor.proxy);
         let mut listeners = channel.receive_descriptors().await?;
@@ -185,6 +187,7 @@ impl Server {
         }
     }
 
+    /// Replaces the route table, and starts to drain the backends that the new table lacks.
     fn apply(&mut self, records: &RouteTable) {
         let table = &self.acceptor.proxy.table;
         let mut removed = Vec::new();
@@ -200,6 +203,7 @@ impl Server {
     fn listen(&mut self, listeners: Vec<OwnedFd>) -> io::Result<()> {
         if self.accepting.is_empty() {
             let tls = Acceptors::new(&self.acceptor.proxy).map_err(io::Error::other)?;
+            // The daemon sends the HTTP listener first, and the HTTPS listener second.
             for (listener, tls) in listeners.into_iter().zip([None, Some(tls)]) {
                 tune(&listener)?;
                 self.accepting

@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use crate::body::{Body, BodyError};
 use crate::forward::{Forward, Reply};
 
+/// The timeout of one request, which the request's body and the response's body share.
 #[derive(Clone)]
 struct Silence {
     limit: Duration,
@@ -63,7 +64,7 @@ pub(crate) async fn forward(
 struct Timed {
     body: Body,
     silence: Silence,
-    /// A request's body only reports progress.
+    /// Only a response's body fails when the limit is exceeded. A request's body only reports progress.
     is_response: bool,
     /// Runs only while the proxy waits for the task, so a slow client does not count against the task.
     timer: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,

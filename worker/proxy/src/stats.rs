@@ -21,9 +21,10 @@ pub(crate) const CLIENT_LEFT: u16 = 499;
 pub struct Traffic {
     pub service: String,
     pub name: String,
-    /// By the first digit of the status.
+    /// The number of responses in each status class, from 1xx to 5xx.
     pub responses: [u64; 5],
-    /// By the time until the response's headers. The last one has no bound.
+    /// A histogram of the time until the response's headers. `LATENCY_BOUNDS_MS` has the upper bound of each bucket,
+    /// and one more bucket counts the slower responses.
     pub latencies: [u64; LATENCY_BOUNDS_MS.len() + 1],
     pub total_micros: u64,
     /// The latest requests that were meant for a task, and those of them that got a 5xx response.
@@ -78,7 +79,10 @@ impl Counters {
         let mut latest = lock(&self.latest);
         latest.retain(|(at, _)| at.elapsed() < RECENT_TIME);
         let responses = self.responses.each_ref().map(|count| count.load(Relaxed));
-        (responses != [0; 5]).then(|| Traffic {
+        if responses == [0; 5] {
+            return None;
+        }
+        Some(Traffic {
             service: self.service.clone(),
             name: self.name.clone(),
             responses,
@@ -104,15 +108,20 @@ pub(crate) struct Record {
 }
 
 impl Record {
+    /// Returns the counters of the request's route and of its task, as far as it has them.
+    fn counters(&self) -> impl Iterator<Item = &Arc<Counters>> {
+        self.route.iter().chain(&self.task)
+    }
+
     /// Counts a request that took `time`, for its route and its task.
     pub(crate) fn count(&self, status: StatusCode, time: Duration) {
-        for counters in self.route.iter().chain(&self.task) {
+        for counters in self.counters() {
             counters.add(status, time);
         }
         // The proxy's own redirects and refusals, and cancelled requests, are no measure of the tasks' health.
         let is_answer_of_task = self.task.is_some() && status != CLIENT_LEFT;
         if status.is_server_error() || is_answer_of_task {
-            for counters in self.route.iter().chain(&self.task) {
+            for counters in self.counters() {
                 counters.add_recent(self.start + time, status.is_server_error());
             }
         }

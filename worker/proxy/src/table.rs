@@ -1,4 +1,5 @@
-//! The routes in the form in which requests are matched. A new table takes over the connections and counters of the last.
+//! Holds the routes in the form in which requests are matched. Each update builds a new table, which takes over the
+//! connections and counters of the previous one.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -30,7 +31,8 @@ use crate::upstream::{Backend, Upstream, opaque};
 pub(crate) struct Table {
     pub(crate) settings: Arc<ProxySettings>,
     hosts: HashMap<String, VirtualHost>,
-    /// The certificate of the host that is first in the alphabet.
+    /// The certificate for trusted load balancers that name no known host: the first one in the alphabetical order of
+    /// hosts.
     pub(crate) default_key: Option<Arc<CertifiedKey>>,
     services: BTreeMap<ServiceId, Arc<Service>>,
     /// Asks the daemon to take a sample.
@@ -53,6 +55,7 @@ pub(crate) struct Rule {
     pub(crate) route: Route,
     pub(crate) options: Arc<RouteSpec>,
     pub(crate) service: Arc<ServiceRecord>,
+    /// `None` if the route has no middleware.
     pub(crate) chain: Option<Arc<Chain>>,
     /// What replaces the route's path. It is empty if the path is stripped.
     pub(crate) new_prefix: Option<String>,
@@ -65,8 +68,10 @@ pub(crate) struct Rule {
     /// The name of the sticky cookie.
     pub(crate) cookie: Option<String>,
     pub(crate) upstream: Arc<Upstream>,
+    /// The running comparison of versions, and the canary's tasks. `upstream` has the stable version's tasks.
     pub(crate) canary: Option<(Arc<Split>, Arc<Upstream>)>,
     pub(crate) gauge: Option<Arc<Gauge>>,
+    /// Whether the service may scale to zero tasks, so that a request waits for it to wake.
     pub(crate) can_sleep: bool,
     pub(crate) counters: Arc<Counters>,
 }
@@ -82,6 +87,7 @@ pub(crate) struct Chain {
 /// A port of the tasks, and the TLS that is spoken there.
 type Endpoint = (u16, Option<Arc<Trust>>);
 
+/// A service's routes, and the state that they share.
 #[derive(Debug, Default)]
 struct Service {
     record: Arc<ServiceRecord>,
@@ -131,15 +137,17 @@ impl Rule {
 }
 
 impl Chain {
-    /// `identity` has the identity headers of all the service's routes. The buckets of `last` are kept if they still fit.
-    fn new(spec: &RouteSpec, identity: &[String], last: Option<&Self>) -> Option<Arc<Self>> {
+    /// Returns `None` if the route needs no middleware. `identity` has the identity headers of all the service's
+    /// routes, which every route must remove from requests. The rate limiter of `previous`, the route's chain in the
+    /// previous table, is kept if its limit is unchanged.
+    fn new(spec: &RouteSpec, identity: &[String], previous: Option<&Self>) -> Option<Arc<Self>> {
         if spec.middleware.is_none() && identity.is_empty() {
             return None;
         }
         let options = spec.middleware.as_deref().cloned().unwrap_or_default();
         let limiter = options.rate_limit.map(|limit| {
-            let known = last
-                .and_then(|last| last.limiter.clone())
+            let known = previous
+                .and_then(|previous| previous.limiter.clone())
                 .filter(|known| known.limit == limit);
             known.unwrap_or_else(|| Arc::new(Limiter::new(limit)))
         });
@@ -152,6 +160,7 @@ impl Chain {
 }
 
 impl Table {
+    /// Finds a host by its exact name, then by a wildcard, and then as the catch-all.
     pub(crate) fn host(&self, name: &str) -> Option<&VirtualHost> {
         let wildcard = || self.hosts.get(&Route::wildcard_of(name)?);
         self.hosts
@@ -168,6 +177,7 @@ impl Table {
             .rules
             .iter()
             .filter(|rule| rule.route.port == port);
+        // The longest matching path wins. A route that does not match has the key `None`, which is less than any other.
         rules.max_by_key(|rule| rule.route.matches(path).then_some(rule.route.path.len()))
     }
 
@@ -214,19 +224,19 @@ impl Table {
         self.services.insert(id, service);
     }
 
-    /// Sets a host's certificate and pause. `before` is the host in the last table.
-    fn add_host(&mut self, name: &str, record: &Arc<HostRecord>, before: Option<&VirtualHost>) {
-        let is_same = before.is_some_and(|before| before.record.as_ref() == Some(record));
-        let parsed = if is_same {
+    /// Sets a host's certificate and pause. `previous` is the host in the last table.
+    fn add_host(&mut self, name: &str, record: &Arc<HostRecord>, previous: Option<&VirtualHost>) {
+        let is_unchanged = previous.is_some_and(|previous| previous.record.as_ref() == Some(record));
+        let new_key = if is_unchanged {
             None
         } else {
             certified_key(record.pem.reveal())
         };
         let host = self.hosts.entry(name.to_owned()).or_default();
         // A missing or broken certificate does not replace one that works. `route ls` reports it.
-        host.key = parsed.or_else(|| before?.key.clone());
+        host.key = new_key.or_else(|| previous?.key.clone());
         host.record = Some(Arc::clone(record));
-        let known_pause = before.and_then(|before| before.pause.as_ref());
+        let known_pause = previous.and_then(|previous| previous.pause.as_ref());
         host.pause = record.pause.as_ref().map(|settings| match known_pause {
             Some(known) if known.settings == *settings => Arc::clone(known),
             _ => Arc::new(Pause::new(settings.clone())),
@@ -317,15 +327,17 @@ impl Service {
         next
     }
 
+    /// Adds an upstream with one version's tasks for each endpoint that the routes use. Keeps the backends of
+    /// `previous` whose address is unchanged, and adds those whose task is gone to `removed`.
     fn add_upstreams(
         &mut self,
-        last: &Self,
+        previous: &Self,
         side: Side,
         backends: &BTreeMap<TaskId, RouteBackend>,
         removed: &mut Vec<Arc<Backend>>,
     ) {
         for RouteBackend { name, .. } in backends.values() {
-            let counters = last
+            let counters = previous
                 .tasks
                 .get(name)
                 .cloned()
@@ -335,7 +347,7 @@ impl Service {
         let endpoints = routes(&self.record).map(|(route, spec)| (route.port, Trust::of(spec, &self.record)));
         for (port, trust) in endpoints.collect::<BTreeSet<Endpoint>>() {
             let key = ((port, trust.clone()), side);
-            let upstream = last
+            let upstream = previous
                 .upstreams
                 .get(&key)
                 .cloned()
@@ -349,6 +361,8 @@ impl Service {
                     Ok(index) if known[index].address == address => Arc::clone(&known[index]),
                     _ => {
                         let counters = Arc::clone(&self.tasks[&task.name]);
+                        // A new task continues its slot's totals, but is not judged by its predecessor's recent
+                        // requests.
                         counters.forget_recent();
                         Backend::new(*id, address, counters)
                     }
@@ -360,20 +374,20 @@ impl Service {
     }
 
     /// The parsed users remember the passwords that were checked, so they are kept while their file is the same.
-    fn add_users(&mut self, last: &Self) {
+    fn add_users(&mut self, previous: &Self) {
         for name in specs(&self.record).iter().filter_map(|spec| spec.basic_auth.as_ref()) {
             let file = users_file(&self.record, name);
-            let users = match last.users.get(name) {
-                Some(known) if users_file(&last.record, name) == file => Arc::clone(known),
+            let users = match previous.users.get(name) {
+                Some(known) if users_file(&previous.record, name) == file => Arc::clone(known),
                 _ => Users::parse(file),
             };
             self.users.insert(name.clone(), users);
         }
     }
 
-    fn add_rules(&mut self, last: &Self) {
+    fn add_rules(&mut self, previous: &Self) {
         let record = &self.record;
-        let known: HashMap<String, &Rule> = last
+        let known: HashMap<String, &Rule> = previous
             .rules
             .iter()
             .map(|rule| (rule.route.to_string(), rule.as_ref()))
@@ -383,8 +397,8 @@ impl Service {
         let identity: Vec<String> = identity.into_iter().cloned().collect();
         let mut rules = Vec::new();
         for (route, spec) in routes(record) {
-            let last_rule = known.get(&route.to_string()).copied();
-            rules.push(Arc::new(self.new_rule(route, spec, &identity, last_rule)));
+            let previous_rule = known.get(&route.to_string()).copied();
+            rules.push(Arc::new(self.new_rule(route, spec, &identity, previous_rule)));
         }
         self.rules = rules;
     }
@@ -405,6 +419,7 @@ impl Service {
             options: Arc::clone(spec),
             service: Arc::clone(record),
             chain: Chain::new(spec, identity, known.and_then(|known| known.chain.as_deref())),
+            // Stripping the prefix is the same as replacing it with nothing.
             new_prefix: new_prefix.or(spec.strip_prefix.then(String::new)),
             is_strict,
             guarded_paths,
@@ -425,7 +440,8 @@ impl Service {
     }
 }
 
-/// If a record has overrides, they list all routes, and `spec` is only for older proxies.
+/// Returns the options of a service's routes. If the record has overrides, they list all routes, and its `spec` exists
+/// only for proxies of older releases.
 fn specs(record: &ServiceRecord) -> &[Arc<RouteSpec>] {
     if record.overrides.is_empty() {
         std::slice::from_ref(&record.spec)
@@ -440,7 +456,8 @@ fn routes(record: &ServiceRecord) -> impl Iterator<Item = (&Route, &Arc<RouteSpe
         .flat_map(|spec| spec.routes.iter().map(move |route| (route, spec)))
 }
 
-/// A missing file is empty, and admits nobody.
+/// Returns the htpasswd file in the secret `name`. A record without overrides has only one file, in `users`. A missing
+/// file counts as empty, and admits nobody.
 fn users_file<'a>(record: &'a ServiceRecord, name: &str) -> &'a [u8] {
     if record.overrides.is_empty() {
         record.users.reveal()

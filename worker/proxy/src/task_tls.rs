@@ -17,12 +17,11 @@ use tokio_rustls::client::TlsStream;
 /// What a task's certificate must show. Routes share connections only if they agree on it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Trust {
+    /// Any certificate is accepted.
     Any,
-    /// `roots` is in PEM. If the config is missing, it is empty and no task is trusted.
-    Named {
-        name: String,
-        roots: String,
-    },
+    /// The certificate must be for `name`, and be trusted by the PEM certificates in `roots`. If the swarm config that
+    /// holds them is missing, `roots` is empty and no task is trusted.
+    Named { name: String, roots: String },
 }
 
 impl Trust {
@@ -37,7 +36,8 @@ impl Trust {
         }))
     }
 
-    /// Connections are pooled, so the settings are built for each one and take no memory between them.
+    /// Performs the TLS handshake with a task. Connections are pooled and handshakes are rare, so the TLS settings are
+    /// built for each one instead of being kept in memory.
     pub(crate) async fn connect(
         &self,
         stream: TcpStream,

@@ -10,11 +10,13 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::state::ProxyState;
 
+/// The TLS acceptors for the two kinds of clients.
 #[derive(Clone)]
 pub(crate) struct Acceptors {
+    /// For ordinary clients. The handshake fails if there is no certificate for the name that they ask for.
     pub(crate) public: TlsAcceptor,
-    /// For trusted load balancers, which often send no name and check no certificate. They get a default certificate,
-    /// which would tell a site's name to strangers.
+    /// For trusted load balancers, which often send no name and check no certificate. They get a default certificate if
+    /// none matches. Ordinary clients do not, because it would reveal a site's name to strangers.
     pub(crate) trusted: TlsAcceptor,
 }
 

@@ -75,7 +75,8 @@ impl Upstream {
         removed
     }
 
-    /// Returns until when a replacement for the last task may be about to start.
+    /// Returns until when requests should wait for a replacement of the last task: `HOLD_TIME` after that task was
+    /// removed and finished its requests. Returns `None` if the upstream has tasks, or never had any.
     pub(crate) fn expects_task_until(&self) -> Option<Instant> {
         let left_at = |backend: &Arc<Backend>| {
             if backend.requests.load(Relaxed) > 0 {
@@ -99,11 +100,16 @@ impl Upstream {
         self.backends.load().iter().any(|backend| backend.load() > 0)
     }
 
-    /// Picks the task of the sticky session, or else the one with the fewest open requests. Ties go round.
+    /// Picks the task of the sticky session, or else the one with the fewest open requests. Ties are broken
+    /// round-robin. Tasks that are in `tried` or have just failed come last. Returns `None` if there is no task.
     pub(crate) fn pick(&self, session: Option<&str>, tried: &[TaskId], thread: usize) -> Option<Lease> {
         let backends = self.backends.load();
         let turn = self.turn.fetch_add(1, Relaxed);
-        let (before, after) = backends.split_at(turn.checked_rem(backends.len())?);
+        if backends.is_empty() {
+            return None;
+        }
+        // The first backend of the lowest rank wins, so start the search at another one each time.
+        let (before_start, from_start) = backends.split_at(turn % backends.len());
         // The lowest rank wins, and `false` sorts before `true`.
         let rank = |backend: &&Arc<Backend>| {
             (
@@ -113,7 +119,7 @@ impl Upstream {
                 backend.load(),
             )
         };
-        let backend = Arc::clone(after.iter().chain(before).min_by_key(rank)?);
+        let backend = Arc::clone(from_start.iter().chain(before_start).min_by_key(rank)?);
         backend.requests.fetch_add(1, Relaxed);
         Some(Lease {
             backend,
@@ -134,6 +140,7 @@ pub(crate) struct Backend {
     pub(crate) requests: AtomicUsize,
     /// The open WebSockets and other upgraded connections.
     pub(crate) tunnels: AtomicUsize,
+    /// Set for `PENALTY_TIME` after a failed attempt.
     has_failed: AtomicBool,
     is_removed: AtomicBool,
     /// When it was removed or, if that was later, when a request to it last ended.
@@ -165,7 +172,7 @@ impl Sender {
     }
 }
 
-/// Returns a short name that is the same on every node and reveals nothing.
+/// Returns a short hash of a name, for use in cookies. It is the same on every node, and does not show the name.
 pub(crate) fn opaque(text: &str) -> String {
     digest(&SHA256, text.as_bytes()).as_ref()[..6]
         .iter()
@@ -209,6 +216,7 @@ impl Backend {
         self.is_removed.store(true, Relaxed);
         self.close_idle(Duration::ZERO);
         shoal_spawn::spawn(async move {
+            // Short requests end within this time, and then no probe is needed.
             sleep(PROBE_TIME / 10).await;
             if self.load() == 0 {
                 return;
@@ -241,6 +249,7 @@ impl Backend {
     /// Runs a connection in the background, until it ends or the backend is found to be cut off.
     pub(crate) fn drive(&self, connection: impl Future + Send + 'static) {
         let mut drivers = lock(&self.drivers);
+        // Forget the finished connections only when the list would have to grow, which keeps the average cost constant.
         if drivers.len() == drivers.capacity() {
             drivers.retain(|driver| !driver.is_finished());
         }
@@ -341,7 +350,7 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        // hyper closes an HTTP/1 connection whose response was abandoned, so that one never becomes ready again.
+        // It is safe to pool an HTTP/1 connection whose response was abandoned: hyper closes it, so it is never reused.
         if let Some(sender) = self.sender.take() {
             let mut pool = lock(&self.backend.pools[self.thread]);
             if pool.len() < POOL_SIZE && !self.backend.is_removed.load(Relaxed) {

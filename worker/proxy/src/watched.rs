@@ -18,7 +18,8 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-/// A client's stream, which records its activity. It counts as a connection also after an upgrade.
+/// A client's stream, which records its activity. It holds the permit for the connection, so that the connection still
+/// counts against the limit after a protocol upgrade.
 pub(crate) struct Watched {
     stream: Box<dyn Stream>,
     activity: Arc<Activity>,
@@ -44,7 +45,7 @@ impl Watched {
         }
     }
 
-    /// Returns whether the client begins with HTTP/2. What this reads is read again.
+    /// Returns whether the client begins with the HTTP/2 preface. The bytes are put back, so that hyper reads them too.
     pub(crate) async fn has_http2_preface(&mut self) -> io::Result<bool> {
         const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n";
         let mut start = Vec::with_capacity(1024);
@@ -58,25 +59,29 @@ impl Watched {
         Ok(start.starts_with(PREFACE))
     }
 
+    /// Reads input and passes it through the scan. Escaping makes the input longer, so escaped input is served from
+    /// `unread`.
     fn poll_scanned(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.unread.is_empty() {
-            let before = buffer.filled().len();
+            let already_filled = buffer.filled().len();
             ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-            if let Some(escaped) = self.scan.read(&self.activity, &buffer.filled()[before..]) {
+            if let Some(escaped) = self.scan.read(&self.activity, &buffer.filled()[already_filled..]) {
                 self.unread = escaped.into();
-                buffer.set_filled(before);
+                buffer.set_filled(already_filled);
             }
         }
         buffer.put_slice(&self.unread.split_to(self.unread.len().min(buffer.remaining())));
         Poll::Ready(Ok(()))
     }
 
+    /// Records an attempt to write, and returns its result unchanged.
     fn wrote(&mut self, poll: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         self.is_flushed = false;
         self.record(poll.is_ready());
         poll
     }
 
+    /// Publishes whether data has moved, and whether the connection is now idle.
     fn record(&self, has_progressed: bool) {
         if has_progressed {
             self.activity.has_progressed.store(true, Relaxed);

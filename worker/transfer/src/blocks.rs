@@ -26,7 +26,7 @@ impl Block {
         self.offset + u64::from(self.length)
     }
 
-    /// Reads the block into `buffer`. If the file has shrunk meanwhile, the rest is zeros.
+    /// Reads the block into `buffer`. If the file has shrunk meanwhile, the buffer is filled with zeros.
     pub(crate) fn read(&self, file: &File, buffer: &mut Vec<u8>) -> io::Result<()> {
         buffer.resize(self.length as usize, 0);
         match file.read_exact_at(buffer, self.offset) {
@@ -44,19 +44,20 @@ pub(crate) fn block_size(tree_bytes: u64) -> u64 {
         .clamp(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX)
 }
 
-/// Returns the blocks in the first `size` bytes of a file, in order.
+/// Returns the blocks in the first `size` bytes of a file, in order. Holes are left out.
 pub(crate) fn split(file: &File, size: u64, block_size: u64) -> io::Result<Vec<Block>> {
-    let find = |from| match seek(file, from) {
+    // ENXIO means that the end of the file comes first.
+    let seek_within_size = |from| match seek(file, from) {
         Err(Errno::NXIO) => Ok(size),
         found => found.map(|offset| offset.min(size)),
     };
-    // Most files have one block, and the result is kept for each file.
+    // Most files have one block, and the sender keeps the blocks of every file, so spare capacity would waste memory.
     let mut blocks = Vec::with_capacity(1);
-    let mut offset = find(SeekFrom::Data(0))?;
+    let mut offset = seek_within_size(SeekFrom::Data(0))?;
     while offset < size {
-        let hole = find(SeekFrom::Hole(offset))?;
-        while offset < hole {
-            let end = hole.min((offset / block_size + 1) * block_size);
+        let hole_start = seek_within_size(SeekFrom::Hole(offset))?;
+        while offset < hole_start {
+            let end = hole_start.min((offset / block_size + 1) * block_size);
             blocks.push(Block {
                 offset,
                 length: (end - offset) as u32,
@@ -64,34 +65,35 @@ pub(crate) fn split(file: &File, size: u64, block_size: u64) -> io::Result<Vec<B
             });
             offset = end;
         }
-        offset = find(SeekFrom::Data(offset))?;
+        offset = seek_within_size(SeekFrom::Data(offset))?;
     }
     Ok(blocks)
 }
 
-/// Sets the hash of each block that equals one in `before`.
-pub(crate) fn mark_unchanged(file: &File, blocks: &mut [Block], before: &[Block]) -> io::Result<()> {
+/// Sets the hash of each block whose data equals that of the block at the same offset in `sent_blocks`, which the
+/// receiver already has. The other blocks keep `None`, and must be sent. A large file is hashed on several threads.
+pub(crate) fn mark_unchanged(file: &File, blocks: &mut [Block], sent_blocks: &[Block]) -> io::Result<()> {
     let compare = |part: &mut [Block]| {
         let mut buffer = Vec::new();
         for block in part {
-            let Ok(index) = before.binary_search_by_key(&block.offset, |old| old.offset) else {
+            let Ok(index) = sent_blocks.binary_search_by_key(&block.offset, |old| old.offset) else {
                 continue;
             };
             block.read(file, &mut buffer)?;
-            block.hash = before[index].hash.filter(|old| *old == hash(&buffer));
+            block.hash = sent_blocks[index].hash.filter(|old| *old == hash(&buffer));
         }
         Ok(())
     };
-    if blocks.len().min(before.len()) < 2 * BLOCKS_PER_THREAD_MIN {
+    if blocks.len().min(sent_blocks.len()) < 2 * BLOCKS_PER_THREAD_MIN {
         return compare(blocks);
     }
     let threads = std::thread::available_parallelism()
         .map_or(1, NonZero::get)
         .min(HASH_THREADS_MAX);
-    let share = blocks.len().div_ceil(threads).max(BLOCKS_PER_THREAD_MIN);
+    let blocks_per_thread = blocks.len().div_ceil(threads).max(BLOCKS_PER_THREAD_MIN);
     std::thread::scope(|scope| {
         let threads: Vec<_> = blocks
-            .chunks_mut(share)
+            .chunks_mut(blocks_per_thread)
             .map(|part| scope.spawn(|| compare(part)))
             .collect();
         threads
@@ -100,13 +102,16 @@ pub(crate) fn mark_unchanged(file: &File, blocks: &mut [Block], before: &[Block]
     })
 }
 
-/// Returns the holes between `blocks` in which `before` had data.
-pub(crate) fn new_holes(blocks: &[Block], size: u64, before: &[Block]) -> Vec<Range<u64>> {
+/// Returns the holes of a file in which the receiver still has data. `blocks` is the file as it is now, and
+/// `sent_blocks` is what the receiver has.
+pub(crate) fn new_holes(blocks: &[Block], size: u64, sent_blocks: &[Block]) -> Vec<Range<u64>> {
+    // A hole reaches from the start of the file or the end of a block to the next block or the end of the file.
     let starts = [0].into_iter().chain(blocks.iter().map(Block::end));
     let ends = blocks.iter().map(|block| block.offset).chain([size]);
     let had_data = |hole: &Range<u64>| {
-        before
-            .get(before.partition_point(|old| old.end() <= hole.start))
+        let first_candidate = sent_blocks.partition_point(|old| old.end() <= hole.start);
+        sent_blocks
+            .get(first_candidate)
             .is_some_and(|old| old.offset < hole.end)
     };
     starts
@@ -116,8 +121,11 @@ pub(crate) fn new_holes(blocks: &[Block], size: u64, before: &[Block]) -> Vec<Ra
         .collect()
 }
 
-/// Makes `file` share the data of `original`. btrfs requires that both have copy-on-write on or off, which can be set only
-/// while a file is empty.
+/// Makes `file` share the data of `original` (a reflink).
+///
+/// btrfs refuses that with EINVAL unless both files have the same copy-on-write flag, and the flag can be changed only
+/// while a file is empty. So a `file` that has no data yet is truncated, gets the flag of `original`, and is tried
+/// again.
 pub(crate) fn clone_file(file: &File, original: &File) -> io::Result<()> {
     use rustix::fs::{IFlags, fstat, ioctl_ficlone, ioctl_getflags, ioctl_setflags};
     let cloned = ioctl_ficlone(file, original);
@@ -128,6 +136,7 @@ pub(crate) fn clone_file(file: &File, original: &File) -> io::Result<()> {
     let size = file.metadata()?.len();
     file.set_len(0)?;
     let cloned = ioctl_setflags(file, flags).and_then(|()| ioctl_ficlone(file, original));
+    // Restore the size, even if the clone has failed.
     file.set_len(size.max(file.metadata()?.len()))?;
     Ok(cloned?)
 }

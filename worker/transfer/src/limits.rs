@@ -31,7 +31,8 @@ pub(crate) const BLOCKS_PER_THREAD_MIN: usize = 256;
 /// time as it is. Some file systems store only whole seconds.
 pub(crate) const TIMESTAMP_MARGIN: Duration = Duration::from_secs(2);
 
-/// Files that are synced one by one. For more, one sync of the file system is faster, although it flushes the neighbours.
+/// The most files that are synced one by one. For more, one sync of the whole file system is faster, although it also
+/// writes out other containers' data.
 pub(crate) const FILE_SYNCS_MAX: usize = 256;
 
 /// Live passes of one snapshot. Each adds to the journal, and they stop getting shorter under a steady load.

@@ -38,14 +38,17 @@ pub(crate) struct Entry {
     pub(crate) size: u64,
     /// The disk space in bytes.
     pub(crate) allocated: u64,
+    /// Whether the file has further hard links.
     has_other_names: bool,
 }
 
-/// The inode of an entry that only the receiver has described.
+/// The inode of an entry that is known only from the receiver's index, which is its description of the tree that it
+/// already has.
 pub(crate) const UNKNOWN_INODE: (u64, u64) = (0, 0);
 
 impl Entry {
-    /// Returns an entry from the receiver's index. No file has its mode, so the next pass sets its attributes.
+    /// Returns an entry from the receiver's index, which has no attributes. The entry gets an impossible mode, so that
+    /// the next pass finds its attributes changed and sends them.
     pub(crate) fn indexed(path: &[u8], kind: Kind) -> Self {
         Self {
             path: Path::new(OsStr::from_bytes(path)).into(),
@@ -101,13 +104,14 @@ pub(crate) fn position(listing: &[Entry], path: &Path) -> Option<usize> {
 
 /// Lists a tree of about `expected` entries. A live pass skips entries that are removed or replaced meanwhile.
 pub(crate) fn list(root: &Root, pass: Pass, expected: usize) -> Result<Listing, TransferError> {
-    let top = Path::new("");
-    let handle = root.resolve(top, OFlags::PATH).at(top)?;
-    // Spare capacity is never touched, so it is free, whereas growing makes a copy.
+    let root_path = Path::new("");
+    let handle = root.resolve(root_path, OFlags::PATH).at(root_path)?;
+    // Reserve generously: pages that are never touched take no memory, whereas growing the vector would copy it.
     let mut listing = Listing::with_capacity(expected.saturating_mul(2).min(ENTRIES_MAX));
-    listing.push(read_entry(&handle, OsStr::new("."), top).at(top)?);
-    let mut directories = vec![0];
-    while let Some(index) = directories.pop() {
+    listing.push(read_entry(&handle, OsStr::new("."), root_path).at(root_path)?);
+    // These are indexes into `listing`, whose first entry is the root.
+    let mut unlisted_directories = vec![0];
+    while let Some(index) = unlisted_directories.pop() {
         let directory = listing[index].path.clone();
         let handle = match root.resolve(&directory, OFlags::PATH | OFlags::DIRECTORY) {
             Err(error) if pass == Pass::Live && was_replaced(&error) => continue,
@@ -123,10 +127,10 @@ pub(crate) fn list(root: &Root, pass: Pass, expected: usize) -> Result<Listing, 
                 return Err(io::Error::other(format!(
                     "more than {ENTRIES_MAX} files and directories"
                 )))
-                .at(top);
+                .at(root_path);
             }
             if entry.kind == Kind::Directory {
-                directories.push(listing.len());
+                unlisted_directories.push(listing.len());
             }
             listing.push(entry);
         }
@@ -172,7 +176,9 @@ fn read_entry(directory: &OwnedFd, name: &OsStr, relative_path: &Path) -> io::Re
     };
     let mut extended = Vec::new();
     for name in extended_names(xattr::list(&path))? {
-        extended.extend(xattr::get(&path, &name)?.map(|value| (name.into_vec(), value)));
+        if let Some(value) = xattr::get(&path, &name)? {
+            extended.push((name.into_vec(), value));
+        }
     }
     extended.sort();
     Ok(Entry {

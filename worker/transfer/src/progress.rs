@@ -45,6 +45,7 @@ impl Progress {
         self.is_cancelled.store(true, Relaxed);
     }
 
+    /// Fails if the transfer has been cancelled.
     pub(crate) fn check(&self) -> Result<(), TransferError> {
         if self.is_cancelled.load(Relaxed) {
             Err(TransferError::Cancelled)
@@ -53,12 +54,14 @@ impl Progress {
         }
     }
 
-    /// Starts to count other work than passes, of this size.
+    /// Resets the progress to zero of `bytes`, for a caller that reports other work than passes with
+    /// [`Self::add_done`].
     pub fn restart(&self, bytes: u64) {
         self.total.store(bytes, Relaxed);
         self.done.store(0, Relaxed);
     }
 
+    /// Adds the bytes that a new pass will read to the total.
     pub(crate) fn begin(&self, bytes: u64) {
         self.total.fetch_add(bytes, Relaxed);
     }
@@ -68,10 +71,12 @@ impl Progress {
         self.sent.fetch_add(bytes, Relaxed);
     }
 
+    /// Counts bytes that were processed without being transferred.
     pub fn add_done(&self, bytes: u64) {
         self.done.fetch_add(bytes, Relaxed);
     }
 
+    /// Marks everything as done at the end of a pass, including the blocks that were found unchanged.
     pub(crate) fn end(&self) {
         self.done.store(self.total(), Relaxed);
     }

@@ -25,10 +25,12 @@ pub struct Receiver {
     root: Root,
     /// The file that the last `Open` selected.
     open: Option<(PathBuf, File)>,
-    /// The first entries that have changed since the last sync.
+    /// The entries that have changed since the last sync. The list stops at one more than `FILE_SYNCS_MAX`, because the
+    /// whole file system is synced then.
     unsynced: Vec<PathBuf>,
-    /// The size of the tree in the current pass.
+    /// The number of entries that the sender announced for the current pass.
     entries: usize,
+    /// Keeps some disk space free, if set.
     margin: Option<Margin>,
 }
 
@@ -100,8 +102,9 @@ impl Receiver {
     /// # Errors
     /// Fails if the tree cannot be written, the stream fails, or a final pass leaves the trees different.
     pub fn receive(&mut self, stream: &mut (impl Read + Write), progress: &Progress) -> Result<Summary, TransferError> {
-        // The sender waits after the end of a pass, so this buffer cannot swallow later bytes.
+        // The sender waits for the reply after a pass, so this buffer cannot read bytes of the next pass and lose them.
         let mut input = BufReader::with_capacity(BUFFER_BYTES, &mut *stream);
+        // A mismatch is not returned at once, because the sender must be told of it. It leaves `received` as `None`.
         let received = match wire::read_pass(&mut input, progress, |message, data| self.apply(message, data)) {
             Err(TransferError::Mismatch) => None,
             result => Some(result?),
@@ -129,7 +132,7 @@ impl Receiver {
             (Message::Begin { entries, .. }, _) => self.entries = entries as usize,
             (Message::Remove { path }, _) => with_path(path, |path| self.remove(path))?,
             (Message::Create { path, kind }, _) => with_path(path, |path| self.replace_entry(path, kind))?,
-            // A pass sets the attributes of everything that it has changed.
+            // A pass sets the attributes of everything that it has changed, so these messages name all entries to sync.
             (Message::SetAttributes { path, attributes }, _) => with_path(path, |path| {
                 if self.unsynced.len() <= FILE_SYNCS_MAX {
                     self.unsynced.push(path.to_owned());
@@ -219,13 +222,15 @@ impl Receiver {
         Ok((path.to_owned(), file))
     }
 
-    /// The order matters: changing the owner clears the set-user-ID bit and file capabilities.
+    /// Sets an entry's owner, mode, extended attributes and times. The owner comes first, because changing it clears
+    /// the set-user-ID bit and file capabilities.
     fn set_attributes(&self, path: &Path, attributes: &Attributes) -> io::Result<()> {
         let handle = self.root.resolve(path, OFlags::PATH)?;
         // This link leads to the entry itself, even if that is a symlink.
         let entry = descriptor_path(&handle);
         std::os::unix::fs::chown(&entry, Some(attributes.uid), Some(attributes.gid))?;
-        // A new file may have inherited an ACL from its directory.
+        // Remove all existing extended attributes, because even a new file may have inherited an ACL from its
+        // directory.
         for name in listing::extended_names(xattr::list_deref(&entry))? {
             xattr::remove_deref(&entry, name)?;
         }
@@ -244,6 +249,7 @@ impl Receiver {
     }
 }
 
+/// Runs `work` on a path from a message, and adds the path to its error.
 fn with_path<T>(path: Vec<u8>, work: impl FnOnce(&Path) -> io::Result<T>) -> Result<T, TransferError> {
     let path = PathBuf::from(OsString::from_vec(path));
     work(&path).at(&path)

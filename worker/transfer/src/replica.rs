@@ -3,6 +3,9 @@
 //! `data/TREE` holds the trees, and `manifest.json` marks them as complete. A further snapshot is written to
 //! `journal.new/ROUND/TREE`, and committed by renaming that directory to `journal`. Each pass is then applied, synced and
 //! deleted in turn, so that after a crash at most one is applied twice.
+//!
+//! A snapshot arrives in *rounds*, each with one pass for every tree. The first snapshot needs no journal, because
+//! there is no complete copy to protect yet.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -70,10 +73,10 @@ impl Replica {
 
     /// Returns how much the copy must grow to reach this size.
     pub fn growth(&self, size: Size) -> io::Result<Size> {
-        let own = measure(&self.directory.join(DATA))?;
+        let current = measure(&self.directory.join(DATA))?;
         Ok(Size {
-            bytes: size.bytes.saturating_sub(own.bytes),
-            entries: size.entries.saturating_sub(own.entries),
+            bytes: size.bytes.saturating_sub(current.bytes),
+            entries: size.entries.saturating_sub(current.entries),
         })
     }
 
@@ -88,7 +91,7 @@ impl Replica {
     ) -> Result<(), TransferError> {
         let mut input = BufReader::with_capacity(BUFFER_BYTES, stream);
         if self.manifest()?.is_some() {
-            // Applying the journal must not run out of space.
+            // Check the space before the commit, because a committed journal must be applied to its end.
             let written = self
                 .write_journal(&mut input, trees, manifest)
                 .and_then(|()| Ok(check_space(&self.directory, growth)?));
@@ -105,6 +108,7 @@ impl Replica {
             Receiver::resume(&self.directory)?.sync_all()?;
             self.set_manifest(manifest)?;
         }
+        // Remove the trees that the snapshot no longer has.
         for path in children(&self.directory.join(DATA))? {
             if !trees.iter().any(|tree| path.ends_with(tree)) {
                 remove_tree(&path)?;
@@ -113,6 +117,7 @@ impl Replica {
         Ok(())
     }
 
+    /// Writes all passes of a snapshot to the uncommitted journal, durably. The manifest comes last.
     pub(crate) fn write_journal(
         &self,
         input: &mut impl Read,
@@ -152,6 +157,8 @@ impl Replica {
         sync_directory(&self.directory)
     }
 
+    /// Applies the committed journal, if there is one, and deletes it. Moving its manifest into place is the last
+    /// change, so a journal without a manifest has already been applied.
     fn apply_journal(&self) -> Result<(), TransferError> {
         let journal = self.directory.join(JOURNAL);
         if !journal.join(MANIFEST).try_exists()? {
@@ -191,7 +198,8 @@ fn is_foreign_change(error: &TransferError) -> bool {
     }
 }
 
-/// Fails if this file system cannot store the extended attributes. That must show before a journal is committed.
+/// Fails if this file system cannot store the extended attributes, by setting them on the temporary directory `probe`.
+/// Such a failure must be found before the journal is committed, because the journal could then never be applied.
 fn try_attributes(probe: &Path, attributes: &wire::Attributes) -> io::Result<()> {
     if attributes.extended.is_empty() {
         return Ok(());

@@ -20,6 +20,12 @@ use crate::root::Root;
 use crate::wire::{Kind, Message, hash, path_bytes};
 use crate::{Pass, Progress, Sink, Summary, TransferError};
 
+/// A value of `settled_before` by which no file counts as settled, so that the next pass reads every file again.
+const NOTHING_SETTLED: i64 = i64::MIN;
+
+/// The most blocks that a receiver's index may describe. It bounds the memory that a receiver can make the sender use.
+const INDEX_BLOCKS_MAX: u64 = 4 * BLOCKS_WANTED;
+
 /// Sends one tree to one [`Receiver`](crate::Receiver).
 #[derive(Debug)]
 pub struct Sender {
@@ -32,10 +38,12 @@ pub struct Sender {
     contents: Vec<Content>,
 }
 
+/// What the receiver has of one file's data.
 #[derive(Debug, Default)]
 struct Content {
     blocks: Box<[Block]>,
-    /// If the file's change time is still the one in the listing, so is its data.
+    /// Whether the file was settled when it was read. If so, an unchanged change time proves that its data is
+    /// unchanged.
     is_settled: bool,
 }
 
@@ -51,6 +59,7 @@ pub(crate) struct Scan {
 /// Which data a pass reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reading<'a> {
+    /// The tree may be changing. Every outdated file is read.
     Live,
     /// Like `Live`, but files that have just changed are skipped, because the final pass will clone them.
     Settled,
@@ -126,14 +135,14 @@ impl Sender {
             ..Self::new(self.root.clone())
         };
         let mut blocks = Vec::new();
-        let mut room = 4 * BLOCKS_WANTED;
+        let mut blocks_left = INDEX_BLOCKS_MAX;
         loop {
             let message = Message::read(stream)?;
             if let Message::Data { offset, length, hash } = message {
-                if room == 0 || offset.checked_add(length).is_none() {
+                if blocks_left == 0 || offset.checked_add(length).is_none() {
                     return invalid;
                 }
-                room -= 1;
+                blocks_left -= 1;
                 blocks.push(Block {
                     offset,
                     length: length as u32,
@@ -156,12 +165,13 @@ impl Sender {
         }
     }
 
+    /// Lists the tree for a pass.
     pub(crate) fn scan(&self, pass: Pass) -> Result<Scan, TransferError> {
         let root = Root::open(&self.root).at(&self.root)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         // On a tmpfs, writes through a memory mapping leave no trace in the file's times.
         let settled_before = if root.is_in_memory().at(&self.root)? {
-            i64::MIN
+            NOTHING_SETTLED
         } else {
             now.saturating_sub(TIMESTAMP_MARGIN).as_secs() as i64
         };
@@ -181,6 +191,7 @@ impl Sender {
             .filter(|(_, entry)| self.needs_data(entry, self.find_sent(entry)))
     }
 
+    /// Writes the messages of one pass to `sink`, and remembers the tree as sent.
     pub(crate) fn write_pass(
         &mut self,
         scan: Scan,
@@ -195,7 +206,7 @@ impl Sender {
         } = scan;
         let (pass, settled_before) = match reading {
             Reading::Live | Reading::Settled => (Pass::Live, settled_before),
-            Reading::Stopped | Reading::Clones(_) => (Pass::Final, i64::MIN),
+            Reading::Stopped | Reading::Clones(_) => (Pass::Final, NOTHING_SETTLED),
         };
         let settled = self
             .outdated(&listing)
@@ -203,7 +214,8 @@ impl Sender {
         root.sync_entries(settled.map(|(_, entry)| &*entry.path))
             .at(&self.root)?;
         let size = listing::size(&listing);
-        // A new size makes all blocks of a changed file differ, so it waits until the tree has grown a lot.
+        // With a new block size, no block of a changed file matches what was sent. So the size changes only when the
+        // tree has grown a lot.
         if blocks::block_size(size.bytes) > 2 * self.block_size {
             self.block_size = blocks::block_size(size.bytes);
         }
@@ -242,6 +254,7 @@ impl Sender {
         // The entries whose attributes must be set. Adding or removing a name changes its directory's modification time.
         let mut touched = vec![false; listing.len()];
         let parent_of = |entry: &Entry| position(&listing, entry.path.parent()?);
+        // Removals go in reverse order, so that a directory's contents are removed before the directory.
         for old in self.sent.iter().rev() {
             let is_kept = position(&listing, &old.path).is_some_and(|new| is_same_object(old, &listing[new]));
             if !is_kept {
@@ -268,14 +281,14 @@ impl Sender {
                 })?;
                 touched[parent] = true;
             }
-            let before = match old {
+            let sent_content = match old {
                 Some(old) => std::mem::take(&mut self.contents[old]),
                 None => Content::default(),
             };
             contents.push(if needs_data {
-                output.send_file(index, entry, &before.blocks)?
+                output.send_file(index, entry, &sent_content.blocks)?
             } else {
-                before
+                sent_content
             });
         }
         for (entry, is_touched) in listing.iter().zip(touched) {
@@ -297,7 +310,8 @@ impl Sender {
         position(&self.sent, &entry.path).filter(|old| is_same_object(&self.sent[*old], entry))
     }
 
-    /// `old` is the result of [`Self::find_sent`].
+    /// Returns whether the entry is a file whose data must be read, because it is new or may have changed. `old` is the
+    /// result of [`Self::find_sent`].
     fn needs_data(&self, entry: &Entry, old: Option<usize>) -> bool {
         let is_unchanged = |old: usize| {
             let sent = &self.sent[old];
@@ -312,14 +326,14 @@ impl Output<'_, '_> {
         self.sink.write(message, &[])
     }
 
-    /// Sends the blocks of a file that differ from `before`, and returns what the receiver then has.
-    fn send_file(&mut self, index: usize, entry: &Entry, before: &[Block]) -> Result<Content, TransferError> {
+    /// Sends the blocks of a file that differ from `sent_blocks`, and returns what the receiver then has.
+    fn send_file(&mut self, index: usize, entry: &Entry, sent_blocks: &[Block]) -> Result<Content, TransferError> {
         let path = &*entry.path;
         let is_settled = has_settled(entry, self.settled_before);
         let opened = match self.reading {
             Reading::Settled if !is_settled => {
                 return Ok(Content {
-                    blocks: before.into(),
+                    blocks: sent_blocks.into(),
                     is_settled,
                 });
             }
@@ -330,7 +344,7 @@ impl Output<'_, '_> {
             // The file was probably removed or replaced. A lasting error will fail the final pass.
             Err(_) if self.summary.pass == Pass::Live => {
                 return Ok(Content {
-                    blocks: before.into(),
+                    blocks: sent_blocks.into(),
                     is_settled: false,
                 });
             }
@@ -347,8 +361,8 @@ impl Output<'_, '_> {
                 is_settled,
             });
         }
-        blocks::mark_unchanged(&file, &mut blocks, before).at(path)?;
-        for hole in blocks::new_holes(&blocks, entry.size, before) {
+        blocks::mark_unchanged(&file, &mut blocks, sent_blocks).at(path)?;
+        for hole in blocks::new_holes(&blocks, entry.size, sent_blocks) {
             self.write(Message::Hole {
                 offset: hole.start,
                 length: hole.end - hole.start,
@@ -383,6 +397,7 @@ impl Output<'_, '_> {
     }
 }
 
+/// Opens a listed file for reading. Fails if another file has taken its path since.
 pub(crate) fn open_entry(root: &Root, entry: &Entry) -> io::Result<File> {
     let file = root.file(&entry.path, OFlags::RDONLY | OFlags::NOATIME)?;
     let status = file.metadata()?;
@@ -394,7 +409,8 @@ pub(crate) fn open_entry(root: &Root, entry: &Entry) -> io::Result<File> {
 
 /// Returns whether the receiver's entry can be updated in place.
 fn is_same_object(old: &Entry, new: &Entry) -> bool {
-    // A hard link from the receiver's index is created again, because its target may be.
+    // The receiver's index has no inodes, so its entries are matched by path alone. A hard link is the exception: it is
+    // always created again, because its target may have been replaced.
     let is_indexed = old.inode == UNKNOWN_INODE && !matches!(old.kind, Kind::HardLink { .. });
     let may_be_reused = old.inode == new.inode || is_indexed || old.kind == Kind::Directory;
     old.kind == new.kind && may_be_reused

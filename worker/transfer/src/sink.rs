@@ -24,6 +24,7 @@ impl Sink<'_> {
                 message.write(stream)?;
                 stream.write_all(data).map_err(TransferError::Connection)
             }
+            // A spool file has the format of a stream, but a failure to write it is an error of the storage.
             Self::Spool(file) => match Sink::Stream(*file).write(message, data) {
                 Err(TransferError::Connection(error)) => Err(TransferError::Storage(error)),
                 result => result,

@@ -47,7 +47,8 @@ impl Snapshotter {
         })
     }
 
-    /// Returns the space that a local copy would take beside the scratch directory.
+    /// Returns the space that a copy of the tree would take on the scratch directory's file system. Clones take none
+    /// for their data.
     pub fn local_size(&self) -> io::Result<Size> {
         let size = measure(&self.root)?;
         Ok(if self.can_clone {
@@ -62,6 +63,7 @@ impl Snapshotter {
         self.sender.read_index(stream)
     }
 
+    /// Sends the changes so far, while the writer is still running.
     pub fn live_pass(&mut self, sink: &mut Sink<'_>, progress: &Progress) -> Result<(), TransferError> {
         let reading = if self.can_clone {
             Reading::Settled
@@ -90,12 +92,13 @@ impl Snapshotter {
     /// Saves what has changed since the last live pass. The writer must be frozen.
     pub fn capture(&mut self, progress: &Progress) -> Result<(), TransferError> {
         let scan = self.sender.scan(Pass::Final)?;
-        let read: Vec<_> = self
+        let saved_files: Vec<_> = self
             .sender
             .outdated(&scan.listing)
             .map(|(_, entry)| (entry.path.clone(), entry.changed, entry.size))
             .collect();
 
+        // If cloning fails, this snapshot and all later ones use the spool file.
         self.can_clone = self.can_clone && self.clone_files(&scan).is_ok();
         if self.can_clone {
             self.cloned = Some(scan);
@@ -107,7 +110,7 @@ impl Snapshotter {
         }
         // A process of the host is not frozen, so check that the files have not changed while they were saved.
         let root = Root::open(&self.root).at(&self.root)?;
-        for (path, changed, size) in read {
+        for (path, changed, size) in saved_files {
             let status = root
                 .resolve(&path, OFlags::PATH)
                 .and_then(|file| File::from(file).metadata())
@@ -122,6 +125,7 @@ impl Snapshotter {
         Ok(())
     }
 
+    /// Clones each outdated file into the scratch directory, under its index in the listing.
     fn clone_files(&self, scan: &Scan) -> io::Result<()> {
         for (index, entry) in self.sender.outdated(&scan.listing) {
             clone_file(

@@ -12,13 +12,15 @@ pub fn check_space(path: &Path, size: Size) -> io::Result<()> {
     let disk = rustix::fs::statvfs(path)?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     let needed = size.bytes.saturating_add(SPACE_MARGIN);
+    // Some file systems have no fixed number of inodes, and report zero.
+    let lacks_inodes = disk.f_files > 0 && size.entries > disk.f_favail;
     let shortage = if needed > free {
         format!(
             "{} MiB are needed, and {} MiB are free",
             needed.div_ceil(1 << 20),
             free >> 20
         )
-    } else if disk.f_files > 0 && size.entries > disk.f_favail {
+    } else if lacks_inodes {
         format!("{} inodes are needed, and {} are free", size.entries, disk.f_favail)
     } else {
         return Ok(());
@@ -33,6 +35,7 @@ pub fn check_space(path: &Path, size: Size) -> io::Result<()> {
 #[derive(Debug)]
 pub(crate) struct Margin {
     path: PathBuf,
+    /// The bytes written since the free space was last checked.
     unchecked: u64,
 }
 

@@ -87,6 +87,7 @@ pub(crate) enum Message {
         length: u64,
         hash: Hash,
     },
+    /// Punches a hole into the open file.
     Hole {
         offset: u64,
         length: u64,
@@ -99,8 +100,9 @@ pub(crate) enum Message {
     End {
         fingerprint: Option<Hash>,
     },
-    /// From the receiver, before any pass: it already has a tree, which `Create` and `Data` without the bytes
-    /// describe up to `End`. Unknown before format version 9.
+    /// From the receiver, before any pass: starts the description of a tree that it already has. Each entry follows as
+    /// a `Create`, each of its blocks as a `Data` without the bytes, and then `End`. Nodes before format version 9 do
+    /// not know this message.
     Index {
         block_size: u64,
     },
@@ -170,6 +172,7 @@ pub(crate) fn read_pass(
                 summary.bytes_sent += length;
                 progress.add_sent(length);
             }
+            // A final pass must end with a fingerprint, and a live pass without one.
             Message::End { fingerprint } if fingerprint.is_some() == (pass == Pass::Final) => {
                 return consume(message, &[]).map(|()| summary);
             }

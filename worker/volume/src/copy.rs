@@ -39,6 +39,7 @@ pub(super) fn populate_shared(data: &Path, layers: &[PathBuf], target: &str) -> 
 
     let copy = || {
         confine_thread(&directory, data).map_err(|error| VolumeError::file("enter", data, error.into()))?;
+        // For this thread, `.` is now the image's directory, and `/` is the volume.
         copy_tree(Path::new("."), Path::new("/"))
     };
     thread::scope(|scope| {
@@ -61,7 +62,8 @@ fn confine_thread(working_directory: &OwnedFd, root: &Path) -> rustix::io::Resul
     chroot(root)
 }
 
-/// Opens the image root and its `target` directory. Returns `None` if there is no such directory.
+/// Mounts the image, and returns the descriptors of its root and of its `target` directory. The caller keeps the root
+/// open while it reads. Returns `None` if there is no such directory. `data` is only for error messages.
 fn open_source(data: &Path, layers: &[PathBuf], target: &str) -> Result<Option<(OwnedFd, OwnedFd)>, VolumeError> {
     let root = overlay::mount(layers, None).map_err(|error| VolumeError::file("read the image for", data, error))?;
     let inside = Path::new(target).strip_prefix("/").unwrap_or(Path::new(target));
@@ -127,8 +129,8 @@ fn copy_file(from: &Path, to: &Path, metadata: &fs::Metadata) -> io::Result<()> 
 /// Copies owner, mode, xattrs and times. The owner comes first because chown clears the setuid and setgid bits.
 fn copy_metadata(from: &Path, to: &Path, metadata: &fs::Metadata) -> io::Result<()> {
     let is_link = metadata.file_type().is_symlink();
-    let change = if is_link { lchown } else { chown };
-    match change(to, Some(metadata.uid()), Some(metadata.gid())) {
+    let change_owner = if is_link { lchown } else { chown };
+    match change_owner(to, Some(metadata.uid()), Some(metadata.gid())) {
         // A server with root squashing assigns owners itself.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
         outcome => outcome?,

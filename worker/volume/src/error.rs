@@ -33,6 +33,7 @@ pub enum VolumeError {
     #[error(
         "cannot tell whether plugin {driver} has volume {name}: repair or remove the plugin, or name the volume's driver"
     )]
+    /// A plugin failed to answer whether it has a volume of a name that this host does not know.
     Undecided {
         name: String,
         driver: String,

@@ -56,6 +56,7 @@ impl FileSystem {
     /// Returns the device and mount data with server names resolved to addresses, because the kernel does no DNS
     /// lookups.
     fn resolved(&self) -> io::Result<(String, String)> {
+        // An NFS device is `HOST:/PATH`, and a CIFS device is `//HOST/SHARE`.
         let host_of_device = match self.kind.as_str() {
             "nfs" | "nfs4" => self
                 .device
@@ -67,21 +68,23 @@ impl FileSystem {
         let Some(host_of_device) = host_of_device else {
             return Ok((self.device.clone(), self.data.clone()));
         };
-        let resolved = |word: &str| match word.split_once('=') {
+        let resolve_option = |word: &str| match word.split_once('=') {
             Some((name @ ("addr" | "ip"), host)) => Ok(format!("{name}={}", resolve_host(host)?)),
             _ => Ok(word.to_owned()),
         };
         let data = self
             .data
             .split(',')
-            .map(resolved)
+            .map(resolve_option)
             .collect::<io::Result<Vec<String>>>()?
             .join(",");
+        // If the options have an address, the kernel uses that and needs none for the device's host.
         let is_address = |word: &str| word.starts_with("addr=") || word.starts_with("ip=");
         if host_of_device.is_empty() || self.data.split(',').any(is_address) {
             return Ok((self.device.clone(), data));
         }
         let address = resolve_host(host_of_device)?;
+        // CIFS takes the address in the device, and NFS takes it in the `addr` option.
         if self.device.starts_with("//") {
             return Ok((self.device.replacen(host_of_device, &address.to_string(), 1), data));
         }

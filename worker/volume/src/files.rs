@@ -4,7 +4,8 @@
 //! path without symlinks, and opens only regular files and directories. [`plan`] checks a request's edits without changing
 //! anything, [`staging`] receives the new files, and [`edit`] puts them in place.
 //!
-//! Owners are the IDs on disk. They are also those that a container sees under `--userns-remap`, which maps plain volumes.
+//! A *plain* volume has neither a plugin nor driver options. Owners are given as the IDs on disk. A container sees the
+//! same IDs even under `--userns-remap`, because its mount of a plain volume is ID-mapped.
 
 mod edit;
 mod error;
@@ -71,6 +72,7 @@ impl Volumes {
     ///
     /// A client takes a missing volume for one that has yet to be filled, so lost data must not look the same.
     fn explain_absence(&self, name: &str, recorded: RecordedVolume) -> FilesError {
+        // A plugin has a volume of this name.
         if matches!(self.shared.records.get(name), Ok(Some(_))) {
             return FilesError::NotPlain(name.to_owned());
         }
@@ -113,8 +115,8 @@ impl VolumeFiles {
         self.tree.describe_all(paths, depth)
     }
 
-    /// Returns an `O_PATH` descriptor of the directory that contains a path, and the path's name there. The root is `.`
-    /// in itself.
+    /// Returns an `O_PATH` descriptor of the directory that contains a path, and the path's name there. For the
+    /// volume's root, the result is the root itself and the name `.`.
     ///
     /// # Errors
     /// Fails if the path is invalid or does not exist.

@@ -48,10 +48,10 @@ impl Volumes {
                 let removed = remove_tree(&staging).map_err(|error| VolumeError::file("remove", &staging, error));
                 created.and(removed)
             }
-            FirstData::Volume(other) => {
-                self.check_unclaimed(other)?;
-                self.create_from(&volume, &self.inspect(other)?.mountpoint)?;
-                self.remove(other)
+            FirstData::Volume(source_volume) => {
+                self.check_unclaimed(source_volume)?;
+                self.create_from(&volume, &self.inspect(source_volume)?.mountpoint)?;
+                self.remove(source_volume)
             }
         }
     }

@@ -1,5 +1,7 @@
 //! Identifies directories that Shoal has not created: a volume's `device`, and bind mounts in snapshots.
 //!
+//! The managers compare a directory's *identity* with the recorded one, to notice that other data has taken its place.
+//!
 //! The identity is the birth time. The kernel takes that from a clock with ticks of up to 10 ms, so after
 //! `mkdir /disk/data /srv/data` a bind mount and its mount point have the same one. To tell those apart, the store
 //! remembers the directory that it found at each path, in one small file for each path.
@@ -45,8 +47,9 @@ impl Directory {
         })
     }
 
-    /// Returns whether one of the two is mounted over the other. Neither sign is enough alone: some file systems
-    /// renumber their inodes when they are mounted, and the same directory can be mounted in another way.
+    /// Returns whether one of the two directories is mounted over the other: only one is the root of a mount, and their
+    /// inodes differ. Neither sign is enough alone, because some file systems renumber their inodes when they are
+    /// mounted, and the same directory can be mounted in another way.
     fn is_across_mount_from(self, other: Self) -> bool {
         self.is_mount_root != other.is_mount_root && self.inode != other.inode
     }
@@ -67,10 +70,13 @@ impl Volumes {
             && known.born == found.born
         {
             if found.is_across_mount_from(known) {
-                // Another directory with the same birth time needs an identity of its own.
+                // This is not the remembered directory, although it has the same birth time. Adding a nanosecond
+                // gives it an identity of its own.
                 return Ok(DataIdentity(found.born.0 + 1));
             }
-        } else if let Err(error) = self.remember(&file, found) {
+            return Ok(found.born);
+        }
+        if let Err(error) = self.remember(&file, found) {
             // A full disk must not keep a task from starting. The next examination tries again.
             tracing::warn!(path = %path.display(), %error, "failed to record which directory is at the path");
         }

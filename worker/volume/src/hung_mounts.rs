@@ -29,15 +29,18 @@ pub(super) fn force_unmount(mountpoint: &Path) -> io::Result<()> {
     )?)
 }
 
-/// `mounts` has the last mounted first.
+/// Returns whether the visible mount at `point` is a whole FUSE file system that was not mounted anywhere else before.
+/// `mounts` is ordered from the newest mount to the oldest.
 fn is_original_fuse_mount(mounts: &[MountEntry], point: &Path) -> bool {
     let Some(index) = mounts.iter().position(|mount| mount.point == point) else {
         return false;
     };
-    let top = &mounts[index];
-    let is_fuse = matches!(top.file_system.split('.').next(), Some("fuse" | "fuseblk"));
-    let is_first = mounts[index + 1..].iter().all(|earlier| earlier.device != top.device);
-    is_fuse && is_first && top.root == Path::new("/")
+    let visible = &mounts[index];
+    let is_fuse = matches!(visible.file_system.split('.').next(), Some("fuse" | "fuseblk"));
+    let is_first = mounts[index + 1..]
+        .iter()
+        .all(|earlier| earlier.device != visible.device);
+    is_fuse && is_first && visible.root == Path::new("/")
 }
 
 #[cfg(test)]

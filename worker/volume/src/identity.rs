@@ -1,4 +1,5 @@
-//! Ties a volume's identity to the directory that holds its data.
+//! Ties a volume's identity to the directory that holds its data. The managers compare the identity with the recorded
+//! one, so that no task starts on other data.
 //!
 //! The identity is the volume's creation time, as long as `_data` is the directory that `volume.json` describes. Any other
 //! directory there, such as an unmounted disk's mount point, is identified as a directory of the host. Nothing is
@@ -42,6 +43,7 @@ impl Volumes {
         let found = self.read_identity(name);
         match found {
             Ok(Some(identity)) => self.report_identity(name, identity),
+            // The volume belongs to a plugin, so it is not missing.
             Err(VolumeError::NotFound(_)) if self.shared.records.get(name)?.is_some() => return Ok(None),
             Err(VolumeError::NotFound(_)) => self.report_missing(name),
             Ok(None) | Err(_) => {}
@@ -68,6 +70,8 @@ impl Volumes {
         }
     }
 
+    /// Returns a volume's identity, or `None` if its data is not a directory of this host, as with a block device or a
+    /// network share.
     pub(super) fn read_identity(&self, name: &str) -> Result<Option<DataIdentity>, VolumeError> {
         let options = self.inspect(name)?.options.into_labels();
         match (VolumeStorage::from_options(&options), options.get("device")) {
@@ -79,11 +83,13 @@ impl Volumes {
         }
     }
 
+    /// Returns the identity of a volume whose data is in the store. The present data directory is adopted as the
+    /// volume's own if none is recorded yet, or if the whole store has been copied.
     fn read_stored_identity(&self, name: &str) -> Result<DataIdentity, VolumeError> {
         let directory = self.directory(name)?;
         let found = self.describe_data(&directory)?;
         let metadata = read_metadata(name, &directory)?;
-        // Without `volume.json`, the volume has no creation time.
+        // Without `volume.json`, the volume has no creation time to serve as its identity, so nothing is adopted.
         let has_metadata = directory.join(METADATA_FILE).exists();
         if has_metadata && metadata.data_directory.is_none_or(|known| found.is_copy_of(known)) {
             return self.adopt_data_directory(name, &directory);
@@ -100,7 +106,7 @@ impl Volumes {
 
     /// Records the present data directory as the volume's own.
     fn adopt_data_directory(&self, name: &str, directory: &Path) -> Result<DataIdentity, VolumeError> {
-        // Populating a new volume replaces its directory.
+        // Populating a new volume replaces its data directory. That happens under this lock, so wait for it.
         let _create_guard = self.lock_names();
         let data_directory = Some(self.describe_data(directory)?);
         let metadata = VolumeMetadata {
@@ -130,7 +136,8 @@ impl Volumes {
     }
 }
 
-/// Adds the identities that the report lacks, and returns whether it has changed. One that is already there is newer.
+/// Adds the identities that the report lacks, and returns whether it has changed. An identity that is already in the
+/// report is kept, because it is newer than the one in `found`.
 fn add_unknown(report: &mut VolumeReport, found: &DataIdentities) -> bool {
     let mut has_changed = false;
     for (name, identity) in found {

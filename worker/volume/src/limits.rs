@@ -24,7 +24,8 @@ pub(crate) const PLUGIN_VOLUME_NAME_MAX: usize = 1024;
 /// How long the file system of a killed container may take to answer statfs(2) before it counts as hung. With the wait
 /// that precedes it, this must be shorter than the engine's wait for the exit.
 pub(crate) const STATFS_TIMEOUT: Duration = Duration::from_secs(4);
-/// The paths that one request describes or edits: as many as a project can send as an image.
+/// The most paths that one request describes or edits. It equals the limit on a project's files when they are sent as
+/// an image.
 pub(crate) const FILES_MAX: usize = shoal_syntax::project_files::ENTRIES_MAX;
 /// The longest path in a volume, and the longest target of a symlink, that the kernel accepts.
 pub(crate) const PATH_BYTES_MAX: usize = 4095;

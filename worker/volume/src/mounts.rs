@@ -55,6 +55,8 @@ impl Volumes {
         }
     }
 
+    /// Registers the container as a user of a local volume, and mounts the volume within `limit`. A failure releases
+    /// the container.
     async fn mount_within(&self, limit: Duration, spec: MountSpec) -> Result<(), VolumeError> {
         let volume = spec.volume.clone();
         let container = spec.container.clone();
@@ -106,7 +108,8 @@ impl Volumes {
                 .containers
                 .insert(container);
         }
-        // Unmount before any new use: a killed daemon may have bind-mounted a volume without making it read-only yet.
+        // Unmount the unused volumes now, so that no new container inherits their mounts. A killed daemon may have
+        // bind-mounted a volume without making it read-only yet.
         for volume in &mounted {
             self.unmount_unneeded(volume);
         }
@@ -140,6 +143,8 @@ impl Volumes {
             .is_some_and(|usage| !usage.containers.is_empty())
     }
 
+    /// Mounts and populates the volume on a new thread, which holds `lock` until it is done, even if the caller stops
+    /// waiting.
     async fn mount_on_thread(&self, spec: MountSpec, lock: OwnedMutexGuard<()>) -> Result<(), VolumeError> {
         let (reply, outcome) = oneshot::channel();
         let volumes = self.clone();
@@ -182,6 +187,7 @@ impl Volumes {
         }
     }
 
+    /// Unmounts the volume unless a container uses it. May block.
     fn unmount_unneeded(&self, volume: &str) {
         let lock = {
             let mut users = self.mount_users();
@@ -229,15 +235,16 @@ impl Volumes {
 
 /// Populates a mounted volume if it is empty. Blocks for as long as its server does not respond.
 pub(super) fn populate_mounted(data: &Path, spec: &MountSpec, read_only: bool) -> Result<(), VolumeError> {
-    // Always read the directory: if the server has gone since it was mounted, the container would hang on it.
-    let is_empty = |path: &Path| is_empty(path).map_err(|error| VolumeError::file("read", data, error));
-    is_empty(data)?;
+    let check_empty = |path: &Path| is_empty(path).map_err(|error| VolumeError::file("read", data, error));
+    // Read the directory even if there is nothing to populate. If the server has gone since the volume was mounted,
+    // this fails or times out, whereas the container would hang.
+    check_empty(data)?;
     let Some(directory) = open_subdirectory(data, spec.subpath.as_deref().unwrap_or(".")) else {
         return Ok(());
     };
     let destination = descriptor_path(&directory);
     match &spec.content {
-        Some((layers, target)) if !read_only && is_empty(&destination)? => {
+        Some((layers, target)) if !read_only && check_empty(&destination)? => {
             let populated = copy::populate_shared(&destination, layers, target);
             populated.map_err(|error| VolumeError::Populate {
                 name: spec.volume.clone(),

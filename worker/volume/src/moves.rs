@@ -2,6 +2,9 @@
 //!
 //! `volumes/.move-<id>/<name>/` is a complete volume directory, so one rename publishes it. Locks are in memory. The
 //! engine stores them with the move, and restores them before it serves any request.
+//!
+//! A move copies a volume from its *source* node to its *target* node. It ends with a *commit*, after which the
+//! target's copy is the volume, or is aborted.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
@@ -22,7 +25,7 @@ pub struct VolumeDefinition {
     pub name: String,
     /// `None` for the local driver.
     pub plugin: Option<String>,
-    /// Not validated, because a plugin has its own.
+    /// These may not have been validated, because a plugin defines its own options.
     pub options: DriverOptions,
     pub labels: Labels,
     /// For local data, this is also its identity.
@@ -44,11 +47,11 @@ impl VolumeDefinition {
 /// What a move allows to be done with a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VolumeLock {
-    /// On the source before the outcome: nothing.
+    /// On the source, until the move is committed or aborted. The volume can be neither used nor removed.
     Fenced,
-    /// On the source after the commit: only its removal.
+    /// On the source, after the commit. The volume can only be removed.
     Moved,
-    /// On the target: only its use, once it exists.
+    /// On the target. The volume can be used once the move has published it, but can be neither created nor removed.
     Reserved,
 }
 
@@ -56,7 +59,7 @@ pub enum VolumeLock {
 pub(super) struct VolumeLocks(Mutex<BTreeMap<String, (MoveId, VolumeLock)>>);
 
 impl VolumeLocks {
-    /// Fails if the volume must not be created or mounted.
+    /// Fails if a move forbids using the volume or, if `exists` is false, creating it.
     pub(super) fn check_use(&self, name: &str, exists: bool) -> Result<(), VolumeError> {
         let is_allowed = match self.all().get(name) {
             None => true,
@@ -101,6 +104,7 @@ impl Volumes {
             anonymous,
             ..
         } = self.inspect(name)?;
+        // The other host derives the data's identity from `created_at`, so pass the present identity in that field.
         if options.is_empty()
             && let Some(identity) = self.read_identity(&name)?
         {
@@ -137,7 +141,7 @@ impl Volumes {
     /// Validates a volume from another host. Its name must be free, unless both volumes refer to the same storage.
     pub fn check_arrival(&self, volume: &VolumeDefinition) -> Result<(), VolumeError> {
         if volume.plugin.is_none() {
-            self.directory(&volume.name)?;
+            let _name_is_valid = self.directory(&volume.name)?;
             let options = DriverOptions::new(volume.options.clone().into_labels())?;
             let device = options.file_system().device;
             // `//server/share` is a CIFS share.
@@ -166,7 +170,7 @@ impl Volumes {
         let failed = |error| VolumeError::file("create", &staging, error);
         DirBuilder::new().mode(0o700).create(&staging).map_err(failed)?;
         for volume in volumes.iter().filter(|volume| volume.plugin.is_none()) {
-            self.directory(&volume.name)?;
+            let _name_is_valid = self.directory(&volume.name)?;
             let VolumeDefinition {
                 labels,
                 options,
@@ -212,7 +216,8 @@ impl Volumes {
         }
         drop(create_guard);
         for volume in volumes.iter().filter(|volume| volume.has_local_data()) {
-            // The user may have removed it since an earlier attempt.
+            // Report the identity to the managers. A failure is ignored, because the user may have removed the volume
+            // since an earlier attempt.
             let _reported = self.identify(&volume.name);
         }
         sync_directory(self.root()).map_err(|error| VolumeError::file("sync", self.root(), error))
@@ -225,7 +230,8 @@ impl Volumes {
         sync_directory(self.root()).map_err(|error| VolumeError::file("sync", self.root(), error))
     }
 
-    /// No volume name starts with a dot.
+    /// Returns the directory of a move's staged volumes. It cannot collide with a volume, whose name never starts with
+    /// a dot.
     fn staging(&self, id: MoveId) -> PathBuf {
         self.root().join(format!(".move-{id}"))
     }

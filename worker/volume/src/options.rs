@@ -98,6 +98,7 @@ impl DriverOptions {
                 "for a host path add o=bind; otherwise specify a filesystem type",
             ));
         }
+        // A CIFS device must not be `//HOST:PORT/SHARE`. Several colons are an IPv6 address, which is allowed.
         let host = device.trim_start_matches('/').split('/').next().unwrap_or_default();
         if kind == "cifs" && host.matches(':').count() == 1 {
             return Err(VolumeError::option(
@@ -124,8 +125,7 @@ impl DriverOptions {
         let words = option("o");
         for word in words.split(',') {
             match FLAGS.iter().find(|(name, ..)| *name == word) {
-                Some((_, flag, true)) => flags.insert(*flag),
-                Some((_, flag, false)) => flags.remove(*flag),
+                Some((_, flag, is_set)) => flags.set(*flag, *is_set),
                 None => data.push(word),
             }
         }

@@ -3,6 +3,9 @@
 //! A link is written before `Mount` is sent, and removed after `Unmount` was answered, so every mount is undone, even
 //! after a crash, a reboot or a timeout. Unmounting happens in the background: no container waits for it. A mount that
 //! has stopped responding blocks every access to it, so the daemon touches it only on threads of its own.
+//!
+//! The *link* is a symbolic link for one volume and one container, which points to the plugin's mount point (see
+//! `plugin_records`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -47,6 +50,7 @@ struct Usage {
     is_mounted: bool,
 }
 
+/// The response to `Mount`.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Mounted {
@@ -69,7 +73,8 @@ impl Drop for Attempt<'_> {
 }
 
 impl Volumes {
-    /// Returns the path that leads to a plugin's volume while it is mounted for a container, and nowhere otherwise.
+    /// Returns the path of a container's link to a plugin's volume. It leads to the volume while that is mounted for
+    /// the container, and dangles or is missing otherwise.
     #[must_use]
     pub fn plugin_link(&self, volume: &str, container: &str) -> PathBuf {
         self.shared.records.mounts(volume).join(container)
@@ -83,6 +88,7 @@ impl Volumes {
     }
 
     pub(super) async fn mount_in_plugin(&self, volume: PluginVolume, spec: MountSpec) -> Result<(), VolumeError> {
+        // A user named `CONTAINER/ANYTHING` shares the mount of its container.
         let container = spec.container.split('/').next().unwrap_or_default();
         let key = MountKey {
             volume: volume.name.clone(),
@@ -100,7 +106,8 @@ impl Volumes {
             user: spec.container.clone(),
             has_succeeded: false,
         };
-        // A task of its own sees the call through, so that an `Unmount` does not overtake it.
+        // The call runs in a Tokio task of its own, which finishes it even if the caller stops waiting. An `Unmount`
+        // therefore cannot overtake it.
         let volumes = self.clone();
         let mounting = shoal_spawn::spawn(async move { volumes.mount_once(&volume, &key).await });
         let mounted = async {
@@ -128,6 +135,7 @@ impl Volumes {
         if link.is_symlink() {
             unmount(&plugin, key, &link).await?;
         }
+        // Write a dangling link first, so that the mount is undone even if the daemon dies during the call.
         set_link(&link, None).await?;
         let failed = |source| VolumeError::plugin("error while mounting volume", &volume.name, source);
         match plugin
@@ -151,6 +159,8 @@ impl Volumes {
                 method: MOUNT,
             })),
             Err(error) => {
+                // The plugin has certainly not mounted the volume in these cases. After any other error it may have, so
+                // the link stays and causes an `Unmount`.
                 if error.is_absent() || matches!(error, PluginError::Rejected { .. }) {
                     remove_link(&link)?;
                 }
@@ -159,7 +169,8 @@ impl Volumes {
         }
     }
 
-    /// The thread keeps the lock, so a volume that hangs costs one thread however often it is tried.
+    /// Checks that a mounted volume responds, and populates it if it is empty. The thread that does so keeps the lock
+    /// even after a timeout, so a volume that hangs costs one thread however often it is tried.
     async fn read_and_populate(&self, link: PathBuf, spec: MountSpec) -> Result<(), VolumeError> {
         let records = &self.shared.records;
         let name = spec.volume.clone();
@@ -178,6 +189,7 @@ impl Volumes {
         outcome.unwrap_or_else(|_| Err(VolumeError::Unresponsive(name.clone())))
     }
 
+    /// Removes a user from all mounts, and unmounts those that have no user left.
     pub(super) fn release_plugin_mounts(&self, user: &str) {
         let mut unused = Vec::new();
         self.plugin_mounts().retain(|key, usage| {
@@ -218,7 +230,8 @@ impl Volumes {
         join_all(self.links().iter().map(|key| self.unmount_if_unused(key))).await;
     }
 
-    /// Retries until the plugin has answered, or the volume is used again or removed.
+    /// Unmounts a volume unless it is in use. Retries until the plugin has answered, or the volume is used again or
+    /// removed.
     fn unmount_in_background(&self, key: MountKey) {
         let Some(runtime) = &self.shared.runtime else {
             return;
@@ -241,7 +254,7 @@ impl Volumes {
         }));
     }
 
-    /// Returns false if the mount has a user.
+    /// Unmounts a volume for one container, if it is mounted. Returns false, and does nothing, if the mount has a user.
     pub(super) async fn unmount_if_unused(&self, key: &MountKey) -> Result<bool, VolumeError> {
         let link = self.plugin_link(&key.volume, &key.container);
         let _lock = self.shared.records.lock(link.clone()).await;
@@ -317,6 +330,7 @@ impl Volumes {
     }
 }
 
+/// Translates a plugin's mount point to a path on the host, and checks that it does not lead out of the plugin.
 async fn checked_host_path(plugin: Plugin, mountpoint: &Path, volume: &str) -> Result<PathBuf, VolumeError> {
     let path = plugin.host_path(mountpoint);
     let check = on_thread(move || plugin.check_confined(&path).map(|()| path));
@@ -328,8 +342,11 @@ async fn checked_host_path(plugin: Plugin, mountpoint: &Path, volume: &str) -> R
         .map_err(|error| VolumeError::file("mount", mountpoint, error))
 }
 
-/// An error from the plugin is final. It usually means that the plugin has restarted and does not know the ID. Many
-/// plugins count the calls and ignore the ID, so a retry could unmount the volume under another container.
+/// Sends `Unmount` and removes the link.
+///
+/// If the plugin answers with an error, the link is removed anyway and the call is not retried. The error usually means
+/// that the plugin has restarted and does not know the ID. Many plugins count the calls and ignore the ID, so a retry
+/// could unmount the volume under another container.
 async fn unmount(plugin: &Plugin, key: &MountKey, link: &Path) -> Result<(), VolumeError> {
     let MountKey { volume, container } = key;
     let request = json!({ "Name": volume, "ID": container });

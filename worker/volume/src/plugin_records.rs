@@ -1,4 +1,5 @@
-//! What this host remembers about the volumes of plugins, which store neither labels nor a volume's options for us.
+//! Stores what this host must remember about the volumes of plugins, because a plugin returns neither a volume's labels
+//! nor its options.
 //!
 //! A volume has a directory in `<data-root>/plugin-volumes`, named by the hash of its name, because a plugin may allow
 //! any name. It holds `volume.json`, and `mounts/CONTAINER` for each container for which the plugin may have mounted the
@@ -47,8 +48,9 @@ impl fmt::Debug for PluginVolume {
 pub(super) struct PluginRecords {
     root: PathBuf,
     plugins: Plugins,
-    /// A plugin is in use while it has a recorded volume.
+    /// By volume name. Each marks its plugin as in use for as long as the volume is recorded.
     references: Mutex<BTreeMap<String, Reference>>,
+    /// The locks of [`Self::lock`]. Each exists only while it is held or awaited.
     locks: Mutex<BTreeMap<PathBuf, Weak<tokio::sync::Mutex<()>>>>,
 }
 
@@ -71,9 +73,15 @@ impl PluginRecords {
         read(&self.directory(name))
     }
 
+    /// Returns every record, or the error of reading it. The result is empty if the directory cannot be read.
     pub(super) fn all(&self) -> Vec<Result<PluginVolume, VolumeError>> {
-        let entries = fs::read_dir(&self.root).into_iter().flatten().flatten();
-        entries.filter_map(|entry| read(&entry.path()).transpose()).collect()
+        let Ok(entries) = fs::read_dir(&self.root) else {
+            return Vec::new();
+        };
+        entries
+            .flatten()
+            .filter_map(|entry| read(&entry.path()).transpose())
+            .collect()
     }
 
     /// Saves durably: if the record were lost, the volume's next user could get a local directory instead.
@@ -89,6 +97,7 @@ impl PluginRecords {
                 &serde_json::to_vec(volume)?,
                 Durability::Synced,
             )?;
+            // Sync the directory of the records and its parent, because the former may be new too.
             self.root.ancestors().take(2).try_for_each(sync_directory)
         };
         write().map_err(|error| VolumeError::file("create volume", &directory, error))?;
@@ -110,7 +119,7 @@ impl PluginRecords {
         Ok(())
     }
 
-    /// Takes the lock that belongs to a path of this module.
+    /// Takes an in-memory lock that is named by a path: a volume's directory, its directory of links, or one link.
     pub(super) async fn lock(&self, path: PathBuf) -> OwnedMutexGuard<()> {
         let lock = {
             let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);

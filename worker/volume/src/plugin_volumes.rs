@@ -52,6 +52,7 @@ struct Reported {
     status: Option<BTreeMap<String, Value>>,
 }
 
+/// The response to `Get`, `List` or `Capabilities`, each of which sets one field.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Response {
@@ -79,7 +80,8 @@ impl Volumes {
     /// not know, it asks all plugins.
     ///
     /// # Errors
-    /// Fails if no plugin has the volume and one has not said so, because a new local volume would hide that plugin's.
+    /// Fails if no plugin reports the volume and some plugin did not answer. That plugin may have the volume, and a new
+    /// local volume would hide it.
     pub async fn find_plugin(&self, name: &str) -> Result<Option<String>, VolumeError> {
         if let Some(known) = self.plugin_volume(name)? {
             return Ok(Some(known.driver));
@@ -140,14 +142,19 @@ impl Volumes {
         within(PLUGIN_ATTACH_TIMEOUT, driver, CREATE, self.create_now(wanted)).await
     }
 
+    /// Does the work of [`Self::create_in_plugin`], without a time limit. If this host has a record of the volume, the
+    /// record's labels and options are kept.
     async fn create_now(&self, mut wanted: PluginVolume) -> Result<PluginVolumeView, VolumeError> {
         let name = &wanted.name.clone();
         let _lock = self.shared.records.lock(self.shared.records.directory(name)).await;
-        let mut known = self.plugin_volume(name)?;
-        let plugin = match &known {
-            Some(known) if short_name(&known.driver) == short_name(&wanted.driver) => self.await_plugin(known).await?,
+        let mut recorded = self.plugin_volume(name)?;
+        let plugin = match &recorded {
+            Some(recorded) if short_name(&recorded.driver) == short_name(&wanted.driver) => {
+                self.await_plugin(recorded).await?
+            }
             _ => match self.lookup(&wanted.driver).await {
-                // A plugin that is installed may still be starting. An unknown name is more likely a typo.
+                // Wait for a plugin that is installed, because it may still be starting. Do not wait for an unknown
+                // name, which is more likely a typo.
                 Err(VolumeError::Driver { source, .. }) if matches!(*source, PluginError::Unreachable { .. }) => {
                     self.await_plugin(&wanted).await?
                 }
@@ -156,34 +163,35 @@ impl Volumes {
         };
         plugin.name().clone_into(&mut wanted.driver);
         self.check_not_local(name)?;
-        let mut found = get(&plugin, name).await?;
-        // The record of a volume that was deleted behind the daemon must not decide the options of a new one.
-        let is_outdated = |known: &PluginVolume| {
-            short_name(&known.driver) == short_name(&wanted.driver)
+        let mut reported = get(&plugin, name).await?;
+        // If the volume was deleted directly in its plugin and is now requested with other options, the old record is
+        // dropped. That needs certainty that the volume is gone, so `find` confirms it.
+        let is_outdated = |recorded: &PluginVolume| {
+            short_name(&recorded.driver) == short_name(&wanted.driver)
                 && !wanted.options.is_empty()
-                && known.options != wanted.options
+                && recorded.options != wanted.options
         };
-        if found.is_none() && known.as_ref().is_some_and(is_outdated) && find(&plugin, name).await?.is_none() {
-            known = None;
+        if reported.is_none() && recorded.as_ref().is_some_and(is_outdated) && find(&plugin, name).await?.is_none() {
+            recorded = None;
         }
-        if let Some(known) = &known {
-            check_same(known, &wanted)?;
+        if let Some(recorded) = &recorded {
+            check_same(recorded, &wanted)?;
         }
-        let volume = known.clone().unwrap_or(wanted);
-        if found.is_none() {
+        let volume = recorded.clone().unwrap_or(wanted);
+        if reported.is_none() {
             let request = json!({ "Name": name, "Opts": volume.options });
             let created = plugin.call::<IgnoredAny>(CREATE, &request, PLUGIN_ATTACH_TIMEOUT).await;
             created.map_err(|source| VolumeError::plugin("create", name, source))?;
-            found = get(&plugin, name).await.unwrap_or_default();
+            reported = get(&plugin, name).await.unwrap_or_default();
         }
-        if known.is_none() {
+        if recorded.is_none() {
             self.record(volume.clone()).await?;
             self.notify(name, "create");
         }
         Ok(view(
             &plugin,
             volume,
-            found.unwrap_or_default(),
+            reported.unwrap_or_default(),
             self.is_global(&plugin).await,
         ))
     }
@@ -238,11 +246,15 @@ impl Volumes {
         let mut warnings = Vec::new();
         for (views, warning) in join_all(drivers.into_iter().map(ask)).await {
             all_views.extend(views);
-            warnings.extend(warning);
+            if let Some(warning) = warning {
+                warnings.push(warning);
+            }
         }
         (all_views, warnings)
     }
 
+    /// Lists one plugin's volumes. A recorded volume that the plugin omits is forgotten if it is unused and `Get` does
+    /// not find it either. Otherwise it is listed from its record.
     async fn list_one(
         &self,
         driver: &str,
@@ -288,13 +300,15 @@ impl Volumes {
                     if force && source.is_absent() => {}
                 removed => removed?,
             }
-            // The listener reads the driver from the record.
+            // Notify before the record is deleted, because the event takes the driver from the record.
             self.notify(name, "destroy");
             self.forget(name).await
         };
         within(PLUGIN_DETACH_TIMEOUT, driver, REMOVE, remove).await
     }
 
+    /// Unmounts the volume and sends `Remove`. A refusal counts as success if the plugin no longer has the volume or,
+    /// with `force`, cannot say whether it has.
     async fn remove_now(&self, name: &str, driver: &str, force: bool) -> Result<(), VolumeError> {
         for container in self.shared.records.containers(name)? {
             let key = MountKey {
@@ -364,8 +378,8 @@ impl Volumes {
         deleted.map_err(|error| VolumeError::file("remove", self.shared.records.directory(name), error.into()))?
     }
 
-    /// Asks each plugin once. The call is optional, and the default scope is local. If it hangs, the operation's own time
-    /// limit comes first.
+    /// Returns whether a plugin's volumes have global scope, and caches the answer. A plugin need not implement the
+    /// call, and the scope is then local. If the call hangs, the time limit of the whole operation ends it.
     async fn is_global(&self, plugin: &Plugin) -> bool {
         let scopes = || {
             self.shared
@@ -435,8 +449,8 @@ pub(super) async fn within<T>(
     timeout(limit, operation).await.map_err(late)?
 }
 
-/// Returns `None` only if the plugin has said that it lacks the volume. The protocol has no status for that, so an error
-/// from `Get` means it only if `List` succeeds and omits the volume.
+/// Looks a volume up in its plugin. Returns `None` only if it is certain that the plugin lacks the volume. The protocol
+/// has no status for that, so an error from `Get` counts only if `List` succeeds and omits the volume.
 async fn find(plugin: &Plugin, name: &str) -> Result<Option<Reported>, VolumeError> {
     let error = match plugin
         .call::<Response>(GET, &json!({ "Name": name }), PLUGIN_ATTACH_TIMEOUT)
@@ -489,7 +503,8 @@ fn is_valid_name(name: &str) -> bool {
     (1..=PLUGIN_VOLUME_NAME_MAX).contains(&name.len()) && !name.contains(char::is_control)
 }
 
-/// A volume that was found in its plugin has no recorded options, so any are accepted.
+/// Fails if the recorded volume has another driver or other options than the wanted one. Empty options on either side
+/// match any, because a volume that was discovered in its plugin has no recorded options.
 fn check_same(known: &PluginVolume, wanted: &PluginVolume) -> Result<(), VolumeError> {
     if short_name(&known.driver) != short_name(&wanted.driver) {
         return Err(VolumeError::OtherDriver {
@@ -503,6 +518,7 @@ fn check_same(known: &PluginVolume, wanted: &PluginVolume) -> Result<(), VolumeE
     Ok(())
 }
 
+/// Describes a volume that a plugin has and this host has no record of.
 fn unrecorded(name: &str, driver: &str) -> PluginVolume {
     PluginVolume {
         name: name.to_owned(),

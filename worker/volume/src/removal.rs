@@ -26,7 +26,8 @@ impl Volumes {
             return Err(VolumeError::InUse(name.to_owned()));
         }
         self.check_no_mounts(name)?;
-        // rmdir on a mount point fails with EBUSY before the kernel checks whether it is empty.
+        // rmdir serves as the test for a mount point: it fails with EBUSY before the kernel checks whether the
+        // directory is empty. If it succeeds instead, it has only removed an empty directory that was to go anyway.
         let data = directory.join(DATA);
         let is_mounted = || fs::remove_dir(&data).is_err_and(|error| error.kind() == io::ErrorKind::ResourceBusy);
         if is_mounted() {
@@ -46,7 +47,8 @@ impl Volumes {
         remove_tree(&removed).map_err(|error| VolumeError::file("remove", &removed, error))
     }
 
-    /// Fails if the volume is unreadable, or has a mount that a copy would leave out and a removal would stop at.
+    /// Fails if the volume is unreadable, or if something is mounted inside it. A copy would leave such a mount out,
+    /// and a removal would stop at it. A mount on the data directory itself is allowed.
     pub fn check_no_mounts(&self, name: &str) -> Result<(), VolumeError> {
         let has_options = match self.inspect(name) {
             Err(VolumeError::NotFound(_)) => false,
@@ -72,7 +74,7 @@ impl Volumes {
         }
     }
 
-    /// Returns an unused path, which the next daemon deletes.
+    /// Returns an unused path beside the volumes. If a crash leaves something there, the next daemon deletes it.
     pub(super) fn temporary_path(&self) -> PathBuf {
         self.root()
             .join(format!("{REMOVED_PREFIX}{:016x}", rand::random::<u64>()))

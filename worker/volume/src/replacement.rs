@@ -10,7 +10,7 @@ use shoal_fs::{state_file, sync_directory, sync_parent};
 use super::store::{DATA, METADATA_FILE, VolumeMetadata, now};
 use super::{VolumeDefinition, VolumeError, Volumes};
 
-/// Leaves room for the suffix in a name of 255 bytes.
+/// How much of a volume's name is kept when it is set aside. It leaves room for the suffix in a name of 255 bytes.
 const STEM_BYTES_MAX: usize = 220;
 
 /// Returns whether this is the name of a volume that was set aside, or of a standby copy that became a volume. Either may
@@ -80,6 +80,7 @@ impl Volumes {
         }
     }
 
+    /// Like [`Self::set_aside`], for a caller that holds the lock of the names.
     fn rename_aside(&self, name: &str, suffix: &str) -> Result<(), VolumeError> {
         self.check_unclaimed(name)?;
         let directory = self.directory(name)?;

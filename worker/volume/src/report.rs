@@ -1,6 +1,6 @@
 //! Keeps the list of this node's named volumes that the worker reports to the managers.
 //!
-//! The managers take a volume that the list lacks for lost, so a volume that cannot be read is still listed.
+//! The managers consider a volume lost if the list lacks it, so a volume that cannot be read is still listed.
 
 use shoal_proto::model::{DataIdentity, VolumeReport, VolumeStorage};
 use tokio::sync::watch;
@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use super::{VolumeError, Volumes};
 
 impl Volumes {
-    /// Returns the list, which changes before the creation of a volume returns.
+    /// Watches the list. A new volume is in the list by the time that its creation returns.
     #[must_use]
     pub fn report(&self) -> watch::Receiver<VolumeReport> {
         self.shared.report.subscribe()
@@ -27,6 +27,8 @@ impl Volumes {
         }
     }
 
+    /// Adds a volume to the list, and forgets any earlier identity of its data. Names that the report does not cover,
+    /// or that are invalid for a local volume, are skipped.
     pub(super) fn report_present(&self, name: &str) {
         if !VolumeReport::covers(name) || self.directory(name).is_err() {
             return;
@@ -53,7 +55,7 @@ impl Volumes {
             .send_if_modified(|report| report.identify(name, identity));
     }
 
-    /// Reports a volume that has vanished.
+    /// Reports a volume that has vanished without being removed, so that the managers consider it lost.
     pub(super) fn report_missing(&self, name: &str) {
         self.shared.report.send_if_modified(|report| {
             report.identities.remove(name);
@@ -61,6 +63,7 @@ impl Volumes {
         });
     }
 
+    /// Reports a volume that was removed on purpose, so that the managers do not consider it lost.
     pub(super) fn report_removed(&self, name: &str) {
         self.shared.report.send_if_modified(|report| report.remove(name));
     }

@@ -79,6 +79,7 @@ pub struct Volume {
     pub anonymous: bool,
 }
 
+/// The contents of `volume.json`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct VolumeMetadata {
@@ -162,6 +163,7 @@ impl Volumes {
         self.shared.listener.get_or_init(|| Listener(Box::new(listener)));
     }
 
+    /// Updates the report for the managers and calls the listener. `action` is `create` or `destroy`.
     pub(super) fn notify(&self, name: &str, action: &str) {
         if action == "create" {
             self.report_present(name);
@@ -169,8 +171,10 @@ impl Volumes {
             self.report_removed(name);
         }
         if let Some(Listener(listener)) = self.shared.listener.get() {
-            let driver = self.shared.records.get(name).ok().flatten().map(|volume| volume.driver);
-            listener(name, driver.as_deref().unwrap_or("local"), action);
+            match self.shared.records.get(name) {
+                Ok(Some(plugin_volume)) => listener(name, &plugin_volume.driver, action),
+                Ok(None) | Err(_) => listener(name, "local", action),
+            }
         }
     }
 
@@ -191,11 +195,8 @@ impl Volumes {
     /// Returns one message for each volume that cannot be read, with the file, the cause and the remedy.
     #[must_use]
     pub fn unreadable(&self) -> Vec<String> {
-        let errors = self
-            .names()
-            .into_iter()
-            .flatten()
-            .filter_map(|name| self.inspect(&name).err());
+        let names = self.names().unwrap_or_default();
+        let errors = names.iter().filter_map(|name| self.inspect(name).err());
         let errors = errors.filter(|error| !matches!(error, VolumeError::NotFound(_)));
         let of_plugins = self.shared.records.all().into_iter().filter_map(Result::err);
         errors.chain(of_plugins).map(|error| shoal_fs::chain(&error)).collect()
@@ -229,6 +230,7 @@ impl Volumes {
         if anonymous {
             labels.entry(ANONYMOUS_LABEL.to_owned()).or_default();
         }
+        // A volume is also anonymous if it was created with Docker's label.
         let anonymous = labels.contains_key(ANONYMOUS_LABEL);
         Ok(Volume {
             name: name.to_owned(),
@@ -256,6 +258,7 @@ impl Volumes {
             anonymous,
             content: None,
         })?;
+        // `ensure` does not sync a plain anonymous volume, but one that a user creates must be durable.
         if anonymous {
             let directory = self.directory(name)?;
             sync_volume_directory(&directory).map_err(|error| VolumeError::file("sync", directory, error))?;
@@ -337,7 +340,8 @@ impl Volumes {
         &self.shared.plugins
     }
 
-    /// While the guard is held, no volume is created.
+    /// Takes the lock of the names. While the guard is held, no other thread creates, populates or replaces a local
+    /// volume.
     pub(super) fn lock_names(&self) -> MutexGuard<'_, ()> {
         self.shared.create_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -400,7 +404,8 @@ pub(super) fn read_metadata(name: &str, directory: &Path) -> Result<VolumeMetada
     }
 }
 
-/// Creates the data directory last, so that a volume that has one is complete.
+/// Creates a volume's directory with its `volume.json`. The data directory comes last, so a volume that has one is
+/// complete.
 pub(super) fn create_volume_directory(directory: &Path, metadata: &VolumeMetadata) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o701).create(directory)?;
     state_file::replace(
@@ -409,19 +414,20 @@ pub(super) fn create_volume_directory(directory: &Path, metadata: &VolumeMetadat
         Durability::Synced,
     )?;
     DirBuilder::new().mode(0o755).create(directory.join(DATA))?;
-    // The start of a container does not wait for the plain anonymous volumes that it creates.
+    // A plain anonymous volume is not synced, so that the start of its container does not wait for the disk.
     if !metadata.anonymous || !metadata.options.is_empty() {
         sync_volume_directory(directory)?;
     }
     Ok(())
 }
 
-/// Also syncs the two directories above it, because the one that holds the volumes may be new too.
+/// Syncs a volume's directory and the two directories above it, because the one that holds the volumes may be new too.
 fn sync_volume_directory(directory: &Path) -> io::Result<()> {
     directory.ancestors().take(3).try_for_each(sync_directory)
 }
 
-/// Checks by name only, because a stat of a mounted filesystem may block on its server.
+/// Returns whether a volume's directory contains the data directory. It only lists names, because a stat of a mounted
+/// filesystem may block on its server.
 fn volume_exists(directory: &Path) -> Result<bool, VolumeError> {
     match fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
         Ok(entries) => Ok(entries.iter().any(|entry| entry.file_name() == DATA)),
@@ -440,8 +446,8 @@ fn populate(directory: &Path, content: Option<ImageContent<'_>>, is_new: bool) -
         && is_empty(&data).map_err(failed)?
     {
         let staging = copy_to_staging(directory, &data, content)?;
-        // For a new volume, a rename is crash-safe. An existing directory may already be bind-mounted, so it must not
-        // be replaced.
+        // A new volume's data directory is simply replaced by the copy, which is crash-safe. An existing one may
+        // already be bind-mounted and must stay, so the copy is marked as ready and its entries are moved in below.
         fs::rename(&staging, if is_new { &data } else { &ready }).map_err(failed)?;
     }
     if ready.exists() {
@@ -457,6 +463,7 @@ fn populate_subpath(directory: &Path, subpath: &str, content: ImageContent<'_>) 
     };
     let failed = |error| VolumeError::file("populate", directory.join(DATA).join(subpath), error);
     let destination = descriptor_path(&opened);
+    // The destination's inode number is in the name, so that an interrupted move resumes into the same subdirectory.
     let ready = directory.join(format!("{READY}-{}", fs::metadata(&destination).map_err(failed)?.ino()));
     if !ready.exists() && is_empty(&destination).map_err(failed)? {
         fs::rename(copy_to_staging(directory, &destination, content)?, &ready).map_err(failed)?;
@@ -467,7 +474,8 @@ fn populate_subpath(directory: &Path, subpath: &str, content: ImageContent<'_>) 
     Ok(())
 }
 
-/// Returns `None` unless the subpath is a directory inside the volume. Mounting it reports why.
+/// Opens a subpath of a volume. Returns `None` unless it is a directory inside the volume. Callers skip their work
+/// then, because mounting the subpath will report the error.
 pub(super) fn open_subdirectory(data: &Path, subpath: &str) -> Option<OwnedFd> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let data = rustix::fs::open(data, flags, Mode::empty()).ok()?;

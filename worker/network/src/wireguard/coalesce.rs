@@ -4,6 +4,9 @@
 //! payload, which is saved and restored, so a packet that continues the connection is never copied. Invariants: packets
 //! leave in the order in which they arrived, and each one's checksum is verified before merging because the kernel does
 //! not check it again.
+//!
+//! A *frame* is the device's header followed by one packet, which may be merged from several. `frame` describes its
+//! format.
 
 use super::frame::{
     GSO_TCP4, GSO_TCP6, GSO_TUNNEL_IPV6, HEADER, Header, Layout, NEEDS_CHECKSUM, PACKET_MAX, pseudo_header,
@@ -22,12 +25,13 @@ const HEADERS_MAX: usize = 256;
 #[derive(Debug)]
 pub(super) struct Coalescer {
     vxlan_port: u16,
-    /// Whether the kernel accepts GSO packets.
+    /// Whether packets are merged at all, which requires that the kernel accepts GSO packets.
     merges: bool,
     /// The device header followed by the packet.
     frame: Vec<u8>,
     /// The packet's length in bytes, or zero if there is none.
     length: usize,
+    /// `None` if the buffer is empty.
     flow: Option<Flow>,
     /// The end of the buffered payload, while the next packet's headers overwrite it.
     saved: [u8; HEADERS_MAX],
@@ -41,7 +45,7 @@ struct Flow {
     /// The payload size of each segment, in bytes.
     size: usize,
     /// The next expected sequence number, or `None` if nothing more may be merged.
-    next: Option<u32>,
+    next_sequence: Option<u32>,
 }
 
 /// The position in the buffer to which the next packet is decrypted.
@@ -68,27 +72,30 @@ impl Coalescer {
     /// Reserves space for a packet of at most `bytes`, including its authentication tag. Each call must be followed by
     /// [`Coalescer::commit`].
     pub(super) fn reserve(&mut self, bytes: usize) -> (Reservation, &mut [u8]) {
-        let headers = self.flow.map_or(0, |flow| flow.layout.payload);
-        let begin = HEADER + self.length - headers;
-        self.saved[..headers].copy_from_slice(&self.frame[begin..begin + headers]);
+        let header_bytes = self.flow.map_or(0, |flow| flow.layout.payload);
+        let begin = HEADER + self.length - header_bytes;
+        self.saved[..header_bytes].copy_from_slice(&self.frame[begin..begin + header_bytes]);
         (Reservation { begin }, &mut self.frame[begin..begin + bytes])
     }
 
     /// Adds the packet of `length` bytes that was written into the reservation; zero means none. Frames that cannot
     /// grow further are passed to `out`.
     pub(super) fn commit(&mut self, reservation: Reservation, length: usize, out: &mut impl FnMut(&[u8])) {
-        let headers = self.flow.map_or(0, |flow| flow.layout.payload);
-        let covered = reservation.begin..reservation.begin + headers;
+        let header_bytes = self.flow.map_or(0, |flow| flow.layout.payload);
+        let overlap = reservation.begin..reservation.begin + header_bytes;
         let packet = reservation.begin..reservation.begin + length;
         if length == 0 || self.continues(packet.clone()) {
-            self.frame[covered].copy_from_slice(&self.saved[..headers]);
-            self.length += length.saturating_sub(headers);
+            // The frame continues. Restoring the end of the previous payload erases the new packet's headers, so that
+            // the two payloads are adjacent.
+            self.frame[overlap].copy_from_slice(&self.saved[..header_bytes]);
+            self.length += length.saturating_sub(header_bytes);
             return;
         }
-        // The packet starts a new frame. First flush the previous one, whose end it overlaps.
-        self.frame[covered.clone()].swap_with_slice(&mut self.saved[..headers]);
+        // The packet starts a new frame, but its headers overlap the end of the previous one. Swap that end back in for
+        // the flush, and then swap the packet's headers in again.
+        self.frame[overlap.clone()].swap_with_slice(&mut self.saved[..header_bytes]);
         self.flush(out);
-        self.frame[covered].swap_with_slice(&mut self.saved[..headers]);
+        self.frame[overlap].swap_with_slice(&mut self.saved[..header_bytes]);
         self.frame.copy_within(packet, HEADER);
         self.begin(length, out);
     }
@@ -107,6 +114,8 @@ impl Coalescer {
         out(&self.frame[..HEADER + length]);
     }
 
+    /// Starts a frame with the packet of `length` bytes at the front of the buffer. If nothing can be merged into that
+    /// packet, passes it to `out` at once.
     fn begin(&mut self, length: usize, out: &mut impl FnMut(&[u8])) {
         self.length = length;
         let packet = &self.frame[HEADER..HEADER + length];
@@ -122,7 +131,7 @@ impl Coalescer {
                 layout,
                 segments: 1,
                 size,
-                next: Some(sequence(packet, &layout).wrapping_add(size as u32)),
+                next_sequence: Some(sequence(packet, &layout).wrapping_add(size as u32)),
             }
         });
         if self.flow.is_none() {
@@ -135,21 +144,27 @@ impl Coalescer {
         let Some(flow) = &mut self.flow else { return false };
         let layout = flow.layout;
         let packet = &self.frame[range];
-        let Some(next) = flow.next else { return false };
+        let Some(next) = flow.next_sequence else { return false };
         // If the frame is short, the new packet overlaps its headers, so they cannot be compared.
-        let covered = self.length < 2 * layout.payload;
-        if covered || Layout::from_vxlan(packet, self.vxlan_port) != Some(layout) {
+        let are_headers_overwritten = self.length < 2 * layout.payload;
+        if are_headers_overwritten || Layout::from_vxlan(packet, self.vxlan_port) != Some(layout) {
             return false;
         }
-        let first = &self.frame[HEADER..HEADER + layout.payload];
+        let first_headers = &self.frame[HEADER..HEADER + layout.payload];
         let size = packet.len() - layout.payload;
         let fits = size > 0 && size <= flow.size && self.length + size <= MERGED_MAX;
-        let follows = fits && sequence(packet, &layout) == next && same_connection(first, packet, &layout);
+        let follows = fits && sequence(packet, &layout) == next && same_connection(first_headers, packet, &layout);
         if !follows || !has_valid_checksum(packet, &layout) {
             return false;
         }
         let push = packet[layout.transport + TCP_FLAGS_AT] & TCP_PUSH;
-        flow.next = (size == flow.size && push == 0).then_some(next.wrapping_add(size as u32));
+        // Only the last segment of a GSO packet may be shorter or have the PSH flag.
+        let is_last_segment = size != flow.size || push != 0;
+        flow.next_sequence = if is_last_segment {
+            None
+        } else {
+            Some(next.wrapping_add(size as u32))
+        };
         flow.segments += 1;
         self.frame[HEADER + layout.transport + TCP_FLAGS_AT] |= push;
         true
@@ -163,6 +178,7 @@ impl Coalescer {
         // The outer UDP header needs no checksum, because WireGuard's authentication is stronger.
         packet[layout.outer_transport + 6..layout.outer_transport + 8].fill(0);
         let sum = pseudo_header(&packet[layout.network..], length - layout.transport).unwrap_or_default();
+        // With `NEEDS_CHECKSUM`, the TCP checksum field holds only the sum of the pseudo-header.
         let at = layout.checksum();
         packet[at..at + 2].copy_from_slice(&sum.folded());
         let kind = if packet[layout.network] >> 4 == 4 {
@@ -196,6 +212,7 @@ fn has_valid_checksum(packet: &[u8], layout: &Layout) -> bool {
     pseudo_header(&packet[layout.network..], transport.len()).is_some_and(|sum| sum.add(transport).is_valid())
 }
 
+/// Returns the TCP sequence number.
 fn sequence(packet: &[u8], layout: &Layout) -> u32 {
     let at = layout.transport + 4;
     packet[at..at + 4]
@@ -215,11 +232,15 @@ fn same_connection(first: &[u8], next: &[u8], layout: &Layout) -> bool {
     } = *layout;
     let same = |range: std::ops::Range<usize>| first[range.clone()] == next[range];
     let has_same_ip_header = if first[network] >> 4 == 4 {
+        // IPv4: all but the total length and ID (bytes 2..6), and the checksum (10..12).
         same(network..network + 2) && same(network + 6..network + 10) && same(network + 12..transport)
     } else {
+        // IPv6: all but the payload length (bytes 4..6).
         same(network..network + 4) && same(network + 6..transport)
     };
+    // All outer headers, apart from IPv6's payload length and UDP's length and checksum.
     let has_same_tunnel = || same(0..4) && same(6..outer_transport + 4) && same(outer_transport + 8..network);
+    // All but the sequence number (bytes 4..8), the PSH flag and the checksum (16..18).
     let has_same_tcp_header = || {
         let flags = transport + TCP_FLAGS_AT;
         same(transport..transport + 4)

@@ -23,13 +23,17 @@ use crate::netlink::TunQueue;
 pub struct Tunnel {
     context: Arc<TunnelContext>,
     queues: Vec<Arc<TunQueue>>,
+    /// The packet threads, followed by the timer thread.
     threads: Vec<JoinHandle<()>>,
+    /// The VXLAN network for which [`Self::check`] probes the host firewall, if any.
     probed_vni: Option<u32>,
 }
 
-/// Opens a queue of the device and a socket for each pair of threads, in the calling thread's network namespace. They
-/// take their share of the packets at once, also from a tunnel that is still running. The next release inherits them in
-/// this order.
+/// Opens a queue of the device and a socket for each pair of threads, in the calling thread's network namespace. The
+/// kernel delivers packets to them at once, even while an earlier tunnel is still running.
+///
+/// The result alternates between queues and sockets. That order must not change, because the next release inherits the
+/// descriptors in an upgrade.
 pub(crate) fn open_descriptors(config: &TunnelConfig) -> io::Result<Vec<OwnedFd>> {
     let count = std::thread::available_parallelism()
         .map_or(1, usize::from)
@@ -55,7 +59,8 @@ impl Tunnel {
             threads: Vec::new(),
             probed_vni: None,
         };
-        // Packets may be waiting in the queues, and would be dropped without their peers.
+        // Set the peers before the threads start. Packets may be waiting in the queues, and would be dropped if their
+        // peer were unknown.
         tunnel.apply(setup)?;
         let mut sockets = Vec::new();
         let mut descriptors = descriptors.into_iter();
@@ -82,20 +87,21 @@ impl Tunnel {
     /// Fails if a key has the wrong length.
     pub fn apply(&mut self, setup: &TunnelSetup) -> io::Result<()> {
         let table = self.context.table();
-        let mut own = Vec::new();
+        let mut own_keys = Vec::new();
         for secret in &setup.secrets {
             let key = OwnKey::new(secret.reveal().try_into().map_err(io::Error::other)?);
-            // The sessions that are kept share the rate limiter of their key.
+            // Reuse a known key, so that its existing sessions and its new ones share one rate limiter.
             let known = table.own.iter().find(|known| known.public == key.public);
-            own.push(known.cloned().unwrap_or(key));
+            own_keys.push(known.cloned().unwrap_or(key));
         }
-        self.context.set_table(table.replaced(own, &setup.peers));
+        self.context.set_table(table.replaced(own_keys, &setup.peers));
         self.probed_vni = setup.probed_vni;
         self.wake();
         Ok(())
     }
 
-    /// Returns the state of the sessions, and injects a packet into the kernel as if a peer had sent it.
+    /// Returns the state of the sessions. If a network is being probed, also injects a packet into the kernel as if a
+    /// peer had sent it, which tests the host firewall (see `firewall_probe`).
     ///
     /// # Errors
     /// Fails if a thread has ended, as it does when the device is deleted. The tunnel must then be replaced.

@@ -9,6 +9,7 @@ use crate::MacAddress;
 /// (6.17 and later, as far as is known) accepts no GSO packet inside a UDP tunnel.
 pub(super) const HEADER: usize = OFFLOADS + ETHERNET;
 
+/// The sizes of the virtio-net header and the Ethernet header.
 const OFFLOADS: usize = 24;
 const ETHERNET: usize = 14;
 
@@ -44,7 +45,9 @@ pub(super) struct Header {
     pub(super) gso_size: u16,
     pub(super) checksum_start: u16,
     pub(super) checksum_offset: u16,
+    /// The offset of the tunnel's UDP header.
     pub(super) outer_transport: u16,
+    /// The offset of the IP header of the container's packet.
     pub(super) inner_network: u16,
 }
 
@@ -53,6 +56,7 @@ impl Header {
     pub(super) fn read(frame: &[u8]) -> Option<Self> {
         let frame: &[u8; HEADER] = frame.first_chunk()?;
         let word = |at: usize| u16::from_ne_bytes([frame[at], frame[at + 1]]);
+        // The kernel's offsets include the Ethernet header, and those in `Header` do not.
         let offset = |at: usize| word(at).saturating_sub(ETHERNET as u16);
         Some(Self {
             flags: frame[0],
@@ -179,8 +183,12 @@ pub(super) struct Layout {
 impl Layout {
     /// Parses a VXLAN packet over IPv6 that carries TCP or UDP without fragmentation or IP options.
     pub(super) fn from_vxlan(packet: &[u8], vxlan_port: u16) -> Option<Self> {
+        // The inner Ethernet frame follows the IPv6 header, and the UDP and VXLAN headers of 8 bytes each.
         const FRAME: usize = IPV6 + 8 + 8;
         const NETWORK: usize = FRAME + ETHERNET;
+        const IPV4_TYPE: [u8; 2] = [0x08, 0x00];
+        // The first byte of an IPv4 header of 20 bytes.
+        const IPV4_WITHOUT_OPTIONS: u8 = 0x45;
         let is_vxlan = packet.len() > NETWORK + 20
             && packet[0] >> 4 == 6
             && packet[6] == PROTOCOL_UDP
@@ -188,16 +196,17 @@ impl Layout {
         if !is_vxlan {
             return None;
         }
-        let (protocol, transport) = match ([packet[FRAME + 12], packet[FRAME + 13]], packet[NETWORK]) {
-            ([0x08, 0x00], 0x45) if packet[NETWORK + 6] & 0x3f == 0 && packet[NETWORK + 7] == 0 => {
-                (packet[NETWORK + 9], NETWORK + 20)
-            }
+        let ether_type = [packet[FRAME + 12], packet[FRAME + 13]];
+        // In IPv4, a fragment has the "more fragments" flag or a fragment offset.
+        let is_ipv4_fragment = || packet[NETWORK + 6] & 0x3f != 0 || packet[NETWORK + 7] != 0;
+        let (protocol, transport) = match (ether_type, packet[NETWORK]) {
+            (IPV4_TYPE, IPV4_WITHOUT_OPTIONS) if !is_ipv4_fragment() => (packet[NETWORK + 9], NETWORK + 20),
             (IPV6_TYPE, first) if first >> 4 == 6 && packet.len() > NETWORK + IPV6 => {
                 (packet[NETWORK + 6], NETWORK + IPV6)
             }
             _ => return None,
         };
-        Self::with_transport(packet, (IPV6, NETWORK, transport), protocol)
+        Self::with_transport(packet, IPV6, NETWORK, transport, protocol)
     }
 
     /// Takes the layout of a GSO packet from its virtio-net header.
@@ -206,6 +215,7 @@ impl Layout {
             [header.outer_transport, header.inner_network, header.checksum_start].map(usize::from);
         // The container wrote the inner IP header, so its version and length may contradict the offsets.
         let network_bytes = match packet.get(network)? {
+            // IPv4 has the header length, in words of 4 bytes, below the version.
             first @ 0x45..=0x4f => usize::from(first & 0xf) * 4,
             0x60..=0x6f => IPV6,
             _ => return None,
@@ -217,23 +227,34 @@ impl Layout {
             _ => return None,
         };
         if in_order {
-            Self::with_transport(packet, (outer, network, transport), protocol)
+            Self::with_transport(packet, outer, network, transport, protocol)
         } else {
             None
         }
     }
 
-    fn with_transport(packet: &[u8], offsets: (usize, usize, usize), protocol: u8) -> Option<Self> {
-        let (outer_transport, network, transport) = offsets;
-        let length = match protocol {
+    /// Completes a layout with the offset of the payload. Returns `None` unless the packet has a whole TCP or UDP
+    /// header at `transport`.
+    fn with_transport(
+        packet: &[u8],
+        outer_transport: usize,
+        network: usize,
+        transport: usize,
+        protocol: u8,
+    ) -> Option<Self> {
+        let header_bytes = match protocol {
+            // TCP's data offset counts words of 4 bytes.
             PROTOCOL_TCP => usize::from(packet.get(transport + 12)? >> 4) * 4,
             PROTOCOL_UDP => 8,
             _ => return None,
         };
-        let payload = transport + length;
+        let payload = transport + header_bytes;
         let is_tcp = protocol == PROTOCOL_TCP;
-        let complete = length >= if is_tcp { 20 } else { 8 } && payload <= packet.len();
-        complete.then_some(Self {
+        let header_bytes_min = if is_tcp { 20 } else { 8 };
+        if header_bytes < header_bytes_min || payload > packet.len() {
+            return None;
+        }
+        Some(Self {
             outer_transport,
             network,
             transport,
@@ -260,7 +281,7 @@ impl Layout {
         self.transport + self.checksum_offset()
     }
 
-    /// Returns the same offset relative to the transport header.
+    /// Returns the offset of the checksum within the TCP or UDP header.
     pub(super) fn checksum_offset(&self) -> usize {
         if self.is_tcp { 16 } else { 6 }
     }

@@ -11,7 +11,9 @@ use super::session::{MESSAGE_MAX, OVERHEAD};
 pub fn split_frame(frame: &[u8], longest: usize) -> Vec<Vec<u8>> {
     let is_ipv6 = |packet: &[u8]| packet.len() > IPV6 && packet[0] >> 4 == 6;
     let mut packets = Vec::new();
-    if let Some(header) = Header::read(frame).filter(|_| is_ipv6(&frame[HEADER..])) {
+    if let Some(header) = Header::read(frame)
+        && is_ipv6(&frame[HEADER..])
+    {
         let mut packet = frame[HEADER..].to_vec();
         let header = clamp_segment_size(&header, &packet, longest);
         segments(&header, &mut packet, |packet| packets.push(packet.to_vec()));
@@ -28,7 +30,7 @@ pub fn merge_packets(packets: &[Vec<u8>], vxlan_port: u16) -> Vec<Vec<u8>> {
     let mut out = |frame: &[u8]| frames.push(frame.to_vec());
     for packet in packets {
         let (reservation, buffer) = coalescer.reserve((packet.len() + OVERHEAD).max(MESSAGE_MAX));
-        // Decryption may write to the whole reservation.
+        // Decryption may write to the whole reservation, so fill it with junk that must never appear in a frame.
         buffer.fill(0xee);
         buffer[..packet.len()].copy_from_slice(packet);
         coalescer.commit(reservation, packet.len(), &mut out);

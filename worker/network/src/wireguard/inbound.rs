@@ -21,7 +21,7 @@ pub(super) fn run(context: &TunnelContext, queue: &TunQueue, socket: &TunnelSock
     let mut buffer = vec![0; RECEIVED_MAX];
     let coalescer = Coalescer::new(context.vxlan_port, queue.supports_gso());
     let mut receiver = Receiver {
-        own: context.address,
+        own_address: context.address,
         socket,
         coalescer,
         queue,
@@ -31,13 +31,13 @@ pub(super) fn run(context: &TunnelContext, queue: &TunQueue, socket: &TunnelSock
             continue;
         };
         let table = context.table();
-        let mut taken = 0;
+        let mut receives = 0;
         loop {
             for message in buffer[..received.bytes].chunks(received.segment.max(1)) {
                 receiver.handle(&table, received.from, message);
             }
-            taken += 1;
-            if taken == RECEIVES_PER_BATCH {
+            receives += 1;
+            if receives == RECEIVES_PER_BATCH {
                 break;
             }
             // Datagrams that arrived in the meantime may continue the same connection.
@@ -53,8 +53,9 @@ pub(super) fn run(context: &TunnelContext, queue: &TunQueue, socket: &TunnelSock
 /// The number of receives after which the merged packet is flushed and the peer table is reloaded.
 const RECEIVES_PER_BATCH: usize = 64;
 
+/// The state of one receiving thread.
 struct Receiver<'a> {
-    own: Ipv6Addr,
+    own_address: Ipv6Addr,
     socket: &'a TunnelSocket,
     queue: &'a TunQueue,
     coalescer: Coalescer,
@@ -69,12 +70,15 @@ impl Receiver<'_> {
         }
     }
 
+    /// Decrypts a message into the coalescer's buffer, and sends any reply that the protocol requires. If the message
+    /// establishes the session, also sends the packets that were waiting for it.
     fn decrypt(&mut self, peer: &Peer, session: &Session, from: SocketAddr, message: &[u8]) {
         let was_ready = session.is_ready();
         let (reservation, buffer) = self.coalescer.reserve(message.len().max(MESSAGE_MAX));
         let mut reply = Vec::new();
+        // Every reservation must be committed. A length of zero tells the coalescer that there is no packet to deliver.
         let length = match session.decrypt(from.ip(), message, buffer) {
-            Ok(Decrypted::Packet(length)) if has_allowed_addresses(peer, self.own, &buffer[..length]) => length,
+            Ok(Decrypted::Packet(length)) if has_allowed_addresses(peer, self.own_address, &buffer[..length]) => length,
             Ok(Decrypted::Packet(_) | Decrypted::Nothing) => 0,
             Ok(Decrypted::Reply(length)) => {
                 reply.extend_from_slice(&buffer[..length]);
@@ -113,8 +117,8 @@ impl Receiver<'_> {
 }
 
 /// Returns whether the packet is from the peer's own address and to this host's.
-fn has_allowed_addresses(peer: &Peer, own: Ipv6Addr, packet: &[u8]) -> bool {
-    packet.len() > IPV6 && packet[8..24] == peer.address.octets() && packet[24..IPV6] == own.octets()
+fn has_allowed_addresses(peer: &Peer, own_address: Ipv6Addr, packet: &[u8]) -> bool {
+    packet.len() > IPV6 && packet[8..24] == peer.address.octets() && packet[24..IPV6] == own_address.octets()
 }
 
 /// Writes a frame. If the kernel's queue is full, the frame is dropped, as on any link.

@@ -80,7 +80,7 @@ impl Keyring {
     /// keys and every peer has a session with the new one.
     pub(crate) fn step(&self, now: Duration, age_max: Duration, settled: bool) -> KeyStep {
         match self.keys.as_slice() {
-            [used] if now.saturating_sub(used.created) >= age_max => KeyStep::Add,
+            [active] if now.saturating_sub(active.created) >= age_max => KeyStep::Add,
             [_, next] if settled && now.saturating_sub(next.created) >= TUNNEL_KEY_SETTLED.min(age_max) => {
                 KeyStep::RemoveOld
             }
@@ -90,7 +90,7 @@ impl Keyring {
 
     /// Performs a step and saves the file. If saving fails, the keys are unchanged.
     pub(crate) fn apply_step(&mut self, step: KeyStep, now: Duration) -> io::Result<()> {
-        let before = self.keys.clone();
+        let previous_keys = self.keys.clone();
         match step {
             KeyStep::Keep => return Ok(()),
             KeyStep::Add => self.keys.push(DatedKey::generate(now)),
@@ -98,7 +98,7 @@ impl Keyring {
         }
         let saved = self.save();
         if saved.is_err() {
-            self.keys = before;
+            self.keys = previous_keys;
         }
         saved
     }
@@ -111,6 +111,8 @@ impl Keyring {
         }
     }
 
+    /// Writes a line for each key: its creation time in Unix seconds, and the private key. `TunnelKey` only supplies
+    /// the text encoding.
     fn save(&self) -> io::Result<()> {
         let mut text = Vec::new();
         for dated in &self.keys {
@@ -141,7 +143,7 @@ pub fn check_tunnel_keys(path: &Path) -> io::Result<()> {
     read(path).map(drop)
 }
 
-/// Returns no keys only if the file does not exist.
+/// Reads the key file. The result is empty only if the file does not exist.
 fn read(path: &Path) -> io::Result<Vec<DatedKey>> {
     let bytes = match fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),

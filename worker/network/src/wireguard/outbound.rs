@@ -26,12 +26,12 @@ pub(super) fn run(context: &TunnelContext, queue: &TunQueue, socket: &TunnelSock
             continue;
         }
         let table = context.table();
-        let mut read = 0;
+        let mut frames_read = 0;
         // Bound the batch so that the peer table is reloaded even under constant load.
-        while read < READS_PER_BATCH
+        while frames_read < READS_PER_BATCH
             && let Ok(length) = queue.read(&mut frame)
         {
-            read += 1;
+            frames_read += 1;
             if let (Some(header), Some(packet)) = (Header::read(&frame), frame.get_mut(HEADER..length)) {
                 let header = clamp_segment_size(&header, packet, context.unfragmented_max);
                 send(&table, &header, packet, &mut batch, socket);
@@ -44,22 +44,24 @@ pub(super) fn run(context: &TunnelContext, queue: &TunQueue, socket: &TunnelSock
 /// The number of frames that are read before the peer table is reloaded.
 const READS_PER_BATCH: usize = 64;
 
+/// Splits a packet from the device into segments, and encrypts each into the batch. Drops a packet for an unknown peer.
 fn send(table: &SessionTable, header: &Header, packet: &mut [u8], batch: &mut Batch, socket: &TunnelSocket) {
     let Some(destination) = destination(packet) else { return };
     let Some(peer) = table.peer(destination).cloned() else {
         return;
     };
     let session = Arc::clone(peer.session());
-    let sent = segments(header, packet, |packet| {
+    let is_well_formed = segments(header, packet, |packet| {
         let buffer = batch.reserve(&peer, OVERHEAD + packet.len(), socket);
         let length = session.encrypt(packet, buffer);
         batch.commit(length, socket);
     });
-    if !sent {
+    if !is_well_formed {
         tracing::trace!(?header, "dropped a malformed frame");
     }
 }
 
+/// Returns the destination address of an IPv6 packet, or `None` for any other packet.
 fn destination(packet: &[u8]) -> Option<Ipv6Addr> {
     let bytes: [u8; 16] = packet.get(24..IPV6)?.try_into().ok()?;
     (packet[0] >> 4 == 6).then(|| Ipv6Addr::from(bytes))
@@ -69,6 +71,7 @@ fn destination(packet: &[u8]) -> Option<Ipv6Addr> {
 #[derive(Debug)]
 struct Batch {
     bytes: Vec<u8>,
+    /// The length of the datagrams at the start of `bytes`.
     used: usize,
     count: usize,
     /// The length of the first datagram.
@@ -89,13 +92,17 @@ impl Batch {
 
     /// Returns the space for the next datagram. First flushes the batch if the datagram cannot join it.
     fn reserve(&mut self, peer: &Peer, length: usize, socket: &TunnelSocket) -> &mut [u8] {
-        let uniform = self.used == self.count * self.segment;
-        let fits = uniform && self.count < SEGMENTS_MAX && length <= self.segment && self.used + length <= BYTES_MAX;
+        let has_no_short_datagram = self.used == self.count * self.segment;
+        let fits = has_no_short_datagram
+            && self.count < SEGMENTS_MAX
+            && length <= self.segment
+            && self.used + length <= BYTES_MAX;
         let can_join = fits && self.to == Some(peer.endpoint);
         if self.count > 0 && !can_join {
             self.flush(socket);
         }
         self.to = Some(peer.endpoint);
+        // boringtun may write a handshake message instead of the packet, so there must be room for either.
         let length = length.max(MESSAGE_MAX);
         if self.used + length > self.bytes.len() {
             // Only a packet larger than any MTU gets here.

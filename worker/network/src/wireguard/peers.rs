@@ -2,6 +2,9 @@
 //!
 //! Allocates the session indexes. Invariant: a session lives as long as both of its keys are in the table, whatever
 //! else changes.
+//!
+//! A node has one key, or two during a rotation, of which the older is the *active* one. A peer has a session for each
+//! pair of one of its keys and one of this node's.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -49,9 +52,11 @@ pub(super) enum Recipient<'a> {
 /// All peers and their sessions.
 #[derive(Debug, Default)]
 pub(super) struct SessionTable {
+    /// This node's keys, the active one first.
     pub(super) own: Vec<OwnKey>,
     peers: HashMap<Ipv6Addr, Arc<Peer>>,
     by_index: HashMap<u32, (Arc<Peer>, Arc<Session>)>,
+    /// The session index that was allocated most recently.
     last_index: u32,
 }
 
@@ -67,7 +72,7 @@ impl SessionTable {
 
     /// Returns a table with these peers and local keys (the active one first). Existing sessions are kept.
     pub(super) fn replaced(&self, own: Vec<OwnKey>, desired: &[TunnelPeer]) -> Self {
-        let kept: BTreeMap<(TunnelKey, TunnelKey), Arc<Session>> = self
+        let existing_sessions: BTreeMap<(TunnelKey, TunnelKey), Arc<Session>> = self
             .by_index
             .values()
             .map(|(_, session)| ((session.own, session.peer), Arc::clone(session)))
@@ -77,15 +82,16 @@ impl SessionTable {
             last_index: self.last_index,
             ..Self::default()
         };
-        for spec in desired {
+        for desired_peer in desired {
             let mut sessions = Vec::new();
-            for own in table.own.clone().iter().rev() {
-                for key in spec.keys.iter().rev() {
-                    let session = if let Some(known) = kept.get(&(own.public, *key)) {
+            // Both lists have the oldest key first, and `Peer::sessions` starts with the newest keys.
+            for own_key in table.own.clone().iter().rev() {
+                for peer_key in desired_peer.keys.iter().rev() {
+                    let session = if let Some(known) = existing_sessions.get(&(own_key.public, *peer_key)) {
                         Arc::clone(known)
                     } else {
                         table.last_index = self.next_index(table.last_index);
-                        Arc::new(Session::new(own, *key, table.last_index))
+                        Arc::new(Session::new(own_key, *peer_key, table.last_index))
                     };
                     sessions.push(session);
                 }
@@ -94,8 +100,8 @@ impl SessionTable {
                 continue;
             };
             let peer = Arc::new(Peer {
-                address: spec.address,
-                endpoint: spec.endpoint,
+                address: desired_peer.address,
+                endpoint: desired_peer.endpoint,
                 sessions,
                 oldest,
             });
@@ -104,7 +110,7 @@ impl SessionTable {
                     .by_index
                     .insert(session.index, (Arc::clone(&peer), Arc::clone(session)));
             }
-            table.peers.insert(spec.address, peer);
+            table.peers.insert(desired_peer.address, peer);
         }
         table
     }
@@ -131,15 +137,16 @@ impl SessionTable {
         }
     }
 
-    /// boringtun puts the session's index in the upper 24 bits of a receiver index.
+    /// Finds the session for the receiver index in a message. boringtun puts the session's index in the upper 24 bits.
     fn by_receiver_index(&self, number: u32) -> Recipient<'_> {
         self.by_index
             .get(&(number >> 8))
             .map_or(Recipient::Unknown, |(peer, session)| Recipient::Session(peer, session))
     }
 
-    /// Identifies the initiator of a handshake and the local key that it used. A message for none of the keys costs
-    /// only a hash.
+    /// Finds the session for a handshake initiation, which has no receiver index. The message's MAC shows which of this
+    /// node's keys it is for, and decrypting it reveals the peer's key. A message for none of the keys therefore costs
+    /// only a hash for each.
     fn initiator(&self, from: IpAddr, message: &[u8]) -> Recipient<'_> {
         let mut cookie = [0; 64];
         for own in &self.own {
@@ -149,14 +156,14 @@ impl SessionTable {
                 _ => continue,
             };
             let public = PublicKey::from(own.secret());
-            let Ok(half) = parse_handshake_anon(own.secret(), &public, &initiation) else {
+            let Ok(handshake) = parse_handshake_anon(own.secret(), &public, &initiation) else {
                 return Recipient::Unknown;
             };
-            let key = TunnelKey(half.peer_static_public);
+            let peer_key = TunnelKey(handshake.peer_static_public);
             let found = self
                 .by_index
                 .values()
-                .find(|(_, session)| session.own == own.public && session.peer == key);
+                .find(|(_, session)| session.own == own.public && session.peer == peer_key);
             return found.map_or(Recipient::Unknown, |(peer, session)| Recipient::Session(peer, session));
         }
         Recipient::Unknown

@@ -11,10 +11,15 @@ const HEADERS_MAX: usize = 256;
 /// Returns the header with its segment size reduced so that no packet exceeds `longest` bytes. This applies only to
 /// TCP, because a UDP datagram cannot be split.
 pub(super) fn clamp_segment_size(header: &Header, packet: &[u8], longest: usize) -> Header {
-    let layout = Layout::from_header(packet, header).filter(|layout| layout.is_tcp && layout.payload < longest);
-    let size = layout.and_then(|layout| u16::try_from(longest - layout.payload).ok());
+    let Some(layout) = Layout::from_header(packet, header) else {
+        return *header;
+    };
+    if !layout.is_tcp || layout.payload >= longest {
+        return *header;
+    }
+    let payload_max = u16::try_from(longest - layout.payload).unwrap_or(u16::MAX);
     Header {
-        gso_size: size.map_or(header.gso_size, |size| size.min(header.gso_size)),
+        gso_size: header.gso_size.min(payload_max),
         ..*header
     }
 }
@@ -31,31 +36,32 @@ pub(super) fn segments(header: &Header, packet: &mut [u8], mut take: impl FnMut(
     let Some(layout) = Layout::from_header(packet, header) else {
         return false;
     };
-    let headers = layout.payload;
-    let size = usize::from(header.gso_size);
-    if size == 0 || headers > HEADERS_MAX || packet.len() <= headers {
+    let header_bytes = layout.payload;
+    let segment_size = usize::from(header.gso_size);
+    if segment_size == 0 || header_bytes > HEADERS_MAX || packet.len() <= header_bytes {
         return false;
     }
     let mut template = [0; HEADERS_MAX];
-    template[..headers].copy_from_slice(&packet[..headers]);
-    let count = (packet.len() - headers).div_ceil(size);
+    template[..header_bytes].copy_from_slice(&packet[..header_bytes]);
+    let count = (packet.len() - header_bytes).div_ceil(segment_size);
     let mut copied = Vec::new();
     for number in 0..count {
-        let begin = headers + number * size;
-        let end = packet.len().min(begin + size);
-        let segment = if number == 0 || size >= headers {
+        let begin = header_bytes + number * segment_size;
+        let end = packet.len().min(begin + segment_size);
+        let segment = if number == 0 || segment_size >= header_bytes {
             // The previous segment has been sent, so its end may be overwritten.
-            &mut packet[begin - headers..end]
+            &mut packet[begin - header_bytes..end]
         } else {
+            // The segments are shorter than the headers, so this one is assembled in a separate buffer.
             copied.clear();
-            copied.resize(headers, 0);
+            copied.resize(header_bytes, 0);
             copied.extend_from_slice(&packet[begin..end]);
             &mut copied[..]
         };
-        segment[..headers].copy_from_slice(&template[..headers]);
+        segment[..header_bytes].copy_from_slice(&template[..header_bytes]);
         let position = Position {
             number,
-            offset: number * size,
+            offset: number * segment_size,
             is_last: number + 1 == count,
         };
         finish(&layout, segment, position);
@@ -87,7 +93,8 @@ struct Position {
     is_last: bool,
 }
 
-/// Adjusts the copied headers for one segment.
+/// Adjusts the copied headers for one segment: the IPv4 ID, the lengths, the TCP sequence number and flags, and the
+/// checksum.
 fn finish(layout: &Layout, segment: &mut [u8], position: Position) {
     let Position {
         number,
@@ -107,6 +114,7 @@ fn finish(layout: &Layout, segment: &mut [u8], position: Position) {
             .map_or(0, |bytes| u32::from_be_bytes(*bytes));
         let sequence = sequence.wrapping_add(offset as u32);
         segment[transport + 4..transport + 8].copy_from_slice(&sequence.to_be_bytes());
+        // FIN and PSH belong only on the last segment, and CWR only on the first.
         let flags = &mut segment[transport + 13];
         if !is_last {
             *flags &= !(TCP_FIN | TCP_PUSH);
@@ -121,6 +129,7 @@ fn finish(layout: &Layout, segment: &mut [u8], position: Position) {
         return;
     };
     let sum = sum.add(&segment[transport..]).complement();
+    // As in `complete_checksum`, zero would mean no checksum.
     let sum = if sum == [0, 0] { [0xff, 0xff] } else { sum };
     segment[at..at + 2].copy_from_slice(&sum);
 }

@@ -61,6 +61,7 @@ impl std::fmt::Debug for OwnKey {
 
 /// The session for one pair of keys.
 pub(super) struct Session {
+    /// The public keys of this node and of the peer.
     pub(super) own: TunnelKey,
     pub(super) peer: TunnelKey,
     /// The 24-bit receiver index by which the peer's messages identify this session.
@@ -72,7 +73,9 @@ pub(super) struct Session {
 
 struct State {
     tunnel: Tunn,
+    /// The handshakes that were started without success. The pause between them grows with their number.
     attempts: u32,
+    /// When the latest of those handshakes was started.
     attempted: Option<Instant>,
     /// When the peer last sent authenticated data; initially the creation time.
     last_received: Instant,
@@ -149,6 +152,7 @@ impl Session {
 
     /// Returns the next message that boringtun queued while there was no session, or `None` when there are no more.
     pub(super) fn next_queued(&self, buffer: &mut [u8]) -> Option<usize> {
+        // An empty datagram asks boringtun for its next queued message.
         match self.lock().tunnel.decapsulate(None, &[], buffer) {
             TunnResult::WriteToNetwork(message) => Some(message.len()),
             _ => None,
@@ -170,7 +174,10 @@ impl Session {
         let pause = TUNNEL_HANDSHAKE_RETRY_MIN
             .saturating_mul(state.attempts)
             .min(TUNNEL_HANDSHAKE_RETRY_MAX);
-        if state.attempted.is_some_and(|at| now.duration_since(at) < pause) {
+        if state
+            .attempted
+            .is_some_and(|started| now.duration_since(started) < pause)
+        {
             return None;
         }
         state.attempts = state.attempts.saturating_add(1);
@@ -181,6 +188,7 @@ impl Session {
         }
     }
 
+    /// Copies boringtun's view of whether the session is established into `ready`, which can be read without the lock.
     fn update_ready(&self, state: &mut State) {
         let ready = state.tunnel.time_since_last_handshake().is_some();
         if ready {

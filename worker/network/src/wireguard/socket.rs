@@ -79,19 +79,20 @@ impl TunnelSocket {
         let mut control = nix::cmsg_space!(i32);
         let mut parts = [IoSliceMut::new(buffer)];
         let descriptor = self.socket.as_raw_fd();
-        let got = recvmsg::<SockaddrStorage>(descriptor, &mut parts, Some(&mut control), flags)?;
-        let size = got.cmsgs()?.find_map(|message| match message {
-            ControlMessageOwned::UdpGroSegments(size) => usize::try_from(size).ok(),
+        let received = recvmsg::<SockaddrStorage>(descriptor, &mut parts, Some(&mut control), flags)?;
+        // The kernel reports a size only if it has merged several datagrams.
+        let gro_size = received.cmsgs()?.find_map(|message| match message {
+            ControlMessageOwned::UdpGroSegments(gro_size) => usize::try_from(gro_size).ok(),
             _ => None,
         });
-        let from = got
+        let from = received
             .address
             .as_ref()
             .and_then(address_of)
             .ok_or(io::ErrorKind::InvalidData)?;
         Ok(Received {
-            bytes: got.bytes,
-            segment: size.filter(|size| *size > 0).unwrap_or(got.bytes),
+            bytes: received.bytes,
+            segment: gro_size.filter(|gro_size| *gro_size > 0).unwrap_or(received.bytes),
             from,
         })
     }
@@ -129,12 +130,9 @@ impl TunnelSocket {
 }
 
 fn address_of(address: &SockaddrStorage) -> Option<SocketAddr> {
-    let v4 = address
-        .as_sockaddr_in()
-        .map(|address| SocketAddr::V4((*address).into()));
-    v4.or_else(|| {
-        address
-            .as_sockaddr_in6()
-            .map(|address| SocketAddr::V6((*address).into()))
-    })
+    if let Some(ipv4) = address.as_sockaddr_in() {
+        return Some(SocketAddr::V4((*ipv4).into()));
+    }
+    let ipv6 = address.as_sockaddr_in6()?;
+    Some(SocketAddr::V6((*ipv6).into()))
 }

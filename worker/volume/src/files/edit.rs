@@ -1,8 +1,8 @@
 //! Applies a request's edits to a volume.
 //!
 //! Everything that can fail for lack of space, or because of what the volume holds, comes before the first change. The
-//! changes are made under the lock that a move needs for its fence and a restore for its rename, so each of those either
-//! sees all of the edits or makes the request fail.
+//! changes are made under the store's lock of names. A move takes that lock to block the volume's use, and a restore
+//! to replace the volume, so each of those either sees all of the edits or makes the request fail.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -25,6 +25,7 @@ use crate::limits::{EDIT_TURN_TIMEOUT, FILES_MAX, SEPARATE_SYNCS_MAX};
 /// Lets one request at a time edit each volume.
 #[derive(Debug, Default)]
 pub(crate) struct EditTurns {
+    /// The names of the volumes that are being edited.
     edited: Mutex<BTreeSet<String>>,
     finished: Condvar,
 }
@@ -101,13 +102,16 @@ impl VolumeFiles {
             .map_err(|error| FilesError::Partial(Box::new(error)))
     }
 
-    /// Fails unless the open directory is still the volume's, and will stay so.
+    /// Fails if a move has locked the volume, or the open directory is no longer the volume's.
     fn check_current(&self) -> Result<(), FilesError> {
         let name = &self.volume.name;
-        self.volumes.shared.locks.check_use(name, false)?;
+        // Checking as if the volume did not exist yet makes every lock of a move refuse the edit.
+        let exists = false;
+        self.volumes.shared.locks.check_use(name, exists)?;
         let open = rustix::fs::fstat(&self.tree).map_err(|error| FilesError::file("read", "", error))?;
-        let named = self.volume.mountpoint.metadata();
-        let is_same = named.is_ok_and(|named| named.dev() == open.st_dev && named.ino() == open.st_ino);
+        let at_mountpoint = self.volume.mountpoint.metadata();
+        let is_same = at_mountpoint
+            .is_ok_and(|at_mountpoint| at_mountpoint.dev() == open.st_dev && at_mountpoint.ino() == open.st_ino);
         if is_same {
             Ok(())
         } else {
@@ -116,7 +120,8 @@ impl VolumeFiles {
     }
 }
 
-/// Checks that a file can be overwritten, which a running program cannot, and allocates the space by which it grows.
+/// For a step that overwrites a file, checks that the file can be opened for writing, which fails if it is a running
+/// program. Also allocates the space by which the file grows.
 fn prepare(volume: &Tree, step: &Step<'_>) -> Result<(), FilesError> {
     let Action::Overwrite { new, .. } = step.action else {
         return Ok(());
@@ -156,7 +161,8 @@ fn apply(volume: &Tree, staging: &Tree, step: &Step<'_>) -> Result<(), FilesErro
     }
 }
 
-/// Does not replace what a service has just created there, if the file system can tell.
+/// Renames a staged entry, and fails if a service has just created something at the destination. A file system without
+/// `RENAME_NOREPLACE` gets a plain rename.
 fn rename_to_free_name(from: impl AsFd, staged: &str, to: impl AsFd, name: &str) -> Result<(), Errno> {
     match rustix::fs::renameat_with(&from, staged, &to, name, RenameFlags::NOREPLACE) {
         Err(Errno::INVAL) => rustix::fs::renameat(&from, staged, &to, name),
@@ -164,7 +170,8 @@ fn rename_to_free_name(from: impl AsFd, staged: &str, to: impl AsFd, name: &str)
     }
 }
 
-/// Truncates last, so that the file is never empty and keeps the space that it needs.
+/// Copies `source` over `target`, and sets the attributes. It truncates last, so that the file is never empty and keeps
+/// the space that was allocated for it.
 fn overwrite(mut target: &File, source: &File, new: &FileState) -> io::Result<()> {
     io::copy(&mut source.take(new.size), &mut target)?;
     target.set_len(new.size)?;

@@ -16,7 +16,8 @@ pub(super) struct Step<'a> {
     pub(super) action: Action<'a>,
 }
 
-/// `staged` is the number of an entry in the staging directory. An edit's entry has the edit's index.
+/// What a step does. `staged` is the number that names an entry in the staging directory. An edit's new entry is staged
+/// under the edit's index, and missing parent directories under the numbers after those.
 #[derive(Debug)]
 pub(super) enum Action<'a> {
     /// Renames a staged entry to a path that is free.
@@ -40,6 +41,7 @@ pub(super) enum Action<'a> {
     RemoveDirectory,
 }
 
+/// The steps that apply a request's edits, in order.
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
     pub(super) steps: Vec<Step<'a>>,
@@ -90,6 +92,7 @@ impl<'a> Plan<'a> {
     }
 }
 
+/// Returns whether the entry that was found has the kind and the content that the edit expects.
 fn is_as_expected(edit: &FileEdit, found: Option<&Entry>, deadline: Instant) -> Result<bool, FilesError> {
     match (&edit.old, found) {
         (None, None) => Ok(true),
@@ -103,8 +106,8 @@ fn is_as_expected(edit: &FileEdit, found: Option<&Entry>, deadline: Instant) -> 
 /// The volume as it will be after the steps so far.
 struct Planner<'a, 't> {
     tree: &'t Tree,
-    /// The paths that the steps have created, replaced or removed. Only an empty directory gives way, so every other path
-    /// is as it is on disk.
+    /// The paths that the steps have created or replaced, with their new kind, or removed (`None`). A directory is
+    /// replaced or removed only when it is empty, so every other path is still as it is on disk.
     planned: BTreeMap<String, Option<FileKind>>,
     steps: Vec<Step<'a>>,
     next_staged: usize,
@@ -114,6 +117,7 @@ impl<'a> Planner<'a, '_> {
     /// Plans an edit that creates or replaces a path.
     fn put(&mut self, staged: usize, edit: &'a FileEdit, new: &'a FileState) -> Result<(), FilesError> {
         let path = edit.path.as_str();
+        // Only a file that is already on disk is overwritten in place, not one that an earlier step has put there.
         let may_overwrite = edit.in_place && !self.planned.contains_key(path);
         let action = match (self.kind(path)?, new.kind) {
             (None, _) => {
@@ -148,6 +152,7 @@ impl<'a> Planner<'a, '_> {
         Ok(())
     }
 
+    /// Plans an edit that deletes a path. A directory that is not empty is kept.
     fn delete(&mut self, path: &'a str) -> Result<(), FilesError> {
         match self.kind(path)? {
             Some(FileKind::Directory) if self.is_empty(path)? => self.push(path, Action::RemoveDirectory, None),
@@ -157,6 +162,7 @@ impl<'a> Planner<'a, '_> {
         Ok(())
     }
 
+    /// Plans the creation of a path's missing parent directories, the outermost first.
     fn create_parents(&mut self, path: &'a str) -> Result<(), FilesError> {
         let mut missing = Vec::new();
         let (mut parent, _) = split(path);

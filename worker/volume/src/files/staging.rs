@@ -1,8 +1,8 @@
 //! Holds a request's new files, symlinks and directories until they are renamed into the volume.
 //!
-//! The directory is beside the volumes, where no container sees it and the next daemon deletes it. A rename cannot cross
-//! file systems, so a volume on a disk of its own has it inside. A service can change it there, so it is treated like the
-//! rest of the volume.
+//! The staging directory is normally beside the volumes, where no container sees it and the next daemon deletes it. A
+//! rename cannot cross file systems, so for a volume on a disk of its own, the staging directory is inside the volume.
+//! A service can change it there, so it is trusted no more than the rest of the volume.
 
 use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, Read, Write};
@@ -30,7 +30,8 @@ pub(super) struct Staging {
 }
 
 impl Staging {
-    /// `volume` is the open `data` directory, and must outlive the result. `outside` is an unused path beside the volumes.
+    /// Creates the staging directory: at `outside`, an unused path beside the volumes, or else inside the volume.
+    /// `data` is the path of the volume's data. `volume` is that directory opened, and must outlive the result.
     pub(super) fn create(volume: &Tree, data: &Path, outside: PathBuf) -> Result<Self, FilesError> {
         let create = || {
             let path = if is_on_same_mount(data, &outside)? {
@@ -79,7 +80,7 @@ impl Staging {
         Ok(())
     }
 
-    /// Stages a directory that no edit describes.
+    /// Stages a missing parent directory, which no edit describes, under `number`.
     pub(super) fn add_parent(&self, number: usize) -> Result<(), FilesError> {
         let created = self.create_directory(&number.to_string());
         let finished = created.and_then(|directory| directory.set_permissions(Permissions::from_mode(0o755)));
@@ -90,7 +91,7 @@ impl Staging {
     fn check_space(&self, edits: &[FileEdit]) -> Result<(), FilesError> {
         let needed = edits
             .iter()
-            .flat_map(|edit| &edit.new)
+            .filter_map(|edit| edit.new.as_ref())
             .map(|new| new.size)
             .fold(0, u64::saturating_add);
         let disk = rustix::fs::fstatvfs(&self.tree).map_err(|error| FilesError::file("measure", "", error))?;
@@ -105,6 +106,8 @@ impl Staging {
         Ok(())
     }
 
+    /// Stages a file under `name` from the next bytes of `contents`, and checks its size and digest. `path` is only for
+    /// error messages.
     fn add_file(&self, name: &str, path: &str, new: &FileState, contents: &mut dyn Read) -> Result<File, FilesError> {
         let failed = |error| FilesError::file("write", path, error);
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
@@ -146,7 +149,8 @@ impl Staging {
         Ok(directory)
     }
 
-    /// Returns the staging directory, because a symlink is synced with its directory.
+    /// Stages a symlink. Returns the staging directory for the caller to sync, because a symlink cannot be opened and
+    /// is synced with its directory.
     fn add_symlink(&self, name: &str, new: &FileState) -> io::Result<File> {
         rustix::fs::symlinkat(&new.content, &self.tree, name)?;
         let owner = Uid::from_raw(new.uid);
@@ -182,7 +186,7 @@ fn is_on_same_mount(data: &Path, outside: &Path) -> io::Result<bool> {
     Ok(File::from(data).metadata()?.dev() == store.metadata()?.dev())
 }
 
-/// The owner comes first, because chown clears the setuid and setgid bits.
+/// Sets the owner and then the mode, because chown clears the setuid and setgid bits.
 pub(super) fn set_owner_and_mode(file: &File, new: &FileState) -> io::Result<()> {
     fchown(file, Some(new.uid), Some(new.gid))?;
     file.set_permissions(Permissions::from_mode(new.mode))

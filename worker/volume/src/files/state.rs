@@ -1,4 +1,4 @@
-//! What a path holds, the edits of paths, and the checks that need no disk.
+//! Defines the state of a path in a volume and the edits that change it, with the checks that need no disk access.
 
 use super::error::FilesError;
 use crate::limits::{NAME_BYTES_MAX, PATH_BYTES_MAX};
@@ -78,7 +78,7 @@ impl FileEdit {
     }
 }
 
-/// The empty path is the root.
+/// Fails unless the path is relative to the volume's root and in normal form. The empty path is the root itself.
 pub(super) fn check_path(path: &str) -> Result<(), FilesError> {
     if path.is_empty() {
         return Ok(());
@@ -99,7 +99,8 @@ pub(super) fn check_path(path: &str) -> Result<(), FilesError> {
     Ok(())
 }
 
-/// Returns the path of a path's directory, and its name there. The root is `.` in itself.
+/// Splits a path into its directory and its name: `a/b` into `a` and `b`. The directory of a top-level name is the
+/// empty path, which is the root. The root itself has the name `.`.
 pub(super) fn split(path: &str) -> (&str, &str) {
     match path.rsplit_once('/') {
         Some(parts) => parts,

@@ -33,11 +33,11 @@ pub(super) struct Entry {
     pub(super) metadata: Metadata,
 }
 
-/// Differs if an entry has been replaced, or a file has been written.
+/// A cheap fingerprint of an entry. It changes if the entry is replaced, or if a file is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
     inode: u64,
-    /// Not for a directory, whose entries are not part of its state.
+    /// `None` for a directory, because adding or removing its entries does not count as a change of the directory.
     written: Option<LastWrite>,
 }
 
@@ -94,6 +94,7 @@ impl Tree {
         self.lookup(path, OFlags::RDONLY | OFlags::DIRECTORY).map(File::from)
     }
 
+    /// Describes those of the paths that exist, and with [`Depth::Recursive`] everything below them.
     pub(super) fn describe_all(
         &self,
         paths: &[String],
@@ -209,7 +210,8 @@ impl Entry {
         Ok(rustix::fs::open(descriptor_path(&self.handle), flags, Mode::empty())?.into())
     }
 
-    /// Reads only as far as the size in the metadata, so that a file that keeps growing has an end.
+    /// Returns a file's SHA-256 in hexadecimal. It reads only up to the size in the metadata, so that it ends even if
+    /// the file keeps growing.
     fn digest(&self, path: &str, deadline: Instant) -> Result<String, FilesError> {
         let failed = |error| FilesError::file("read", path, error);
         let mut file = self
