@@ -1,4 +1,7 @@
-//! `shoal alert`: the channels to which problems are announced, and silences. No message repeats a URL or a password.
+//! `shoal alert`: manages the channels that are notified of the swarm's problems, and the silences that hold those
+//! notifications back.
+//!
+//! A channel's URL and password are credentials, so no message of these commands repeats them.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -134,6 +137,7 @@ async fn send_test_message(name: &str, client: &Client) -> Result<(), Error> {
 }
 
 impl AddArgs {
+    /// Returns the receiver's URL. The argument is the URL itself, a file that contains it, or `-` for standard input.
     fn read_url(&self) -> Result<String, Error> {
         match self.url.as_str() {
             "-" => read_hidden("URL:"),
@@ -225,7 +229,8 @@ async fn list_channels(format: &ListFormat, client: &Client) -> Result<(), Error
 }
 
 async fn silence(args: SilenceArgs, client: &Client) -> Result<(), Error> {
-    // An unset variable in a script would otherwise silence more than was meant.
+    // The daemon takes an empty value to match everything. Refuse it, because it may come from an unset variable in a
+    // script, and would silence more than was meant.
     let matchers = [&args.problem, &args.stack, &args.service, &args.node];
     if matchers.iter().any(|value| value.as_deref() == Some("")) {
         return Err(Error::usage(
@@ -233,15 +238,14 @@ async fn silence(args: SilenceArgs, client: &Client) -> Result<(), Error> {
             "give a name, or omit the flag",
         ));
     }
+    let duration_nanos = args.duration.unwrap_or_default().as_nanos();
     let request = Silence {
         problem: args.problem.unwrap_or_default(),
         stack: args.stack.unwrap_or_default(),
         service: args.service.unwrap_or_default(),
         node: args.node.unwrap_or_default(),
         comment: args.comment.unwrap_or_default(),
-        duration: args
-            .duration
-            .map_or(0, |duration| duration.as_nanos().try_into().unwrap_or(u64::MAX)),
+        duration: u64::try_from(duration_nanos).unwrap_or(u64::MAX),
         ..Silence::default()
     };
     let added: Silence = client.post(SILENCES, "add the silence").json(&request).fetch().await?;
@@ -290,10 +294,11 @@ fn path_of(collection: &str, name: &str) -> Result<String, Error> {
     Ok(format!("{collection}/{name}"))
 }
 
-async fn remove(client: &Client, path: &str, names: &[String], action: &'static str) -> Result<(), Error> {
+/// Deletes each name from `collection`, which is [`CHANNELS`] or [`SILENCES`], and continues after a failure.
+async fn remove(client: &Client, collection: &str, names: &[String], action: &'static str) -> Result<(), Error> {
     let remove_one = async |name: &str| {
         client
-            .delete(path_of(path, name)?, action)
+            .delete(path_of(collection, name)?, action)
             .done()
             .await
             .map_err(Error::or_unsupported)?;

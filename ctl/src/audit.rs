@@ -82,6 +82,7 @@ pub(crate) async fn audit(args: AuditArgs, client: &Client) -> Result<u8, Error>
 
 fn row(entry: &AuditEntry) -> Row {
     let fields = entry.fields.join(", ");
+    // The summary joins the detail and the fields. If either is empty, the separator is trimmed off below.
     let summary = format!("{}; {fields}", entry.detail);
     // The time is shown to the millisecond.
     let Timestamp(exact) = entry.time;
@@ -100,7 +101,8 @@ fn row(entry: &AuditEntry) -> Row {
     let mut row = Row::default()
         .with("Time", time.to_string())
         .with("Status", entry.status.to_string());
-    // A template would otherwise print another user's line breaks, which could pass for further entries.
+    // These texts come from other users' requests. Escape their line breaks, which a template would print as they are
+    // and which could pass for further entries.
     for (name, text) in texts {
         row = row.with(name, escape::line(text));
     }

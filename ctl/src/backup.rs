@@ -2,6 +2,8 @@
 //!
 //! The *subject* of a backup is a slot of a service, or the swarm's own state. The managers do the work; these commands
 //! start it, `watch` follows it, and `list` shows the results.
+//!
+//! A *standby copy* is a copy of a slot's volumes on another node. A *failover* starts the slot there, with that copy.
 
 mod list;
 mod watch;
@@ -103,6 +105,7 @@ pub(crate) struct FailoverArgs {
 }
 
 impl Subject {
+    /// Returns the subject's API path, or `None` if the user named neither a service nor the swarm.
     fn path(&self) -> Option<String> {
         if self.swarm {
             Some(SWARM_PATH.to_owned())
@@ -191,7 +194,7 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
     let path = service_path(&args.subject);
     let slots = fetch_status(client, Some(&path)).await.map_err(Error::or_unsupported)?;
     if let [slot] = slots.as_slice()
-        && !slot.fence_reason.is_empty()
+        && may_still_write(slot)
     {
         print_line(&format!(
             "WARNING: {}. Power it off, or its further writes will be set aside.",
@@ -218,7 +221,9 @@ pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, 
             if !args.yes {
                 confirm_failover(slot)?;
             }
-            is_forced = slot.node_up || !slot.fence_reason.is_empty();
+            // The user has accepted the loss. The managers still refuse a failover that is not forced if the node is up
+            // but cannot send its data, or if it may still be writing.
+            is_forced = slot.node_up || may_still_write(slot);
         }
     }
     let call = client
@@ -227,6 +232,11 @@ pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, 
     follow(client, call, &path, "failover", &args.wait)
         .await
         .map(|()| EXIT_SUCCESS)
+}
+
+/// Returns whether the managers cannot prove that the slot's node has stopped writing. `fence_reason` then says why.
+fn may_still_write(slot: &BackupStatus) -> bool {
+    !slot.fence_reason.is_empty()
 }
 
 /// Returns whether the slot's node cannot send the writes that the standby copy lacks.

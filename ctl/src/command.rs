@@ -199,7 +199,7 @@ impl Arguments {
         }
         let selection = self.connection.into_selection();
         match self.command {
-            // These commands need no daemon, so do not resolve an endpoint for them.
+            // These commands need no daemon, or make their own connections, so do not resolve an endpoint for them.
             Command::Simulate(args) => simulate(*args),
             Command::Stack {
                 command: StackCommand::Config(args),
@@ -218,7 +218,8 @@ impl Arguments {
         }
     }
 
-    /// Parses the process's arguments. Exits the process after printing help, the version or an error in clap's words.
+    /// Parses the process's arguments. An error for which Docker has a wording is returned in that wording. For any
+    /// other error, and for help or the version, this prints clap's text and exits the process.
     pub(crate) fn read() -> Result<Self, Error> {
         let mut definition = definition();
         let matches = definition.try_get_matches_from_mut(std::env::args_os());
@@ -263,7 +264,7 @@ impl Command {
             // The client version can be shown even without a connection.
             print(&client_text("not negotiated"))?;
         }
-        let is_run = self.is_run();
+        let returns_container_code = self.is_run();
         let outcome = match client {
             Ok(client) => match self.run_with(&client).await {
                 Err(error) => Err(client.explain_lost_connection(error).await),
@@ -272,7 +273,7 @@ impl Command {
             Err(error) => Err(error),
         };
         match outcome {
-            Err(error) if is_run => {
+            Err(error) if returns_container_code => {
                 eprint!("{}", error.report());
                 Ok(exit_code_of_run(&error))
             }
@@ -293,6 +294,8 @@ impl Command {
         )
     }
 
+    /// Runs the command over an open connection. The match covers every command, including those that the callers
+    /// handle before they connect.
     async fn run_with(self, client: &Client) -> Result<u8, Error> {
         match self {
             Self::Up(args) => up(args, client).await,
@@ -393,12 +396,15 @@ fn with_docker_conventions(command: clap::Command) -> clap::Command {
         .mut_subcommands(with_docker_conventions)
 }
 
+/// Adjusts one argument to the conventions that [`definition`] lists.
 fn docker_argument(argument: clap::Arg) -> clap::Arg {
     if argument.is_positional() {
         return argument;
     }
+    // A field of type `bool` is a switch, which defaults to false. One of type `Option<bool>` has no default.
     let is_switch = matches!(argument.get_action(), ArgAction::SetTrue);
     let is_bool = argument.get_value_parser().type_id() == std::any::TypeId::of::<bool>();
+    // A flag that overrides itself may be repeated, and its last occurrence wins.
     let argument = match argument.get_action() {
         ArgAction::SetTrue | ArgAction::Set => {
             let id = argument.get_id().clone();

@@ -63,7 +63,8 @@ fn check_without_daemon() -> Result<Value, Error> {
         .arg("doctor")
         .output()
         .map_err(|error| failed(reason(&error)))?;
-    // The exit status does not tell a failed check from a failure to check.
+    // The exit status is the same whether a check has failed or the checks could not run. So ignore the status, and
+    // look at whether there is a report.
     serde_json::from_slice(&output.stdout).map_err(|_| match String::from_utf8_lossy(&output.stderr).trim() {
         "" => failed(format!("it printed no report ({})", output.status)),
         message => failed(message.to_owned()),

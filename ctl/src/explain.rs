@@ -49,7 +49,7 @@ pub(crate) async fn explain(args: ExplainArgs, client: &Client) -> Result<u8, Er
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
-/// Fetches the explanation for the service with that name, or else for the task.
+/// Fetches the explanation for a URL, or for the service with that name, or else for the task.
 async fn fetch_explanation(client: &Client, name: &str) -> Result<Explanation, Error> {
     if name.contains("://") {
         let explanation = UrlExplanation::fetch(client, name).await?;

@@ -183,7 +183,9 @@ impl From<TemplateError> for Error {
     }
 }
 
-/// Returns the exit code of a failed `run`, which leaves the lower codes to the container's command.
+/// Returns the exit code of a `run` that has itself failed. As in Docker, that is usually 125, so that it can be told
+/// from the exit code of the container's command. It is 126 or 127 if the command cannot be executed or is not found.
+/// Closed output and a missing terminal keep their usual codes.
 pub(crate) fn exit_code_of_run(error: &Error) -> u8 {
     let lacks_terminal = matches!(error.downcast_ref(), Some(FlagError::InputNoTerminal));
     match error {

@@ -7,8 +7,9 @@ pub(crate) const CONCURRENT_WATCHES_MAX: usize = 8;
 /// The maximum number of per-task progress lines. Beyond that only the total is shown, because more would not fit on a
 /// screen.
 pub(crate) const PROGRESS_LINES_MAX: usize = 20;
-/// The width of a task's error in progress lines, and in lists without `--no-trunc`. Both match Docker.
+/// The width of a task's error in progress lines. Matches Docker.
 pub(crate) const PROGRESS_ERROR_WIDTH: usize = 75;
+/// The width of a task's error in lists without `--no-trunc`. Matches Docker.
 pub(crate) const LIST_ERROR_WIDTH: usize = 30;
 
 /// The maximum number of nodes in a simulation, which is the size that Shoal is designed for.
@@ -21,8 +22,8 @@ pub(crate) const SPEC_BYTES_MAX: u64 = 4 << 20;
 pub(crate) const STACK_REFERENCES_MAX: usize = 10_000;
 /// The number of ports that are listed one by one, as Docker does. Longer lists are collapsed into ranges.
 pub(crate) const PORTS_LISTED_MAX: usize = 16;
-/// How long `shoal doctor` waits for a ping. A socket that systemd or the keeper holds accepts connections while the
-/// daemon is stopped.
+/// How long `shoal doctor` waits for a ping. It needs a timeout, because a socket that systemd or the keeper holds
+/// accepts connections even while the daemon is stopped.
 pub(crate) const DOCTOR_PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The number of containers that one command stops, removes or samples at a time. Matches Docker.
@@ -31,9 +32,10 @@ pub(crate) const CONCURRENT_CONTAINERS_MAX: usize = 50;
 pub(crate) const INTERRUPTS_MAX: usize = 3;
 /// The time between two samples of `stats`, over which CPU usage is averaged. Matches Docker.
 pub(crate) const STATS_INTERVAL: Duration = Duration::from_secs(1);
-/// The intervals of `stats --since`: a day in hours, which fits a screen.
+/// The number of intervals into which `stats --since` divides the history. A day gets a row per hour, and fits a
+/// screen.
 pub(crate) const HISTORY_ROWS: u64 = 24;
-/// The number of slots or nodes that an error about an unknown one lists: about a line of text.
+/// The number of existing slots or nodes that the error about an unknown slot lists. They fill about one line.
 pub(crate) const SLOTS_LISTED_MAX: usize = 20;
 
 /// Concurrent connections of one `port-forward`; further ones wait in the listen queue. Over ssh each takes five file
@@ -43,7 +45,7 @@ pub(crate) const FORWARDED_CONNECTIONS_MAX: usize = 128;
 pub(crate) const FORWARD_BUFFER_BYTES: usize = 32 << 10;
 /// The minimum time between checks of why forwarded connections ended, so that short connections share one check.
 pub(crate) const FORWARD_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Chunks that wait for the connection: enough to read files while earlier ones are sent.
+/// The number of an upload's chunks that may wait to be sent. It is enough to read files while earlier chunks are sent.
 pub(crate) const UPLOAD_CHUNKS_MAX: usize = 8;
 /// The total size of a build's secrets. They are sent in a header, which base64 nearly doubles, and the daemon accepts
 /// about 400 kB of headers.
@@ -61,13 +63,15 @@ pub(crate) const CONCURRENT_BUILDS_MAX: usize = 4;
 /// The images of a stack that are looked up at once.
 pub(crate) const CONCURRENT_LOOKUPS_MAX: usize = 16;
 
-/// The start of a project's file that tells whether it is text, and from which its time in an image is derived.
+/// How much of the start of a project's file is read to decide whether it is text, and to derive its modification time
+/// in an image from its content.
 pub(crate) const PROJECT_FILE_HEAD_BYTES: u64 = 4 << 20;
 
 /// How often `route logs --follow` asks for new requests.
 pub(crate) const ACCESS_LOG_INTERVAL: Duration = Duration::from_millis(500);
 
-/// With more problems, `status` shows only one of each rule in full, so that it fits on 24 lines.
+/// The number of problems up to which `status` shows each in full. With more, it shows one problem of each rule in
+/// full, so that the output fits on 24 lines.
 pub(crate) const STATUS_PROBLEMS_IN_FULL: usize = 4;
 
 /// The number of names that `status` lists on one line.
@@ -86,7 +90,8 @@ pub(crate) const LOG_DRAIN_WAIT: Duration = Duration::from_secs(10);
 pub(crate) const VOLUME_RELEASE_WAIT: Duration = Duration::from_secs(20);
 /// The longest tick of the clock from which file systems take their times, with a margin. Linux's is at most 10 ms.
 pub(crate) const FILE_TIME_RESOLUTION: Duration = Duration::from_millis(50);
-/// How long `ps` and `exec` may take to look for edits that are not sent. They must work while a home hangs.
+/// How long `compose ps` and `compose exec` may look for local edits that have not been sent. It is short, because
+/// these commands must work even if the node with the project's data hangs.
 pub(crate) const UNSENT_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The first pause while a release is watched. Later ones grow to `POLL_INTERVAL`, so a quick release ends promptly.
 pub(crate) const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(15);

@@ -81,6 +81,7 @@ pub(crate) async fn with_oidc(args: LoginArgs, selection: &Selection) -> Result<
     let (endpoint, IdentityFiles { certificate, key }) = selection.anonymous_endpoint()?;
     let token = match std::env::var("SHOAL_OIDC_TOKEN") {
         Ok(token) if !args.password_stdin => token,
+        // Do not wait for a token to be typed. The empty token is reported below.
         _ if stdin_is_terminal() => String::new(),
         _ => read_text(Path::new("-"), CLIENT_FILE_BYTES_MAX)?,
     };
@@ -90,7 +91,9 @@ pub(crate) async fn with_oidc(args: LoginArgs, selection: &Selection) -> Result<
             "set SHOAL_OIDC_TOKEN, or pass it on STDIN",
         ));
     }
-    if std::fs::read_to_string(&key).is_ok_and(|text| !text.starts_with(TEMPORARY)) {
+    // Never overwrite a key that an earlier OIDC login has not written.
+    let has_other_key = std::fs::read_to_string(&key).is_ok_and(|text| !text.starts_with(OIDC_MARKER));
+    if has_other_key {
         return Err(Error::usage(
             format!("{} holds another key", key.display()),
             "select the context of the user with OIDC",
@@ -111,7 +114,7 @@ pub(crate) async fn with_oidc(args: LoginArgs, selection: &Selection) -> Result<
         write_atomic(
             &path.with_added_extension("partial"),
             &path,
-            format!("{TEMPORARY}{pem}").as_bytes(),
+            format!("{OIDC_MARKER}{pem}").as_bytes(),
             0o600,
             Durability::Synced,
         )
@@ -123,8 +126,8 @@ pub(crate) async fn with_oidc(args: LoginArgs, selection: &Selection) -> Result<
     print_line("Login Succeeded").map(|()| EXIT_SUCCESS)
 }
 
-/// Marks the files that the next sign-in may replace.
-const TEMPORARY: &str = "Written by shoal login --oidc\n";
+/// The first line of the key and certificate files of an OIDC login. It tells the next login that it may replace them.
+const OIDC_MARKER: &str = "Written by shoal login --oidc\n";
 
 pub(crate) fn logout(args: &LogoutArgs, config: &ConfigDir) -> Result<u8, Error> {
     let registry = key_for_server(args.server.as_deref().unwrap_or_default());
@@ -164,7 +167,10 @@ fn username_and_password(args: &LoginArgs) -> Result<(String, String), Error> {
             .read_line(&mut username)
             .map_err(|source| Error::Input { source })?;
     }
-    let password = password.map_or_else(|| read_hidden("Password:"), Ok)?;
+    let password = match password {
+        Some(password) => password,
+        None => read_hidden("Password:")?,
+    };
     match (username.trim(), password.trim_end_matches(['\r', '\n'])) {
         ("", _) => invalid("the username is empty"),
         (_, "") => invalid("the password is empty"),

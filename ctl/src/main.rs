@@ -64,7 +64,10 @@ fn main() -> ExitCode {
     let outcome = runtime.block_on(arguments.run());
     // A pending terminal read must not keep the process alive.
     runtime.shutdown_background();
-    outcome.map_or_else(|error| report(&error), ExitCode::from)
+    match outcome {
+        Ok(code) => ExitCode::from(code),
+        Err(error) => report(&error),
+    }
 }
 
 fn report(error: &Error) -> ExitCode {

@@ -148,6 +148,7 @@ async fn plan(ssh: &Ssh, options: &StartOptions) -> Result<(), Error> {
 async fn start(ssh: &Ssh, args: StartArgs) -> Result<(), Error> {
     let StartArgs { copy_secrets, yes, .. } = args;
     let options = args.into();
+    // Docker's secrets are read only with consent: either `--copy-secrets`, or the answer to the question below.
     let purpose = Purpose::Start {
         may_read_secrets: copy_secrets || asks(yes),
     };
@@ -197,10 +198,10 @@ async fn finish(fleet: &Fleet, yes: bool) -> Result<(), Error> {
             "Docker's swarm and daemons will stop, and no group can go back. Continue?",
         )?;
     }
-    let left = finish.apply().await?;
+    let left_volumes = finish.apply().await?;
     print_line("The move is finished, and `docker` on the hosts now reaches Shoal.")?;
     print_line("Docker's volumes are untouched. When you no longer need them, delete them with:")?;
-    for LeftVolumes { host, directory } in left {
+    for LeftVolumes { host, directory } in left_volumes {
         print_line(&format!("  on {host}: rm -r --one-file-system {}", quote(&directory)))?;
     }
     Ok(())

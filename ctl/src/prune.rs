@@ -83,9 +83,11 @@ pub(crate) async fn system(args: SystemPruneArgs, client: &Client) -> Result<u8,
             hint,
         ));
     }
-    // Containers go first, because they keep the rest in use.
+    // Containers go first, because a stopped container keeps its networks, volumes and image in use.
     let mut targets = vec![Target::Containers, Target::Networks];
-    targets.extend(args.volumes.then_some(Target::Volumes));
+    if args.volumes {
+        targets.push(Target::Volumes);
+    }
     targets.push(Target::Images { all: args.all });
     targets.push(Target::BuildCache {
         all: args.all,
@@ -106,11 +108,11 @@ async fn prune(targets: &[Target], flags: &PruneFlags, client: &Client) -> Resul
     if !flags.force && !confirmed(&warning)? {
         return Ok(EXIT_SUCCESS);
     }
-    let mut bytes = 0_i64;
+    let mut reclaimed_bytes = 0_i64;
     for target in targets {
-        bytes = bytes.saturating_add(target.prune(&flags.filter, client).await?);
+        reclaimed_bytes = reclaimed_bytes.saturating_add(target.prune(&flags.filter, client).await?);
     }
-    print_line(&format!("Total reclaimed space: {}", human::size(bytes, 4))).map(|()| EXIT_SUCCESS)
+    print_line(&format!("Total reclaimed space: {}", human::size(reclaimed_bytes, 4))).map(|()| EXIT_SUCCESS)
 }
 
 #[derive(Clone, Copy)]

@@ -1,4 +1,5 @@
-//! `shoal route`: lists and pauses the HTTP routes, retries their certificates, and prints their access log and the swarm's CA.
+//! `shoal route`: lists and pauses the HTTP routes, retries their certificates, and prints their access log and the
+//! swarm's CA.
 
 mod import;
 mod logs;
@@ -68,6 +69,7 @@ impl RouteCommand {
     }
 }
 
+/// Asks for another attempt at the failed certificates of `host`, or of every host if it is empty.
 async fn retry(client: &Client, host: &str) -> Result<(), Error> {
     let call = client
         .post("/shoal/routes/retry", "retry the certificates")
@@ -173,6 +175,7 @@ pub(crate) fn problems(list: &RouteList) -> BTreeSet<String> {
     } in &list.routes
     {
         if pause.is_some() {
+            // A wildcard host needs quotes, or the shell would expand it in the suggested command.
             let quote = if host.starts_with('*') { "'" } else { "" };
             problems.insert(format!(
                 "host {host} is paused: end that with `shoal route resume {quote}{host}{quote}`"

@@ -40,7 +40,8 @@ pub(crate) struct Samples<'a> {
 }
 
 impl SampleFlags {
-    /// Prints a listing after each sample but the first, which only provides the start of the CPU rates.
+    /// Sends `request` at a fixed interval, and prints the table that `listing` makes of each sample. The first sample
+    /// is not printed, because CPU usage is the difference between two samples.
     pub(crate) async fn watch<'a>(
         &self,
         request: impl Fn() -> Call<'a>,
@@ -63,7 +64,7 @@ impl SampleFlags {
             };
             let table = listing(&paired(&previous, &current)).render(&style)?;
             print_formatted(&format!("{clear}{table}"))?;
-            // A template may leave out the error column.
+            // A template may leave out the error column, so report the errors separately.
             if matches!(style, Style::Template(_) | Style::TableTemplate(_)) {
                 for node in current.nodes.iter().filter(|node| !node.error.is_empty()) {
                     note(&format!(
@@ -81,6 +82,7 @@ impl SampleFlags {
     }
 }
 
+/// Pairs each node's current sample with its previous sample, if it answered then.
 fn paired<'a>(previous: &'a SwarmStats, current: &'a SwarmStats) -> Vec<Samples<'a>> {
     let answered = previous.nodes.iter().filter(|node| node.error.is_empty());
     let earlier: HashMap<_, _> = answered.map(|node| (&node.node_id, node)).collect();

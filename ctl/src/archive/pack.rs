@@ -30,9 +30,9 @@ pub(crate) async fn upload(
     call: Call<'_>,
     write: impl FnOnce(&mut dyn Write) -> Result<(), Error> + Send + 'static,
 ) -> Result<Response<Incoming>, Error> {
-    let (report, mut failure) = mpsc::channel(1);
+    let (error_sender, mut write_errors) = mpsc::channel(1);
     let chunks = produce(write).map_ok(Frame::data).map_err(move |error| {
-        drop(report.try_send(error));
+        drop(error_sender.try_send(error));
         io::Error::from(ErrorKind::Interrupted)
     });
     let body = BodyExt::boxed(StreamBody::new(chunks));
@@ -41,14 +41,15 @@ pub(crate) async fn upload(
         .stream(body)
         .response()
         .await;
-    // An error of `write` says more than the broken request that it causes.
-    match failure.try_recv() {
+    // If `write` has failed, return its error. The request's own error then only says that the body was broken off.
+    match write_errors.try_recv() {
         Ok(error) => Err(error),
         Err(_) => response,
     }
 }
 
-/// Returns what `write` produces on another thread, followed by its error.
+/// Runs `write` on another thread, and returns the bytes that it writes as a stream. If `write` fails, the stream
+/// includes its error.
 pub(crate) fn produce(
     write: impl FnOnce(&mut dyn Write) -> Result<(), Error> + Send + 'static,
 ) -> impl Stream<Item = Result<Bytes, Error>> {
@@ -56,13 +57,14 @@ pub(crate) fn produce(
     spawn_blocking(move || {
         let mut out = BufWriter::with_capacity(UPLOAD_CHUNK_BYTES, ChunkWriter(sender.clone()));
         if let Err(error) = write(&mut out) {
-            // If the connection has ended, the response or the transport error gives the reason.
+            // The send fails only if the stream has been dropped. Its consumer then has an error of its own to report.
             drop(sender.blocking_send(Err(error)));
         }
     });
     stream::poll_fn(move |context| chunks.poll_recv(context))
 }
 
+/// Sends each write to a channel as one chunk, and blocks while the channel is full.
 struct ChunkWriter(mpsc::Sender<Result<Bytes, Error>>);
 
 impl Write for ChunkWriter {
@@ -78,7 +80,8 @@ impl Write for ChunkWriter {
     }
 }
 
-/// A tar archive that is being written. Dropping a `Builder` would write the end marker.
+/// A tar archive that is being written. A `Builder` writes the end marker when it is dropped, so it is never dropped:
+/// only [`Self::finish`] ends the archive.
 pub(crate) struct Packer<'a>(ManuallyDrop<Builder<&'a mut dyn Write>>);
 
 impl<'a> Packer<'a> {
@@ -92,14 +95,17 @@ impl<'a> Packer<'a> {
         let name = name.strip_prefix(".").unwrap_or(name);
         let mut pending: Vec<(PathBuf, PathBuf)> = vec![(root.to_owned(), name.to_owned())];
         while let Some((path, name)) = pending.pop() {
-            let text = name.to_string_lossy();
+            let entry_name = name.to_string_lossy();
             let failed = Error::file("read", &path);
-            let is_excluded = !text.is_empty() && ignored.excludes(&text);
-            if is_excluded && !ignored.has_exceptions_below(&text) {
+            // A root with the name `.` gets no entry of its own, and cannot be excluded.
+            let has_entry = !entry_name.is_empty();
+            let is_excluded = has_entry && ignored.excludes(&entry_name);
+            // An excluded directory is still visited if a `!pattern` may include something below it.
+            if is_excluded && !ignored.has_exceptions_below(&entry_name) {
                 continue;
             }
             let metadata = path.symlink_metadata().map_err(failed)?;
-            if !is_excluded && !text.is_empty() {
+            if has_entry && !is_excluded {
                 self.add(&path, &name, &metadata).map_err(failed)?;
             }
             if metadata.is_dir() {
@@ -108,6 +114,7 @@ impl<'a> Packer<'a> {
                     .map(|entry| entry.map(|entry| entry.file_name()));
                 let mut children = entries.collect::<io::Result<Vec<_>>>().map_err(failed)?;
                 children.sort();
+                // `pending` is a stack, so push in reverse to visit the children in sorted order.
                 pending.extend(children.iter().rev().map(|child| (path.join(child), name.join(child))));
             }
         }
@@ -133,13 +140,14 @@ impl<'a> Packer<'a> {
         })
     }
 
+    /// Adds the entry for one file of any type. For a directory, this does not add its contents.
     fn add(&mut self, path: &Path, name: &Path, metadata: &Metadata) -> io::Result<()> {
         let mut header = Header::new_gnu();
         header.set_metadata(metadata);
         header.set_mode(metadata.mode() & 0o7777);
         let kind = metadata.file_type();
         if kind.is_file() {
-            // The header has already announced the size.
+            // The header announces the size, so read exactly that many bytes even if the file changes meanwhile.
             let mut content = File::open(path)?.take(metadata.len());
             self.0.append_data(&mut header, name, &mut content)?;
             return if content.limit() == 0 {
@@ -154,6 +162,7 @@ impl<'a> Packer<'a> {
         }
         if kind.is_symlink() {
             let target = fs::read_link(path)?;
+            // A target that is too long for the header needs the extra entry that `append_link` writes.
             if header.set_link_name_literal(target.as_os_str().as_bytes()).is_err() {
                 return self.0.append_link(&mut header, name, target);
             }

@@ -35,11 +35,14 @@ pub(crate) fn extract(archive: impl Read, directory: &Path, name: &str, keep_own
             .add(&path, &mut entry)
             .map_err(Error::file("extract", &directory.join(&path)))?;
     }
+    // The open directories have relative paths, so none of them contains `/`, and this finishes them all.
     extractor.finish_directories(Path::new("/")).map_err(failed)
 }
 
 struct Extractor<'a> {
+    /// The directory that receives the copy.
     root: File,
+    /// The copy's name in `root`. Empty if the contents are merged into `root` itself.
     name: &'a str,
     keep_owners: bool,
     /// The ancestors of the last entry. A directory gets its mode and time after its contents are written.
@@ -53,7 +56,7 @@ struct OpenDirectory {
 }
 
 impl Extractor<'_> {
-    /// Converts a name in the archive to a path relative to the root.
+    /// Converts a name in the archive to a path relative to the root. The copy's name replaces the first component.
     fn local_path(&self, name: &[u8]) -> io::Result<PathBuf> {
         let mut path = PathBuf::from(self.name);
         for component in name.split(|byte| *byte == b'/').skip(1) {
@@ -73,12 +76,12 @@ impl Extractor<'_> {
 
     fn add(&mut self, path: &Path, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
         self.finish_directories(path)?;
-        // The directory that receives the contents stays as it is.
+        // An empty path is the root itself, into which the contents are merged. It keeps its own mode, owner and time.
         let Some(name) = path.file_name() else { return Ok(()) };
         let parent = self.open_parent(path)?;
         let header = entry.header().clone();
         let link = entry.link_name_bytes().unwrap_or_default().into_owned();
-        let clear = || ignoring(Errno::NOENT, unlinkat(&parent, name, AtFlags::empty()));
+        let remove_existing = || ignoring(Errno::NOENT, unlinkat(&parent, name, AtFlags::empty()));
         match header.entry_type() {
             EntryType::Directory => {
                 ignoring(Errno::EXIST, mkdirat(&parent, name, Mode::RWXU))?;
@@ -89,7 +92,7 @@ impl Extractor<'_> {
                 });
             }
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                clear()?;
+                remove_existing()?;
                 let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
                 let mut file = File::from(openat(&parent, name, flags, Mode::RUSR | Mode::WUSR)?);
                 if io::copy(entry, &mut file)? < entry.size() {
@@ -100,7 +103,7 @@ impl Extractor<'_> {
             EntryType::Link => {
                 let original = self.local_path(&link)?;
                 let directory = self.open_parent(&original)?;
-                clear()?;
+                remove_existing()?;
                 linkat(
                     directory,
                     original.file_name().unwrap_or_default(),
@@ -110,13 +113,13 @@ impl Extractor<'_> {
                 )?;
             }
             EntryType::Symlink => {
-                clear()?;
+                remove_existing()?;
                 symlinkat(link, &parent, name)?;
                 self.set_owner_at(&parent, name, &header)?;
             }
             #[cfg(target_os = "linux")]
             EntryType::Fifo => {
-                clear()?;
+                remove_existing()?;
                 let mode = Mode::from_raw_mode(header.mode()? & 0o777);
                 rustix::fs::mknodat(&parent, name, rustix::fs::FileType::Fifo, mode, 0)?;
                 self.set_owner_at(&parent, name, &header)?;
@@ -128,15 +131,17 @@ impl Extractor<'_> {
         Ok(())
     }
 
+    /// Opens the directory that contains `path`, one component at a time and without following symlinks.
     fn open_parent(&self, path: &Path) -> io::Result<File> {
         let mut directory = self.root.try_clone()?;
-        for name in path.parent().into_iter().flatten() {
+        let parent = path.parent().unwrap_or(Path::new(""));
+        for name in parent {
             directory = open_directory(&directory, name)?;
         }
         Ok(directory)
     }
 
-    /// Finishes the directories that do not contain `next`.
+    /// Sets the metadata of the open directories that do not contain the entry `next`, and closes them.
     fn finish_directories(&mut self, next: &Path) -> io::Result<()> {
         while let Some(directory) = self.unfinished.pop_if(|directory| !next.starts_with(&directory.path)) {
             self.set_metadata(&directory.file, &directory.header)?;
@@ -170,14 +175,22 @@ impl Extractor<'_> {
         Ok(())
     }
 
-    /// Returns the user and group to set. To `chown`, the largest ID means "unchanged", so it is refused.
+    /// Returns the user and group IDs to set, or `None` if owners are not kept.
     fn owner(&self, header: &Header) -> io::Result<Option<(u32, u32)>> {
-        let id = |id: u64| u32::try_from(id).ok().filter(|id| *id != u32::MAX).ok_or(Errno::INVAL);
-        Ok(if self.keep_owners {
-            Some((id(header.uid()?)?, id(header.gid()?)?))
-        } else {
-            None
-        })
+        if !self.keep_owners {
+            return Ok(None);
+        }
+        let uid = checked_id(header.uid()?)?;
+        let gid = checked_id(header.gid()?)?;
+        Ok(Some((uid, gid)))
+    }
+}
+
+/// Converts a user or group ID from a header. `u32::MAX` is refused, because `chown` takes it to mean "unchanged".
+fn checked_id(id: u64) -> Result<u32, Errno> {
+    match u32::try_from(id) {
+        Ok(id) if id != u32::MAX => Ok(id),
+        _ => Err(Errno::INVAL),
     }
 }
 
@@ -186,6 +199,7 @@ fn open_directory(parent: &File, name: &OsStr) -> io::Result<File> {
     Ok(openat(parent, name, flags, Mode::empty())?.into())
 }
 
+/// Treats the error `expected` as success.
 fn ignoring(expected: Errno, result: Result<(), Errno>) -> Result<(), Errno> {
     if result == Err(expected) { Ok(()) } else { result }
 }

@@ -1,4 +1,5 @@
-//! `shoal backup ls` and `shoal backup status`.
+//! `shoal backup ls` lists the backups in the repositories. `shoal backup status` shows how recent the backup and the
+//! standby copy of each slot are. A *subject* is a slot of a service, or the swarm's own state.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,8 @@ pub(super) fn utc(time: Timestamp) -> String {
         .unwrap_or_default()
 }
 
-/// Formats the age of a backup or a standby copy. Unlike the ages in other lists, it is never rounded down.
+/// Formats the age of a backup or a standby copy. It is the span of writes that would be lost, so unlike the ages in
+/// other lists it is never rounded down.
 pub(super) fn age(point: &RecoveryPoint) -> String {
     match point.age_seconds {
         seconds @ ..60 => format!("{seconds}s"),
@@ -34,20 +36,10 @@ pub(super) fn age(point: &RecoveryPoint) -> String {
 
 /// Lists the backups of the subject at `path`, or of all subjects that have a repository.
 pub(super) async fn backups(client: &Client, path: Option<String>, format: &ListFormat) -> Result<(), Error> {
-    let mut paths = BTreeSet::from_iter(path);
-    if paths.is_empty() {
-        let slots = fetch_status(client, None)
-            .await?
-            .into_iter()
-            .filter(|slot| !slot.repository.is_empty());
-        paths.extend(slots.map(|slot| {
-            if slot.service.is_empty() {
-                SWARM_PATH.to_owned()
-            } else {
-                service_path(&slot.service)
-            }
-        }));
-    }
+    let paths = match path {
+        Some(path) => BTreeSet::from([path]),
+        None => paths_with_repository(client).await?,
+    };
     let mut found: Vec<StoredBackup> = Vec::new();
     let mut errors = Vec::new();
     for path in &paths {
@@ -96,6 +88,23 @@ pub(super) async fn backups(client: &Client, path: Option<String>, format: &List
     Error::all(errors)
 }
 
+/// Returns the API paths of all subjects that have a backup repository.
+async fn paths_with_repository(client: &Client) -> Result<BTreeSet<String>, Error> {
+    let mut paths = BTreeSet::new();
+    for slot in fetch_status(client, None).await? {
+        if slot.repository.is_empty() {
+            continue;
+        }
+        let is_swarm_state = slot.service.is_empty();
+        if is_swarm_state {
+            paths.insert(SWARM_PATH.to_owned());
+        } else {
+            paths.insert(service_path(&slot.service));
+        }
+    }
+    Ok(paths)
+}
+
 pub(super) async fn status(client: &Client, path: Option<&str>, format: &ListFormat) -> Result<(), Error> {
     let slots = fetch_status(client, path).await?;
     format.print(&Listing {
@@ -119,32 +128,38 @@ pub(super) async fn status(client: &Client, path: Option<&str>, format: &ListFor
     Ok(())
 }
 
-fn status_row(slot: &BackupStatus) -> Row {
-    let mut status: Vec<String> = slot
-        .running
-        .iter()
-        .map(|(name, activity)| format!("{name}: {}", activity.status))
-        .collect();
-    let switches = ["restore", "failover"]
+/// Describes the slot's running activities. If there are none, returns the outcome of its latest restore or failover.
+fn status_text(slot: &BackupStatus) -> String {
+    if !slot.running.is_empty() {
+        let running: Vec<String> = slot
+            .running
+            .iter()
+            .map(|(name, activity)| format!("{name}: {}", activity.status))
+            .collect();
+        return running.join("; ");
+    }
+    let recoveries = ["restore", "failover"]
         .into_iter()
         .filter_map(|name| Some((name, slot.last.get(name)?)));
-    if status.is_empty()
-        && let Some((name, last)) = switches.max_by_key(|(_, last)| last.time.0)
-    {
-        status.push(if last.failed {
-            format!("{name} failed: {}", last.message)
-        } else {
-            last.message.clone()
-        });
+    match recoveries.max_by_key(|(_, outcome)| outcome.time.0) {
+        Some((name, outcome)) if outcome.failed => format!("{name} failed: {}", outcome.message),
+        Some((_, outcome)) => outcome.message.clone(),
+        None => String::new(),
     }
-    let age_of = |point: &Option<RecoveryPoint>| point.as_ref().map_or_else(|| "none".to_owned(), age);
+}
+
+fn status_row(slot: &BackupStatus) -> Row {
+    let age_of = |point: &Option<RecoveryPoint>| match point {
+        Some(point) => age(point),
+        None => "none".to_owned(),
+    };
     Row::default()
         .with("Name", &slot.subject)
         .with("Node", &slot.node)
         .with("BackupAge", age_of(&slot.backup))
         .with("Standby", &slot.standby_node)
         .with("StandbyAge", age_of(&slot.standby))
-        .with("Status", status.join("; "))
+        .with("Status", status_text(slot))
         .with("Repository", &slot.repository)
         .with("Problem", slot.problems.join("; "))
 }

@@ -1,4 +1,7 @@
 //! Follows a backup, a verification, a restore or a failover until it has ended. Ctrl-C stops only the watch.
+//!
+//! The API calls each of these an *activity*, and reports it separately for each slot of a service. A slot's `subject`
+//! is its name: `SERVICE.SLOT`, or `swarm` for the swarm's own state.
 
 use shoal_api::types::{BackupStatus, EndedActivity, RunningActivity};
 use shoal_client::{Call, Client};
@@ -25,25 +28,25 @@ pub(super) async fn follow(
         return slots.iter().try_for_each(|slot| print_line(&slot.subject));
     }
     let mut errors = Vec::new();
-    for (subject, last) in watch(client, path, activity, slots, flags.quiet).await? {
-        if last.failed {
+    for (subject, outcome) in watch(client, path, activity, slots, flags.quiet).await? {
+        if outcome.failed {
             errors.push(Error::Activity {
-                message: format!("{subject}: {activity} failed: {}", last.message),
+                message: format!("{subject}: {activity} failed: {}", outcome.message),
             });
             continue;
         }
         let details = if activity == "backup" {
             format!(
                 " ({} new, frozen for {:.2} s)",
-                bytes(last.sent_bytes),
-                last.frozen_seconds
+                bytes(outcome.sent_bytes),
+                outcome.frozen_seconds
             )
         } else {
             String::new()
         };
-        print_line(&escape::line(&format!("{subject}: {}{details}", last.message)))?;
-        if !last.warning.is_empty() {
-            note(&escape::line(&format!("WARNING: {subject}: {}", last.warning)));
+        print_line(&escape::line(&format!("{subject}: {}{details}", outcome.message)))?;
+        if !outcome.warning.is_empty() {
+            note(&escape::line(&format!("WARNING: {subject}: {}", outcome.warning)));
         }
     }
     Error::all(errors)
@@ -63,28 +66,40 @@ async fn watch(
     while !waiting.is_empty() {
         follow.pause().await?;
         let listed = follow.fetch(|| fetch_status(client, Some(path))).await?;
-        for before in std::mem::take(&mut waiting) {
-            let now = listed.iter().find(|slot| slot.subject == before.subject);
-            if let Some(running) = now.and_then(|slot| slot.running.get(activity)) {
-                follow.screen.show(&line(&before.subject, activity, running, is_live))?;
-                waiting.push(before);
+        for initial in std::mem::take(&mut waiting) {
+            let current = listed.iter().find(|slot| slot.subject == initial.subject);
+            if let Some(running) = current.and_then(|slot| slot.running.get(activity)) {
+                follow
+                    .screen
+                    .show(&line(&initial.subject, activity, running, is_live))?;
+                waiting.push(initial);
                 continue;
             }
-            // The outcome of an earlier run does not count. Without a new one, the work was withdrawn.
-            let last = now
-                .and_then(|slot| slot.last.get(activity))
-                .filter(|last| Some(*last) != before.last.get(activity));
-            let withdrawn = || EndedActivity {
-                failed: true,
-                message: "the service was changed meanwhile".to_owned(),
-                ..Default::default()
-            };
-            ended.push((before.subject, last.cloned().unwrap_or_else(withdrawn)));
+            let outcome = new_outcome(&initial, current, activity);
+            ended.push((initial.subject, outcome));
         }
     }
     Ok(ended)
 }
 
+/// Returns the outcome of an activity that no longer runs. `initial` is the slot's state when the activity began.
+///
+/// An outcome that `initial` already had belongs to an earlier run. If there is no newer outcome, or the slot is gone,
+/// the managers have withdrawn the activity, which counts as a failure.
+fn new_outcome(initial: &BackupStatus, current: Option<&BackupStatus>, activity: &str) -> EndedActivity {
+    let earlier_outcome = initial.last.get(activity);
+    match current.and_then(|slot| slot.last.get(activity)) {
+        Some(outcome) if Some(outcome) != earlier_outcome => outcome.clone(),
+        _ => EndedActivity {
+            failed: true,
+            message: "the service was changed meanwhile".to_owned(),
+            ..Default::default()
+        },
+    }
+}
+
+/// Returns a slot's progress line. It has byte counts and a bar only if the screen is redrawn in place (`is_live`) and
+/// the total is known.
 fn line(subject: &str, activity: &str, running: &RunningActivity, is_live: bool) -> Line {
     let RunningActivity { status, progress } = running;
     if !is_live || progress.total == 0 {

@@ -1,6 +1,7 @@
 //! `shoal cp`: copies files into or out of a container as a tar archive.
 //!
-//! [`placement`] decides where the copy goes, by the same rules in both directions.
+//! [`placement`] decides where the copy goes, by the same rules in both directions. The local path `-` stands for a tar
+//! archive on standard input or output, which is passed through unchanged.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -116,32 +117,27 @@ fn in_container(argument: &str) -> Option<(&str, &str)> {
     argument.split_once(':')
 }
 
-async fn copy_out(flags: &CopyFlags, remote: Remote<'_>, source: &str, local: &str) -> Result<(), Error> {
-    let mut path = source.to_owned();
+/// Copies `source` from the container to the local path `destination`.
+async fn copy_out(flags: &CopyFlags, remote: Remote<'_>, source: &str, destination: &str) -> Result<(), Error> {
+    // With `--follow-link`, the content is that of the link's target, but the copy is still named after `source`.
+    let mut content_path = source.to_owned();
     if flags.follow_link
         && let Some(link) = remote.stat(source).await?.filter(PathStat::is_symlink)
     {
-        path = link.link_target;
+        content_path = link.link_target;
     }
-    let response = remote.call(Method::GET, &path).response().await?;
-    let kind = PathKind::new(stat_of(&response)?.is_dir());
+    let response = remote.call(Method::GET, &content_path).response().await?;
+    let source_kind = PathKind::new(stat_of(&response)?.is_dir());
     let mut body = response.into_body();
-    if local == "-" {
+    if destination == "-" {
         while let Some(chunk) = next_chunk(&mut body, COPY).await? {
             print_bytes(&chunk)?;
         }
         return Ok(());
     }
-    let failed = Error::file("copy to", Path::new(local));
-    let (destination, existing) = match fs::canonicalize(local) {
-        Ok(path) if path.is_dir() || path.is_file() => {
-            (path.to_string_lossy().into_owned(), Some(PathKind::new(path.is_dir())))
-        }
-        Ok(_) => return Err(failed(io::Error::other("it must be a directory or a regular file"))),
-        Err(error) if error.kind() == ErrorKind::NotFound => (local.to_owned(), None),
-        Err(error) => return Err(failed(error)),
-    };
-    let (directory, name) = placement(source, kind, &destination, existing)?;
+    let failed = Error::file("copy to", Path::new(destination));
+    let resolved = Destination::local(destination).map_err(failed)?;
+    let Placement { directory, name } = placement(source, source_kind, &resolved.path, resolved.existing)?;
     let directory = PathBuf::from(directory);
     let name = name.to_owned();
     let keep_owners = flags.archive;
@@ -150,48 +146,104 @@ async fn copy_out(flags: &CopyFlags, remote: Remote<'_>, source: &str, local: &s
     extracted.await.map_err(|error| failed(error.into()))?
 }
 
-async fn copy_in(flags: &CopyFlags, remote: Remote<'_>, local: &str, destination: &str) -> Result<(), Error> {
-    let put = |directory: &str| {
-        let call = remote
-            .call(Method::PUT, directory)
-            .query("noOverwriteDirNonDir", "true");
-        call.query_if("copyUIDGID", flags.archive.then_some("true"))
-    };
-    if local == "-" {
-        let send = |out: &mut dyn io::Write| {
-            io::copy(&mut io::stdin(), out)
-                .map(drop)
-                .map_err(|source| Error::Input { source })
-        };
-        return upload(put(destination), send).await.map(drop);
+/// Copies the local path `source` to `destination` in the container.
+async fn copy_in(flags: &CopyFlags, remote: Remote<'_>, source: &str, destination: &str) -> Result<(), Error> {
+    if source == "-" {
+        return upload(remote.extract_call(destination, flags), copy_stdin)
+            .await
+            .map(drop);
     }
-    let failed = Error::file("copy", Path::new(local));
-    let mut source = PathBuf::from(local);
-    if flags.follow_link || source.ends_with("..") {
-        source = fs::canonicalize(&source).map_err(failed)?;
-    }
-    let kind = PathKind::new(source.symlink_metadata().map_err(failed)?.is_dir());
-    let mut existing = remote.stat(destination).await?;
-    let mut destination = destination.to_owned();
-    if let Some(link) = existing.take_if(|stat| stat.is_symlink()) {
-        existing = remote.stat(&link.link_target).await?;
-        destination = link.link_target;
-    }
-    let named = if Path::new(local).ends_with("..") {
-        source.to_string_lossy()
-    } else {
-        local.into()
-    };
-    let existing = existing.map(|stat| PathKind::new(stat.is_dir()));
-    let (directory, name) = placement(&named, kind, &destination, existing)?;
-    let call = put(directory);
+    let source = LocalSource::resolve(source, flags).map_err(Error::file("copy", Path::new(source)))?;
+    let resolved = Destination::in_container(&remote, destination).await?;
+    let Placement { directory, name } = placement(&source.name_path, source.kind, &resolved.path, resolved.existing)?;
+    let call = remote.extract_call(directory, flags);
     let name = PathBuf::from(name);
-    let send = move |out: &mut dyn io::Write| {
+    let write_archive = move |out: &mut dyn io::Write| {
         let mut packer = Packer::new(out);
-        packer.add_tree(&source, &name, &Matcher::default())?;
+        packer.add_tree(&source.content_path, &name, &Matcher::default())?;
         packer.finish()
     };
-    upload(call, send).await.map(drop)
+    upload(call, write_archive).await.map(drop)
+}
+
+fn copy_stdin(out: &mut dyn io::Write) -> Result<(), Error> {
+    match io::copy(&mut io::stdin(), out) {
+        Ok(_) => Ok(()),
+        Err(source) => Err(Error::Input { source }),
+    }
+}
+
+/// The local file or directory that is copied into a container.
+struct LocalSource {
+    /// The path from which the content is read.
+    content_path: PathBuf,
+    /// The path whose last component names the copy.
+    name_path: String,
+    kind: PathKind,
+}
+
+impl LocalSource {
+    /// With `--follow-link`, the content is that of the link's target, but the copy is still named after the link.
+    ///
+    /// A path that ends in `..` has no name to give to the copy. It is therefore always resolved, and the copy is named
+    /// after the directory that it leads to.
+    fn resolve(path: &str, flags: &CopyFlags) -> io::Result<Self> {
+        let ends_in_parent = Path::new(path).ends_with("..");
+        let content_path = if flags.follow_link || ends_in_parent {
+            fs::canonicalize(path)?
+        } else {
+            PathBuf::from(path)
+        };
+        let name_path = if ends_in_parent {
+            content_path.to_string_lossy().into_owned()
+        } else {
+            path.to_owned()
+        };
+        let kind = PathKind::new(content_path.symlink_metadata()?.is_dir());
+        Ok(Self {
+            content_path,
+            name_path,
+            kind,
+        })
+    }
+}
+
+/// The destination of a copy, after following a symlink.
+struct Destination {
+    path: String,
+    /// What is at `path` now, or `None` if nothing is.
+    existing: Option<PathKind>,
+}
+
+impl Destination {
+    /// Looks up a local destination. Fails if it is a special file, such as a device.
+    fn local(path: &str) -> io::Result<Self> {
+        match fs::canonicalize(path) {
+            Ok(resolved) if resolved.is_dir() || resolved.is_file() => Ok(Self {
+                path: resolved.to_string_lossy().into_owned(),
+                existing: Some(PathKind::new(resolved.is_dir())),
+            }),
+            Ok(_) => Err(io::Error::other("it must be a directory or a regular file")),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self {
+                path: path.to_owned(),
+                existing: None,
+            }),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Looks up a destination in the container. The daemon reports a symlink's final target, so one step is enough.
+    async fn in_container(remote: &Remote<'_>, path: &str) -> Result<Self, Error> {
+        let (path, stat) = match remote.stat(path).await? {
+            Some(link) if link.is_symlink() => {
+                let target_stat = remote.stat(&link.link_target).await?;
+                (link.link_target, target_stat)
+            }
+            stat => (path.to_owned(), stat),
+        };
+        let existing = stat.map(|stat| PathKind::new(stat.is_dir()));
+        Ok(Self { path, existing })
+    }
 }
 
 /// What a path names, as far as the rules of `cp` distinguish it.
@@ -207,20 +259,28 @@ impl PathKind {
     }
 }
 
-/// Returns the directory that receives the copy, and the copy's name in it. The name `.` merges the source's contents
-/// into the directory. `existing` is `None` if the destination does not exist.
+/// A directory, and a name in it.
+#[derive(Debug, PartialEq, Eq)]
+struct Placement<'a> {
+    directory: &'a str,
+    /// `.` stands for the directory itself: the source's contents are merged into it.
+    name: &'a str,
+}
+
+/// Returns where the copy goes. `kind` is what the source is, and `existing` is what the destination is, if it exists.
 fn placement<'a>(
     source: &'a str,
     kind: PathKind,
     destination: &'a str,
     existing: Option<PathKind>,
-) -> Result<(&'a str, &'a str), Error> {
+) -> Result<Placement<'a>, Error> {
     let names_directory = destination.ends_with('/') || destination.ends_with("/.");
     match (kind, existing) {
-        (_, Some(PathKind::Directory)) => {
-            let (_, name) = split(source);
-            Ok((destination, name))
-        }
+        // Copying `/a/file` to the directory `/dir` creates `/dir/file`.
+        (_, Some(PathKind::Directory)) => Ok(Placement {
+            directory: destination,
+            name: split(source).name,
+        }),
         (PathKind::Directory, Some(PathKind::File)) => Err(Error::usage(
             format!("cannot copy directory {source} to the file {destination}"),
             "name a directory",
@@ -229,17 +289,29 @@ fn placement<'a>(
             format!("no such directory: {destination}"),
             "create it first, or name a file",
         )),
+        // Otherwise the destination names the copy: copying `/a/file` to `/other` creates or replaces `/other`.
         _ => Ok(split(destination.trim_end_matches("/."))),
     }
 }
 
 /// Splits a path into its directory and its last component, which is `.` if the path does not end in a name.
-fn split(path: &str) -> (&str, &str) {
+fn split(path: &str) -> Placement<'_> {
     let trimmed = path.trim_end_matches('/');
-    match trimmed.rsplit_once('/').unwrap_or((".", trimmed)) {
-        (_, "" | "..") => (path, "."),
-        ("", name) => ("/", name),
-        parts => parts,
+    let (directory, name) = match trimmed.rsplit_once('/') {
+        // `/file`
+        Some(("", name)) => ("/", name),
+        // `dir/file`
+        Some((directory, name)) => (directory, name),
+        // `file`
+        None => (".", trimmed),
+    };
+    match name {
+        // `/` or `dir/..`
+        "" | ".." => Placement {
+            directory: path,
+            name: ".",
+        },
+        _ => Placement { directory, name },
     }
 }
 
@@ -256,7 +328,15 @@ impl<'a> Remote<'a> {
             .query("path", path)
     }
 
-    /// Returns `None` if the path or the container does not exist. The transfer that follows says which.
+    /// Returns the request that extracts an uploaded archive in `directory`.
+    fn extract_call(&self, directory: &str, flags: &CopyFlags) -> Call<'a> {
+        self.call(Method::PUT, directory)
+            .query("noOverwriteDirNonDir", "true")
+            .query_if("copyUIDGID", flags.archive.then_some("true"))
+    }
+
+    /// Returns `None` if the path or the container does not exist. A response to `HEAD` has no message that tells the
+    /// two apart, so reporting a missing container is left to the transfer that follows.
     async fn stat(&self, path: &str) -> Result<Option<PathStat>, Error> {
         match self.call(Method::HEAD, path).response().await {
             Err(Error::Api { status: 404, .. }) => Ok(None),
@@ -282,26 +362,30 @@ mod tests {
     use super::PathKind::{Directory, File};
     use super::*;
 
+    fn at<'a>(directory: &'a str, name: &'a str) -> Placement<'a> {
+        Placement { directory, name }
+    }
+
     #[test]
     fn the_destination_follows_the_rules_of_cp() {
         assert_eq!(
             placement("/a/file", File, "/dir", Some(Directory)).unwrap(),
-            ("/dir", "file")
+            at("/dir", "file")
         );
         assert_eq!(
             placement("/a/file", File, "/other", Some(File)).unwrap(),
-            ("/", "other")
+            at("/", "other")
         );
-        assert_eq!(placement("file", File, "new", None).unwrap(), (".", "new"));
+        assert_eq!(placement("file", File, "new", None).unwrap(), at(".", "new"));
         assert_eq!(
             placement("a/", Directory, "dir", Some(Directory)).unwrap(),
-            ("dir", "a")
+            at("dir", "a")
         );
-        assert_eq!(placement("a/.", Directory, "dir/new/", None).unwrap(), ("dir", "new"));
+        assert_eq!(placement("a/.", Directory, "dir/new/", None).unwrap(), at("dir", "new"));
         for contents in ["a/.", ".", "/", "a/.."] {
             assert_eq!(
                 placement(contents, Directory, "dir", Some(Directory)).unwrap(),
-                ("dir", ".")
+                at("dir", ".")
             );
         }
         assert!(placement("a", Directory, "file", Some(File)).is_err());

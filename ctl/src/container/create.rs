@@ -53,7 +53,8 @@ enum PullPolicy {
 }
 
 pub(super) async fn create(args: ContainerCreateArgs, client: &Client) -> Result<u8, Error> {
-    let request = args.options.into_request(false, client.endpoint())?;
+    let detached = false;
+    let request = args.options.into_request(detached, client.endpoint())?;
     print_line(&args.flags.create(&request, client).await?)?;
     Ok(EXIT_SUCCESS)
 }
@@ -64,7 +65,7 @@ impl CreateFlags {
         let Some(path) = &self.cidfile else {
             return self.pull_and_create(request, client).await;
         };
-        // An existing file may name a container that is still running.
+        // Refuse to overwrite an existing file, because it may name a container that is still running.
         let mut file = File::create_new(path).map_err(Error::file("create the container ID file", path))?;
         let id = self
             .pull_and_create(request, client)
@@ -89,7 +90,7 @@ impl CreateFlags {
             pull().await?;
         }
         let created = match send().await {
-            // A missing network or container is also a 404.
+            // Match the error code, because a missing network or container has the same status, 404.
             Err(Error::Api {
                 code: Some(ErrorCode::NoSuchImage),
                 ..

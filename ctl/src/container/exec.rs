@@ -89,8 +89,9 @@ impl ExecFlags {
         streams.relay(client, connection).await?;
         let state: ExecInspect = client.get(format!("/exec/{}/json", created.id), EXEC).fetch().await?;
         match state.exit_code {
+            // A process can exit only with the low byte of the code.
             Some(code) if !state.running => Ok(u8::try_from(code & 0xff).unwrap_or(EXIT_FAILED)),
-            // The user detached, and the command keeps running.
+            // The output has ended while the command still runs. On a terminal, the user has pressed the detach keys.
             _ if self.tty && self.interactive => Ok(EXIT_SUCCESS),
             _ => Err(Error::Body {
                 action: EXEC,

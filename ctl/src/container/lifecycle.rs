@@ -144,7 +144,9 @@ impl Containers {
                 Ok(None) => Ok(()),
                 Err(error) => Err(error),
             };
-            failures.extend(printed.err());
+            if let Err(error) = printed {
+                failures.push(error);
+            }
         }
         Error::all(failures).map(|()| EXIT_SUCCESS)
     }

@@ -40,9 +40,10 @@ pub(crate) async fn list(args: ListArgs, client: &Client) -> Result<u8, Error> {
     if args.all {
         call = call.query("all", "1");
     }
-    let last = if args.latest { 1 } else { args.last };
-    if last > 0 {
-        call = call.query("limit", last.to_string());
+    // `--last` defaults to -1, which means no limit.
+    let limit = if args.latest { 1 } else { args.last };
+    if limit > 0 {
+        call = call.query("limit", limit.to_string());
     }
     if args.size {
         call = call.query("size", "1");
@@ -153,18 +154,6 @@ fn image(image: &str) -> &str {
 }
 
 fn ports(ports: &[PortSummary]) -> String {
-    let show = |range: &Range<(&str, &str)>| {
-        let Range {
-            key: (kind, ip),
-            target,
-            published,
-        } = range;
-        match (published.first, ip.contains(':')) {
-            (0, _) => format!("{target}/{kind}"),
-            (_, true) => format!("[{ip}]:{published}->{target}/{kind}"),
-            (_, false) => format!("{ip}:{published}->{target}/{kind}"),
-        }
-    };
     let ports = ports.iter().map(|port| Mapping {
         key: (port.kind.as_str(), port.ip.as_str()),
         target: port.private_port.into(),
@@ -172,7 +161,24 @@ fn ports(ports: &[PortSummary]) -> String {
     });
     let mut ranges = collapse_if_long(ports);
     ranges.sort_by_key(|range| (range.target.first, range.published.first, range.key));
-    ranges.iter().map(show).collect::<Vec<_>>().join(", ")
+    ranges.iter().map(range_text).collect::<Vec<_>>().join(", ")
+}
+
+/// Formats a range as `80/tcp`, or as `0.0.0.0:8080->80/tcp` if it is published. Its key is the protocol and host IP.
+fn range_text(range: &Range<(&str, &str)>) -> String {
+    let Range {
+        key: (protocol, ip),
+        target,
+        published,
+    } = range;
+    let is_published = published.first != 0;
+    if !is_published {
+        format!("{target}/{protocol}")
+    } else if ip.contains(':') {
+        format!("[{ip}]:{published}->{target}/{protocol}")
+    } else {
+        format!("{ip}:{published}->{target}/{protocol}")
+    }
 }
 
 /// The width of the COMMAND column in characters.

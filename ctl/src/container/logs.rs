@@ -33,6 +33,7 @@ pub(crate) async fn logs(args: LogsArgs, client: &Client) -> Result<u8, Error> {
     let mut body = response.into_body();
     let mut frames = Frames::default();
     while let Some(chunk) = next_chunk(&mut body, ACTION).await? {
+        // The output of a TTY is raw. Other output comes in frames, each of which names its stream.
         if container.config.tty {
             print_bytes(&chunk)?;
             continue;

@@ -80,20 +80,24 @@ impl NetworkOptions {
                 ..NetworkFlag::default()
             });
         }
+        // The first network is the network mode, and gets the aliases of `--network-alias`.
         host.network_mode.clone_from(&self.network[0].target);
         self.network[0].aliases.extend(self.network_alias);
         host.links = none_if_empty(self.link);
-        // A user-defined network takes its links from the endpoint.
+        // On a user-defined network, the daemon reads the links from the endpoint's settings, so send them there too.
         let is_predefined = matches!(host.network_mode.as_str(), "default" | "bridge" | "host" | "none");
         let is_user_defined = !is_predefined && !host.network_mode.starts_with("container:");
         let mut links = if is_user_defined { host.links.clone() } else { None };
-        let mut addresses = (self.ip.is_some() || self.ip6.is_some()).then(|| EndpointIpamConfig {
-            ipv4_address: self.ip.unwrap_or_default(),
-            ipv6_address: self.ip6.unwrap_or_default(),
-            ..EndpointIpamConfig::default()
-        });
+        let mut addresses = None;
+        if self.ip.is_some() || self.ip6.is_some() {
+            addresses = Some(EndpointIpamConfig {
+                ipv4_address: self.ip.unwrap_or_default(),
+                ipv6_address: self.ip6.unwrap_or_default(),
+                ..EndpointIpamConfig::default()
+            });
+        }
         let endpoints = &mut request.networking_config.endpoints_config;
-        // The addresses and links belong to the first network, which takes them.
+        // The addresses and links apply only to the first network: `take` leaves none for the others.
         for network in self.network {
             let settings = EndpointSettings {
                 ipam_config: addresses.take(),
@@ -110,7 +114,8 @@ impl NetworkOptions {
                 ));
             }
         }
-        // The network mode already names the network, and modes such as `host` have no endpoint.
+        // Leave out a single endpoint that has no settings. The network mode already names its network, and modes such
+        // as `host` have no endpoint.
         if endpoints.len() == 1 {
             endpoints.retain(|_, settings| *settings != EndpointSettings::default());
         }
@@ -118,6 +123,7 @@ impl NetworkOptions {
     }
 }
 
+/// Parses `--network` with the parser for services, but replaces an error message that would be about services.
 fn network(text: &str) -> Result<NetworkFlag, String> {
     text.parse().map_err(|error| match error {
         AttachmentError::Address(key) => {

@@ -224,7 +224,8 @@ struct SecurityOptions {
 }
 
 impl ContainerOptions {
-    /// Reads the files that the flags name, and builds the request. A detached container's input outlives its clients.
+    /// Reads the files that the flags name, and builds the request. `detached` is the value of `run --detach`: no
+    /// stream is attached then, and standard input stays open when a client that attaches later disconnects.
     pub(super) fn into_request(self, detached: bool, endpoint: &Endpoint) -> Result<ContainerCreateRequest, Error> {
         let restart_policy = self.restart.unwrap_or(RestartPolicyConfig {
             name: "no".into(),
@@ -293,6 +294,7 @@ impl StorageOptions {
     fn apply(self, request: &mut ContainerCreateRequest) -> Result<(), Error> {
         let host = &mut request.host_config;
         for volume in self.volume {
+            // `SOURCE:PATH[:OPTIONS]` mounts a host path or a named volume. A path alone gets an anonymous volume.
             if let Some((source, rest)) = volume.split_once(':') {
                 let bind = format!("{}:{rest}", host_path(source)?);
                 host.binds.get_or_insert_default().push(bind);
@@ -378,10 +380,12 @@ impl SecurityOptions {
         host.device_cgroup_rules = none_if_empty(self.device_cgroup_rule);
         for option in self.security_opt {
             match option.split_once(['=', ':']) {
+                // The daemon does not know this option. Empty lists replace its default masked and read-only paths.
                 Some(("systempaths", "unconfined")) => {
                     host.masked_paths = Some(Vec::new());
                     host.readonly_paths = Some(Vec::new());
                 }
+                // The profile is a file on this machine, so send its content.
                 Some(("seccomp", path)) if !matches!(path, "unconfined" | "builtin") => {
                     let profile = input::read_text(Path::new(path), SPEC_BYTES_MAX)?;
                     host.security_opt
@@ -405,7 +409,8 @@ impl SecurityOptions {
     }
 }
 
-/// Resolves a source that starts with a dot against the working directory. Any other is absolute or a volume's name.
+/// Resolves a source that starts with a dot against the working directory. Any other source is an absolute path or a
+/// volume's name, and is returned unchanged.
 fn host_path(source: &str) -> Result<String, Error> {
     if !source.starts_with('.') {
         return Ok(source.to_owned());
@@ -425,18 +430,26 @@ fn host_path(source: &str) -> Result<String, Error> {
 
 fn restart_policy(text: &str) -> Result<RestartPolicyConfig, &'static str> {
     let (name, retries) = text.split_once(':').unwrap_or((text, "0"));
-    match (name, retries.parse()) {
-        ("no" | "always" | "unless-stopped", Ok(count @ 0)) | ("on-failure", Ok(count @ 0..)) => {
-            Ok(RestartPolicyConfig {
-                name: name.to_owned(),
-                maximum_retry_count: count,
-            })
-        }
-        _ => Err("invalid restart policy: use no, always, unless-stopped or on-failure[:RETRIES]"),
+    let invalid = "invalid restart policy: use no, always, unless-stopped or on-failure[:RETRIES]";
+    let maximum_retry_count: i64 = retries.parse().map_err(|_| invalid)?;
+    let is_valid = match name {
+        "no" | "always" | "unless-stopped" => maximum_retry_count == 0,
+        "on-failure" => maximum_retry_count >= 0,
+        _ => false,
+    };
+    if !is_valid {
+        return Err(invalid);
     }
+    Ok(RestartPolicyConfig {
+        name: name.to_owned(),
+        maximum_retry_count,
+    })
 }
 
-/// Parses `--gpus`. A field without a key is the count, and the count -1 means all.
+/// The count with which the API requests every GPU.
+const ALL_GPUS: i64 = -1;
+
+/// Parses `--gpus`. A field without a key is the count. Without a count or device IDs, one GPU is requested.
 fn gpus(text: &str) -> Result<DeviceRequest, CsvError> {
     let mut request = DeviceRequest::default();
     let mut count = None;
@@ -444,8 +457,12 @@ fn gpus(text: &str) -> Result<DeviceRequest, CsvError> {
     let list = |value: &str| value.split(',').map(str::to_owned).collect::<Vec<_>>();
     for field in fields(text)? {
         let (key, value) = key_value(&field);
-        match value.map_or(("count", field.as_str()), |value| (key.as_str(), value)) {
-            ("count", "all") => count = Some(-1),
+        let setting = match value {
+            Some(value) => (key.as_str(), value),
+            None => ("count", field.as_str()),
+        };
+        match setting {
+            ("count", "all") => count = Some(ALL_GPUS),
             ("count", value) => {
                 count = Some(
                     value

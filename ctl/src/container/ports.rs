@@ -20,6 +20,7 @@ pub(super) enum PortsError {
     Expose(String),
 }
 
+/// Parses `--publish`. A range of container ports needs a range of host ports of the same length, or no host port.
 pub(super) fn published(text: &str) -> Result<Ports, PortsError> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = protocol.to_ascii_lowercase();
@@ -35,9 +36,10 @@ pub(super) fn published(text: &str) -> Result<Ports, PortsError> {
     }
     let targets = range("container", target)?;
     let host_ports: Vec<String> = match host {
+        // The daemon chooses any free host port for each container port.
         "" | "0" => vec![host.to_owned(); targets.len()],
         _ => match range("host", host)? {
-            // The daemon chooses a free port from the range.
+            // A single container port may have a range of host ports, from which the daemon chooses a free one.
             _ if targets.len() == 1 => vec![host.to_owned()],
             ports if ports.len() == targets.len() => ports.map(|port| port.to_string()).collect(),
             _ => {
@@ -60,6 +62,7 @@ pub(super) fn published(text: &str) -> Result<Ports, PortsError> {
     Ok(Ports(bindings))
 }
 
+/// Parses `--expose`, which is like `--publish` without the host's side.
 pub(super) fn exposed(text: &str) -> Result<Ports, PortsError> {
     if text.contains(':') {
         Err(PortsError::Expose(text.to_owned()))

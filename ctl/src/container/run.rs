@@ -1,6 +1,8 @@
 //! `shoal run` and `shoal start`: starts a container, attaches to it and exits with its exit code.
 //!
 //! The attach and the wait are in place before the start, so a short-lived container loses neither output nor its code.
+//!
+//! `service run` uses the same code for the container of a *one-off job*, which is a temporary service with one task.
 
 use clap::Args;
 use shoal_api::types::{ContainerConfig, ContainerInspect, ContainerWaitResponse};
@@ -80,7 +82,8 @@ pub(super) async fn run(args: RunArgs, client: &Client) -> Result<u8, Error> {
         foreground.start(client).await
     };
     if auto_remove && matches!(outcome, Err(Error::Api { .. })) {
-        // The container never ran. The daemon may have removed it already.
+        // The daemon has refused to start the container, so no exit will trigger `--rm`. Remove it here, and ignore
+        // errors, because the daemon may have removed it already.
         let call = client.delete(format!("/containers/{id}"), "remove the container");
         let _ignored = call.query("v", "1").done().await;
     }
@@ -93,7 +96,9 @@ pub(super) async fn start(args: StartArgs, client: &Client) -> Result<u8, Error>
         let mut failures = Vec::new();
         for name in &args.containers.names {
             let started = start_container(client, name).await;
-            failures.extend(started.and_then(|()| print_line(name)).err());
+            if let Err(error) = started.and_then(|()| print_line(name)) {
+                failures.push(error);
+            }
         }
         return Error::all(failures).map(|()| EXIT_SUCCESS);
     }
@@ -147,8 +152,8 @@ pub(crate) async fn run_one_off(
     foreground.start(client).await
 }
 
-/// Replaces the hint after a lost connection. The usual one, to run the command again, could run a database migration
-/// twice.
+/// Replaces the hint of an error about a lost connection. The usual hint is to run the command again, which for a
+/// one-off job could run a database migration twice.
 fn advise_against_repeating(error: Error) -> Error {
     if !matches!(error, Error::Transport { .. } | Error::Body { .. }) {
         return error;
@@ -182,7 +187,7 @@ async fn inspect(client: &Client, name: &str) -> Result<ContainerInspect, Error>
 /// A container that runs attached to this process.
 struct Foreground<'a> {
     id: &'a str,
-    /// The one-off job that owns it. It may then be on another node.
+    /// The one-off job that owns the container, if any. Such a container may be on another node.
     job: Option<&'a str>,
     tty: bool,
     interactive: bool,
@@ -196,6 +201,7 @@ struct Foreground<'a> {
 impl Foreground<'_> {
     /// Returns the container's exit code, or success if the user detached.
     async fn start(&self, client: &Client) -> Result<u8, Error> {
+        // A job's container may be on another node, which Shoal's own endpoints can reach.
         let prefix = if self.job.is_some() { "/shoal" } else { "" };
         let path = |operation: &str| format!("{prefix}/containers/{}/{operation}", self.id);
         let attach = client
@@ -213,7 +219,7 @@ impl Foreground<'_> {
             .response()
             .await?;
 
-        // A signal that arrives during the start is queued until the container can receive it.
+        // Install the handlers before the start, so that a signal that arrives meanwhile is forwarded afterwards.
         let mut signals = Vec::new();
         if self.forward_signals {
             for (kind, name) in FORWARDED {
@@ -230,7 +236,8 @@ impl Foreground<'_> {
             }
             None => start_container(client, self.id).await?,
         }
-        // These are tasks of their own, so that they work while this one is blocked on a full standard output.
+        // Each forwarder is a Tokio task of its own, so that it works while this task is blocked on a full standard
+        // output.
         let mut forwarders = JoinSet::new();
         for (signal, name) in signals {
             forwarders.spawn(boxed(forward(signal, name, client.endpoint().clone(), path("kill"))));
@@ -248,6 +255,7 @@ impl Foreground<'_> {
         };
         tokio::select! {
             code = finished => if self.job.is_some() { code.map_err(advise_against_repeating) } else { code },
+            // A forwarder returns only when the container has ignored repeated requests to terminate.
             Some(_) = forwarders.join_next() => {
                 note(&format!("got {INTERRUPTS_MAX} SIGTERM/SIGINTs, forcefully exiting"));
                 Ok(EXIT_FAILED)
@@ -255,7 +263,8 @@ impl Foreground<'_> {
         }
     }
 
-    /// Waits for the exit code after the output has ended. The daemon also ends the output for the detach keys.
+    /// Returns the exit code after the output has ended. The daemon also ends the output when the user presses the
+    /// detach keys. If the container still runs, this therefore returns success instead of waiting.
     async fn exit_code(&self, client: &Client, mut waiting: JsonStream) -> Result<u8, Error> {
         let is_detached = async {
             let is_running = |found: ContainerInspect| found.state.running && !found.state.restarting;
@@ -265,7 +274,8 @@ impl Foreground<'_> {
             biased;
             exit = waiting.next::<ContainerWaitResponse>() => match exit? {
                 Some(exit) => {
-                    // The request that starts a job returns before its container starts, so it cannot report this.
+                    // The request that starts a job returns before its container starts, so a failure to start is
+                    // reported only here.
                     if let Some(error) = exit.error.filter(|error| self.job.is_some() && !error.message.is_empty()) {
                         note(&format!("The command did not start: {}", error.message));
                     }
@@ -278,13 +288,11 @@ impl Foreground<'_> {
     }
 }
 
-/// Forwards one kind of signal. Returns if it asks for termination and the container has ignored it repeatedly.
+/// Forwards one kind of signal to the container. For SIGINT and SIGTERM, this returns after [`INTERRUPTS_MAX`] of them,
+/// so that the user can leave a container that ignores them. Other signals are forwarded indefinitely.
 async fn forward(mut signal: Signal, name: &'static str, endpoint: Endpoint, path: String) {
-    let limit = if matches!(name, "INT" | "TERM") {
-        INTERRUPTS_MAX
-    } else {
-        usize::MAX
-    };
+    let asks_to_terminate = matches!(name, "INT" | "TERM");
+    let limit = if asks_to_terminate { INTERRUPTS_MAX } else { usize::MAX };
     for _ in 0..limit {
         signal.recv().await;
         // Ignore failures, because the container may have just exited.

@@ -40,16 +40,18 @@ pub(super) async fn stats(args: StatsArgs, client: &Client) -> Result<u8, Error>
     };
     // A container that was named must exist at first, but may be removed later.
     let has_names = !args.containers.is_empty();
-    let mut previous = sample(&args, client, if has_names { IfMissing::Fail } else { IfMissing::Skip }).await?;
+    let if_missing = if has_names { IfMissing::Fail } else { IfMissing::Skip };
+    let mut previous = sample(&args, client, if_missing).await?;
     loop {
         tokio::time::sleep(STATS_INTERVAL).await;
         let current = sample(&args, client, IfMissing::Skip).await?;
-        let rows = current.iter().map(|(name, now)| {
-            let before = previous
-                .iter()
-                .find(|(_, before)| before.id == now.id)
-                .map_or(now, |(_, before)| before);
-            row(now, &before.cpu_stats, args.no_trunc).with("Container", name)
+        let rows = current.iter().map(|(name, stats)| {
+            let earlier = match previous.iter().find(|(_, earlier)| earlier.id == stats.id) {
+                Some((_, earlier)) => earlier,
+                // A new container is compared with itself, so it shows no CPU usage yet.
+                None => stats,
+            };
+            row(stats, &earlier.cpu_stats, args.no_trunc).with("Container", name)
         });
         let extra_columns = vec![("Container", "CONTAINER")];
         let listing = Listing {
@@ -115,16 +117,20 @@ async fn sample(
     Ok(samples)
 }
 
-fn row(stats: &ContainerStats, before: &CpuStats, no_trunc: bool) -> Row {
+fn row(stats: &ContainerStats, earlier_cpu: &CpuStats, no_trunc: bool) -> Row {
     let cpu = &stats.cpu_stats;
     let memory = &stats.memory_stats;
-    let used = cpu.cpu_usage.total_usage.saturating_sub(before.cpu_usage.total_usage);
-    // A container that was not running has no earlier reading.
-    let elapsed = if before.system_cpu_usage == 0 {
+    let used = cpu
+        .cpu_usage
+        .total_usage
+        .saturating_sub(earlier_cpu.cpu_usage.total_usage);
+    // A container that was not running has a reading of zero. An elapsed time of zero shows its usage as 0%.
+    let elapsed = if earlier_cpu.system_cpu_usage == 0 {
         0
     } else {
-        cpu.system_cpu_usage.saturating_sub(before.system_cpu_usage)
+        cpu.system_cpu_usage.saturating_sub(earlier_cpu.system_cpu_usage)
     };
+    // As in Docker, the inactive page cache does not count as used. Cgroup v1 and v2 have different names for it.
     let cache = memory
         .stats
         .get("total_inactive_file")

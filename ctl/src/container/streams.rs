@@ -21,13 +21,14 @@ pub(super) struct Streams {
     pub(super) interactive: bool,
     /// The API path that sets the size of the process's terminal.
     pub(super) resize_path: String,
+    /// What the command is doing, for error messages.
     pub(super) action: &'static str,
 }
 
 impl Streams {
     /// Relays the streams until the output ends.
     pub(super) async fn relay(&self, client: &Client, connection: TokioIo<Upgraded>) -> Result<(), Error> {
-        let _raw = if self.tty && self.interactive {
+        let _raw_mode_guard = if self.tty && self.interactive {
             Some(TerminalMode::raw()?)
         } else {
             None
@@ -49,13 +50,13 @@ impl Streams {
         };
         let receive = self.receive(output);
         tokio::pin!(receive);
-        let feed = async { tokio::try_join!(send, resize).map(drop) };
+        let send_and_resize = async { tokio::try_join!(send, resize).map(drop) };
         tokio::select! {
-            received = &mut receive => received,
+            output_result = &mut receive => output_result,
             // The input ended or failed. Either way, receive the rest of the process's output.
-            fed = feed => {
+            input_result = send_and_resize => {
                 receive.await?;
-                fed
+                input_result
             }
         }
     }

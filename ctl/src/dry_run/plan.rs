@@ -62,8 +62,9 @@ pub(crate) async fn plan(args: PlanArgs, client: &Client) -> Result<u8, Error> {
         Some(inspection) => print_formatted(&inspection.render(&[response])?)?,
         None => print(&text(&result))?,
     }
-    let all_run = result.whole && result.services.iter().all(|service| service.waiting.is_empty());
-    Ok(if all_run && result.volumes.is_empty() {
+    // `whole` means that the preview ran to its end. `volumes` lists those whose data is lost or left behind.
+    let all_tasks_run = result.whole && result.services.iter().all(|service| service.waiting.is_empty());
+    Ok(if all_tasks_run && result.volumes.is_empty() {
         EXIT_SUCCESS
     } else {
         EXIT_FAILED
@@ -125,7 +126,8 @@ fn text(result: &Forecast) -> String {
         text.push_str("no task changes\n");
     }
     text.push('\n');
-    let seconds = result.lasts / 1_000_000_000;
+    let delay_nanos = result.lasts;
+    let seconds = delay_nanos / 1_000_000_000;
     if seconds > 0 {
         let duration = human::duration(seconds).to_lowercase();
         let _infallible = writeln!(text, "The configured delays alone take {duration}.");
@@ -159,28 +161,28 @@ fn service_text(result: &ServiceForecast) -> String {
         let _infallible = write!(text, "; {update}");
     }
     text.push('\n');
-    let mut indented = |block: &str| {
+    let mut push_indented = |block: &str| {
         for line in block.lines() {
             let _infallible = writeln!(text, "  {}", line.trim_end());
         }
     };
     if !result.tasks.is_empty() {
-        indented(&tasks_table(result));
+        push_indented(&tasks_table(result));
     }
     if result.left_out > 0 {
-        indented(&format!("and {} more", result.left_out));
+        push_indented(&format!("and {} more", result.left_out));
     }
     for task in &result.waiting {
-        indented(&task_text(task));
+        push_indented(&task_text(task));
     }
     text
 }
 
 fn tasks_table(result: &ServiceForecast) -> String {
     let headers = ["TASK", "CHANGE", "FROM", "TO"].map(str::to_owned).to_vec();
-    let host = |host: &Option<HostName>| {
-        host.as_ref()
-            .map_or_else(|| "-".to_owned(), |host| host.hostname.clone())
+    let host = |host: &Option<HostName>| match host {
+        Some(host) => host.hostname.clone(),
+        None => "-".to_owned(),
     };
     let rows = result
         .tasks

@@ -82,10 +82,11 @@ fn consequences(domain: &DomainSurvival) -> String {
     let mut lines = Vec::new();
     if domain.loses_quorum {
         lines.push("the managers lose their quorum".to_owned());
-        lines.extend(detail(
+        push_detail(
+            &mut lines,
             "remedy",
             "add managers, keep their number odd, and spread them across failure domains",
-        ));
+        );
     }
     for loss in &domain.losses {
         lines.push(format!(
@@ -94,25 +95,26 @@ fn consequences(domain: &DomainSurvival) -> String {
             loss.after,
             counted(loss.before, "task")
         ));
-        lines.extend(detail("reason", &loss.reason));
-        lines.extend(detail("remedy", &loss.remedy));
+        push_detail(&mut lines, "reason", &loss.reason);
+        push_detail(&mut lines, "remedy", &loss.remedy);
     }
     if domain.left_out > 0 {
         lines.push(format!("{} would lose tasks", counted(domain.left_out, "more service")));
     }
     if !domain.volumes.is_empty() {
         lines.push(format!("local data is on no other node: {}", domain.volumes.join(", ")));
-        lines.extend(detail("remedy", VOLUME_REMEDY));
+        push_detail(&mut lines, "remedy", VOLUME_REMEDY);
     }
     for volume in &domain.recoverable {
         lines.push(format!("volume {volume}"));
     }
     for image in &domain.images {
         lines.push(format!("image {image} is in no registry and on no other node"));
-        lines.extend(detail(
+        push_detail(
+            &mut lines,
             "remedy",
             "push it to a registry, or add a node that can keep a copy",
-        ));
+        );
     }
     if !domain.whole {
         lines.push("the analysis reached its work limit before the swarm settled".to_owned());
@@ -120,12 +122,10 @@ fn consequences(domain: &DomainSurvival) -> String {
     lines.iter().map(|line| format!("  {line}\n")).collect()
 }
 
-/// Returns an indented line below a consequence, unless the text is empty.
-fn detail(label: &str, text: &str) -> Option<String> {
-    if text.is_empty() {
-        None
-    } else {
-        Some(format!("  {label}: {text}"))
+/// Adds an indented line below the latest consequence, unless the text is empty.
+fn push_detail(lines: &mut Vec<String>, label: &str, text: &str) {
+    if !text.is_empty() {
+        lines.push(format!("  {label}: {text}"));
     }
 }
 

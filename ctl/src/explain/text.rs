@@ -50,7 +50,9 @@ pub(crate) fn task_text(explanation: &TaskExplanation) -> String {
     };
     line("stage:", &explanation.stage);
     line("reason:", &explanation.reason);
-    line("until:", &explanation.until.map_or_else(String::new, time));
+    if let Some(until) = explanation.until {
+        line("until:", &time(until));
+    }
     line("remedy:", &explanation.remedy);
     push_nodes(&mut text, &explanation.nodes, &explanation.remedy);
     text
@@ -60,7 +62,30 @@ fn time(instant: Timestamp) -> String {
     human::timestamp_unix(instant.0.unix_timestamp())
 }
 
-/// Appends the table of nodes. It does not repeat `shown_remedy`, which can be several commands long.
+/// Returns the row for a node: the first of the scheduler's filters that refuses it, or `-` if it is eligible.
+fn node_row(node: &NodeFilterResult, shown_remedy: &str) -> Vec<String> {
+    let is_eligible = node.filter.is_empty();
+    if is_eligible {
+        return vec![node.hostname.clone(), "-".to_owned()];
+    }
+    let suffix = if node.refusals > 1 { " (and more)" } else { "" };
+    let is_remedy_shown = !shown_remedy.is_empty() && node.remedy == shown_remedy;
+    let remedy = if is_remedy_shown {
+        "see above"
+    } else {
+        node.remedy.as_str()
+    };
+    vec![
+        node.hostname.clone(),
+        format!("{}{suffix}", node.filter),
+        node.needed.clone(),
+        node.free.clone(),
+        remedy.to_owned(),
+    ]
+}
+
+/// Appends the table of nodes. `shown_remedy` is the remedy that is printed above the table, or empty. The table does
+/// not repeat it, because it can be several commands long.
 fn push_nodes(text: &mut String, nodes: &[NodeFilterResult], shown_remedy: &str) {
     if nodes.is_empty() {
         return;
@@ -68,24 +93,7 @@ fn push_nodes(text: &mut String, nodes: &[NodeFilterResult], shown_remedy: &str)
     let headers = ["NODE", "REFUSED BY", "NEEDED", "THERE", "REMEDY"]
         .map(str::to_owned)
         .to_vec();
-    let rows = nodes.iter().map(|node| match node.filter.as_str() {
-        "" => vec![node.hostname.clone(), "-".to_owned()],
-        filter => {
-            let suffix = if node.refusals > 1 { " (and more)" } else { "" };
-            let is_shown = !shown_remedy.is_empty() && node.remedy == shown_remedy;
-            vec![
-                node.hostname.clone(),
-                format!("{filter}{suffix}"),
-                node.needed.clone(),
-                node.free.clone(),
-                if is_shown {
-                    "see above".to_owned()
-                } else {
-                    node.remedy.clone()
-                },
-            ]
-        }
-    });
+    let rows = nodes.iter().map(|node| node_row(node, shown_remedy));
     for row in aligned(&std::iter::once(headers).chain(rows).collect::<Vec<_>>()).lines() {
         let _infallible = writeln!(text, "  {}", row.trim_end());
     }

@@ -1,4 +1,5 @@
-//! Explains a URL: the tasks that would get its request, or what is in the way. DNS is asked from the client's machine.
+//! Explains a URL: shows the tasks that would get a request for it, and any problem that would keep the request from
+//! them. The host name is resolved on the client's machine.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -29,11 +30,9 @@ pub(super) struct UrlExplanation {
 
 impl UrlExplanation {
     pub(super) async fn fetch(client: &Client, url: &str) -> Result<Self, Error> {
-        let uri = url
-            .parse::<Uri>()
-            .ok()
-            .filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")) && uri.host() != Some(""));
-        let uri = uri.ok_or_else(|| Error::usage(format!("invalid URL {url:?}"), "write https://HOST/PATH"))?;
+        let Some(uri) = parse_http_url(url) else {
+            return Err(Error::usage(format!("invalid URL {url:?}"), "write https://HOST/PATH"));
+        };
         let host = uri.host().unwrap_or_default();
         let call = client
             .get("/shoal/routes", "explain the URL")
@@ -96,6 +95,14 @@ impl UrlExplanation {
     }
 }
 
+/// Returns `None` unless the text is an `http` or `https` URL with a host.
+fn parse_http_url(url: &str) -> Option<Uri> {
+    let uri: Uri = url.parse().ok()?;
+    let is_http = matches!(uri.scheme_str(), Some("http" | "https"));
+    let has_host = uri.host() != Some("");
+    if is_http && has_host { Some(uri) } else { None }
+}
+
 /// Compares the host's addresses in DNS with those of the nodes that serve routes.
 fn dns_problems(host: &str, addresses: &BTreeSet<IpAddr>, list: &RouteList) -> Vec<String> {
     const EXAMPLES_MAX: usize = 5;
@@ -140,8 +147,11 @@ fn route_problems(uri: &Uri, list: &RouteList) -> Vec<String> {
         {
             problems.push("the certificate is still being obtained".to_owned());
         }
-        let target = |option: &str| route.options.get(option).filter(|target| *target != "off");
-        let redirects = target("redirect-to").is_some() || target("redirect").is_some_and(|target| target != host);
+        // A route needs no ready task if it is asleep, because a request wakes its service, or if it redirects this
+        // host elsewhere.
+        let redirect_target = |option: &str| route.options.get(option).filter(|target| *target != "off");
+        let redirects = redirect_target("redirect-to").is_some()
+            || redirect_target("redirect").is_some_and(|target| target != host);
         if route.ready_tasks == 0 && !route.asleep && !redirects {
             problems.push(format!("no task is ready: run `shoal explain {}`", route.service));
         }
@@ -156,7 +166,8 @@ fn route_problems(uri: &Uri, list: &RouteList) -> Vec<String> {
     problems
 }
 
-/// Returns the host's addresses, or none if the lookup fails. Browsers and curl resolve `.localhost` themselves.
+/// Returns the host's addresses, or none if the lookup fails. A name in `.localhost` is the loopback address without a
+/// lookup, as it is for browsers and curl.
 async fn resolve(host: &str) -> BTreeSet<IpAddr> {
     if host.ends_with(".localhost") {
         return [Ipv4Addr::LOCALHOST.into()].into();

@@ -1,4 +1,5 @@
-//! `--external-ca protocol=cfssl,url=URL,cacert=FILE`.
+//! Parses the value of `--external-ca`, such as `protocol=cfssl,url=URL,cacert=FILE`. Other keys become options of the
+//! CA.
 
 use std::str::FromStr;
 

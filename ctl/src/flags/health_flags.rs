@@ -51,6 +51,7 @@ impl HealthFlags {
             return Ok(());
         }
         let check = check.get_or_insert_default();
+        // A `--health-*` flag enables a check that `--no-healthcheck` had disabled.
         if check.test.first().is_some_and(|word| word == NO_CHECK) {
             check.test.clear();
         }

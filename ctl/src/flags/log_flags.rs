@@ -36,6 +36,7 @@ pub(crate) struct LogFlags {
 impl LogFlags {
     /// Adds the query parameters for these flags, requesting both stdout and stderr.
     pub(crate) fn apply<'a>(&self, call: Call<'a>, now: OffsetDateTime) -> Result<Call<'a>, FlagError> {
+        // `batched` lets the daemon send several lines in one HTTP chunk.
         let mut call = call
             .query("stdout", "1")
             .query("stderr", "1")

@@ -1,4 +1,5 @@
-//! `--mount type=bind,source=/a,target=/b,readonly`.
+//! Parses the value of `--mount`, such as `type=bind,source=/a,target=/b,readonly`, and checks that its options fit its
+//! type.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -50,6 +51,7 @@ struct MountBuilder {
 }
 
 impl MountBuilder {
+    /// Applies one field. Only the boolean options may be written without a value.
     fn set(&mut self, field: &str, key: &str, value: Option<&str>) -> Result<(), CsvError> {
         match key {
             "readonly" | "ro" => self.mount.read_only = boolean(key, value)?,
@@ -70,9 +72,9 @@ impl MountBuilder {
             "bind-propagation" => self.bind().propagation = value.to_ascii_lowercase(),
             "bind-recursive" => self.set_recursive(value)?,
             "volume-subpath" => self.volume().subpath = value.to_owned(),
-            "volume-label" => add(&mut self.volume().labels, value),
+            "volume-label" => insert_pair(&mut self.volume().labels, value),
             "volume-driver" => self.driver().name = value.to_owned(),
-            "volume-opt" => add(&mut self.driver().options, value),
+            "volume-opt" => insert_pair(&mut self.driver().options, value),
             "image-subpath" => self.image.get_or_insert_default().subpath = value.to_owned(),
             "tmpfs-size" => {
                 let bytes = value
@@ -124,14 +126,13 @@ impl MountBuilder {
             ("image", MountType::Image, self.image.is_some()),
             ("tmpfs", MountType::Tmpfs, self.tmpfs.is_some()),
         ];
-        if let Some((options, ..)) = groups
-            .into_iter()
-            .find(|(_, group, present)| *present && *group != kind)
-        {
-            return Err(MountError::Mixed {
-                options,
-                kind: format!("{kind:?}").to_lowercase(),
-            });
+        for (options, required_kind, is_used) in groups {
+            if is_used && required_kind != kind {
+                return Err(MountError::Mixed {
+                    options,
+                    kind: format!("{kind:?}").to_lowercase(),
+                });
+            }
         }
         if self.bind.as_ref().is_some_and(|bind| bind.read_only_non_recursive) && !self.mount.read_only {
             return Err(MountError::Recursive {
@@ -185,7 +186,7 @@ fn kind(value: &str) -> Result<MountType, CsvError> {
         .map_err(|_| invalid_value("type", value, "use volume, bind, tmpfs, image or cluster"))
 }
 
-fn add(map: &mut BTreeMap<String, String>, pair: &str) {
+fn insert_pair(map: &mut BTreeMap<String, String>, pair: &str) {
     let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
     map.insert(key.to_owned(), value.to_owned());
 }

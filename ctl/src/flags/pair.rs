@@ -93,15 +93,17 @@ pub(crate) fn to_filters(filters: &[Filter]) -> Filters {
     all
 }
 
-/// Builds the environment from `--env-file` and `--env`, with files first and in the order given. If a name is
-/// repeated, the last occurrence wins and keeps its position. A name without a value takes it from this process; in a
-/// file, it is dropped if unset.
+/// Builds the environment from the files of `--env-file`, followed by the values of `--env`, each in the order given.
+///
+/// A name without a value takes its value from this process. If it is unset here, it is dropped if it comes from a
+/// file, and stays a bare name if it comes from `--env`. An assignment is dropped if its name occurs again later.
 pub(crate) fn environment(files: &[impl AsRef<Path>], variables: &[String]) -> Result<Vec<String>, Error> {
     let mut all = Vec::new();
     for path in files {
         all.extend(read_pairs(path.as_ref(), inherited)?);
     }
     all.extend(variables.iter().map(|variable| with_inherited_value(variable)));
+    // Walk backwards, so that the last occurrence of each name is seen first.
     let mut later_names = BTreeSet::new();
     let mut kept = Vec::new();
     for variable in all.into_iter().rev() {
@@ -120,7 +122,10 @@ pub(crate) fn labels(files: &[impl AsRef<Path>], labels: &[Pair]) -> Result<BTre
     let mut all = Vec::new();
     for path in files {
         let lines = read_pairs(path.as_ref(), |name| Some(name.to_owned()))?;
-        all.extend(lines.iter().flat_map(|line| line.parse::<Pair>()));
+        for line in lines {
+            let Ok(pair) = line.parse::<Pair>();
+            all.push(pair);
+        }
     }
     all.extend_from_slice(labels);
     Ok(to_map(&all))
@@ -134,10 +139,11 @@ pub(crate) fn with_inherited_value(variable: &str) -> String {
     inherited(variable).unwrap_or_else(|| variable.to_owned())
 }
 
-/// Reads the `name=value` lines of a file. `complete` replaces or drops a line that has only a name.
+/// Reads the `name=value` lines of a file. For a line that has only a name, `complete` returns the line to use instead,
+/// or `None` to drop it.
 fn read_pairs(path: &Path, complete: fn(&str) -> Option<String>) -> Result<Vec<String>, Error> {
     let (text, encoding_error) = input::read_commented_text(path, SPEC_BYTES_MAX)?;
-    // Otherwise a file with CR line endings would be one variable, or one comment.
+    // A file without any LF has CR line endings. Convert them, or the whole file would be one variable or comment.
     let text = if text.contains('\n') {
         text
     } else {
@@ -149,6 +155,7 @@ fn read_pairs(path: &Path, complete: fn(&str) -> Option<String>) -> Result<Vec<S
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+        // Bytes that are not UTF-8 are harmless in a comment, so they are an error only in a line that is used.
         if line.contains(char::REPLACEMENT_CHARACTER)
             && let Some(error) = encoding_error
         {
@@ -170,15 +177,16 @@ fn read_pairs(path: &Path, complete: fn(&str) -> Option<String>) -> Result<Vec<S
             }
             .into());
         }
-        variables.extend(if line.contains('=') {
-            Some(line.to_owned())
-        } else {
-            complete(line)
-        });
+        if line.contains('=') {
+            variables.push(line.to_owned());
+        } else if let Some(completed) = complete(line) {
+            variables.push(completed);
+        }
     }
     Ok(variables)
 }
 
+/// Returns `name=value` with the value from this process's environment, or `None` if the variable is unset.
 fn inherited(name: &str) -> Option<String> {
     std::env::var(name).ok().map(|value| format!("{name}={value}"))
 }

@@ -1,4 +1,5 @@
-//! `--placement-pref spread=node.labels.zone` and `--generic-resource gpu=2`.
+//! Parses the values of `--placement-pref`, such as `spread=node.labels.zone`, and `--generic-resource`, such as
+//! `gpu=2`.
 
 use std::str::FromStr;
 
@@ -53,6 +54,7 @@ impl FromStr for GenericAmount {
             .split_once('=')
             .ok_or_else(|| PlacementError::Amount(text.to_owned()))?;
         match value.parse() {
+            // A value that is not a number would name one unit, such as `gpu=UUID`, which a service cannot request.
             Err(_) => Err(PlacementError::Named(text.to_owned())),
             Ok(value) if value < 0 => Err(PlacementError::Negative(kind.to_owned())),
             Ok(value) if !kind.is_empty() => Ok(Self {

@@ -22,13 +22,13 @@ pub(crate) enum PortMappingError {
 
 /// Parses a mapping. The address defaults to IPv4 loopback, and an empty local port means any free port.
 pub(crate) fn port_mapping(text: &str) -> Result<PortMapping, PortMappingError> {
-    let (local, remote) = text.rsplit_once(':').unwrap_or((text, text));
-    let (address, local) = local.rsplit_once(':').unwrap_or(("localhost", local));
-    let remote = remote
-        .parse()
-        .ok()
-        .filter(|port| *port != 0)
-        .ok_or_else(|| PortMappingError::Remote(remote.into()))?;
+    // A single port is both the local and the remote port.
+    let (local_side, remote) = text.rsplit_once(':').unwrap_or((text, text));
+    let (address, local) = local_side.rsplit_once(':').unwrap_or(("localhost", local_side));
+    let remote = match remote.parse::<u16>() {
+        Ok(0) | Err(_) => return Err(PortMappingError::Remote(remote.into())),
+        Ok(port) => port,
+    };
     let local = if local.is_empty() {
         0
     } else {

@@ -11,13 +11,15 @@ use crate::failure::FlagError;
 
 /// Converts a flag value to the Unix timestamp string that the API expects.
 pub(crate) fn unix_timestamp(flag: &'static str, text: &str, now: OffsetDateTime) -> Result<String, FlagError> {
-    if let Some(Nanoseconds(age)) = age(text) {
+    if let Some(Nanoseconds(age)) = parse_age(text) {
         return Ok(api_time(now.unix_timestamp_nanos() - i128::from(age)));
     }
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
         return Ok(text.to_owned());
     }
-    let parsed = zoned(text).or_else(|| unzoned(text)).or_else(|| day(text));
+    let parsed = parse_with_zone(text)
+        .or_else(|| parse_without_zone(text))
+        .or_else(|| parse_date(text));
     parsed
         .map(|parsed| api_time(parsed.unix_timestamp_nanos()))
         .ok_or_else(|| FlagError::Time {
@@ -26,8 +28,9 @@ pub(crate) fn unix_timestamp(flag: &'static str, text: &str, now: OffsetDateTime
         })
 }
 
-/// Parses a duration with a unit. A bare number is a Unix timestamp instead.
-fn age(text: &str) -> Option<Nanoseconds> {
+/// Parses a duration with a unit, in Go's syntax or with days. Returns `None` for a bare number, which is a Unix
+/// timestamp.
+fn parse_age(text: &str) -> Option<Nanoseconds> {
     if !text.ends_with(|letter: char| letter.is_ascii_alphabetic()) {
         return None;
     }
@@ -38,11 +41,11 @@ fn age(text: &str) -> Option<Nanoseconds> {
     i64::try_from(with_days.as_nanos()).ok().map(Nanoseconds)
 }
 
-fn zoned(text: &str) -> Option<OffsetDateTime> {
+fn parse_with_zone(text: &str) -> Option<OffsetDateTime> {
     OffsetDateTime::parse(text, &Rfc3339).ok()
 }
 
-fn unzoned(text: &str) -> Option<OffsetDateTime> {
+fn parse_without_zone(text: &str) -> Option<OffsetDateTime> {
     let layouts = [
         format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]"),
         format_description!("[year]-[month]-[day]T[hour]:[minute]"),
@@ -53,7 +56,7 @@ fn unzoned(text: &str) -> Option<OffsetDateTime> {
     Some(parsed.assume_utc())
 }
 
-fn day(text: &str) -> Option<OffsetDateTime> {
+fn parse_date(text: &str) -> Option<OffsetDateTime> {
     let day = Date::parse(text, &format_description!("[year]-[month]-[day]")).ok()?;
     Some(day.midnight().assume_utc())
 }

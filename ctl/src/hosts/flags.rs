@@ -1,4 +1,5 @@
-//! The flags that the commands for hosts share, and their question before they change anything.
+//! The flags that the commands for hosts share, and the confirmation that they ask for before they change anything.
+//! Without a terminal nothing is asked, and the command proceeds.
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;

@@ -53,8 +53,8 @@ pub(crate) struct AddArgs {
 /// Accepts the names that `docker context create` does.
 fn context_name(name: &str) -> Result<String, &'static str> {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "_.+-".contains(letter);
-    let starts_well = name.starts_with(|letter: char| letter.is_ascii_alphanumeric());
-    if name.len() > 1 && starts_well && name.chars().all(is_allowed) && name != "default" {
+    let starts_with_alphanumeric = name.starts_with(|letter: char| letter.is_ascii_alphanumeric());
+    if name.len() > 1 && starts_with_alphanumeric && name.chars().all(is_allowed) && name != "default" {
         return Ok(name.to_owned());
     }
     Err("use two or more letters, digits and \"_.+-\", starting with a letter or digit, and not \"default\"")

@@ -108,11 +108,11 @@ pub(super) async fn build(args: BuildArgs, client: &Client) -> Result<u8, Error>
             "add --tag REGISTRY/NAME",
         ));
     }
-    // The ID of an earlier build must not pass for the result of one that failed.
-    for path in args.iidfile.iter().chain(&args.metadata_file) {
-        if path.symlink_metadata().is_ok_and(|metadata| metadata.is_file()) {
-            std::fs::remove_file(path).map_err(Error::file("remove", path))?;
-        }
+    if let Some(path) = &args.iidfile {
+        remove_earlier_result(path)?;
+    }
+    if let Some(path) = &args.metadata_file {
+        remove_earlier_result(path)?;
     }
     let context = Context::find(&args.context, args.file.as_deref())?;
     let secrets = args
@@ -120,12 +120,16 @@ pub(super) async fn build(args: BuildArgs, client: &Client) -> Result<u8, Error>
         .iter()
         .map(|secret| Ok((secret.id.clone(), secret.read()?)))
         .collect::<Result<_, Error>>()?;
-    let id = follow(start(&args, context, secrets, client).await?, args.quiet).await?;
+    let output = start(&args, context, secrets, client).await?;
+    let id = follow(output, args.quiet).await?;
     // As with buildx, an image that has not been pushed has its ID in place of a manifest's digest.
     let mut digest = id.clone();
     if args.push {
         for tag in &args.tag {
-            digest = publish::send(client, tag, false, args.quiet).await?.unwrap_or(digest);
+            let all_tags = false;
+            if let Some(pushed_digest) = publish::send(client, tag, all_tags, args.quiet).await? {
+                digest = pushed_digest;
+            }
         }
     }
     if let Some(path) = &args.metadata_file {
@@ -142,6 +146,15 @@ pub(super) async fn build(args: BuildArgs, client: &Client) -> Result<u8, Error>
         print_line(&id)?;
     }
     Ok(EXIT_SUCCESS)
+}
+
+/// Removes the file in which an earlier build has left its result, so that it cannot pass for the result of this build
+/// if that fails. Anything but a regular file, such as `/dev/stdout`, is left alone.
+fn remove_earlier_result(path: &Path) -> Result<(), Error> {
+    if path.symlink_metadata().is_ok_and(|metadata| metadata.is_file()) {
+        std::fs::remove_file(path).map_err(Error::file("remove", path))?;
+    }
+    Ok(())
 }
 
 /// Builds the image of a service, passes each line of output to `show`, and returns the image's ID.
@@ -209,6 +222,7 @@ pub(crate) async fn build_for_stack(
 /// The values of a build's secrets, by ID.
 type Secrets = BTreeMap<String, Vec<u8>>;
 
+/// Sends the request with the context, and returns the stream of the build's messages.
 async fn start(args: &BuildArgs, context: Context, secrets: Secrets, client: &Client) -> Result<JsonStream, Error> {
     let call = request(args, &secrets, client)?
         .query("dockerfile", &context.dockerfile)
@@ -224,6 +238,7 @@ fn request<'a>(args: &BuildArgs, secrets: &Secrets, client: &'a Client) -> Resul
     let variables = args.build_arg.iter().map(|text| with_inherited_value(text)).collect();
     let variables = client.endpoint().with_proxy_variables(variables)?;
     let variables: BTreeMap<&str, &str> = variables.iter().filter_map(|text| text.split_once('=')).collect();
+    // `shoal.client` asks for a build by BuildKit's rules, with plain text as its output.
     let mut call = client
         .post("/build", BUILD)
         .query("shoal.client", "1")
@@ -279,6 +294,7 @@ async fn follow(mut stream: JsonStream, quiet: bool) -> Result<String, Error> {
             screen.close();
         }
         if let Some(text) = failure(&message) {
+            // Exit with the code of the step that failed, if the daemon reports it.
             let code = message.error_detail.and_then(|detail| u8::try_from(detail.code).ok());
             return Err(CommandError::Build {
                 message: text,
@@ -287,9 +303,11 @@ async fn follow(mut stream: JsonStream, quiet: bool) -> Result<String, Error> {
             .into());
         }
         id = image_id(&message).or(id);
+        // A quiet build that succeeds sends only the image's ID, which the caller prints.
+        let is_image_id = id.as_deref() == Some(message.stream.trim_end());
         if !quiet {
             print_bytes(plain(&message.stream).as_bytes())?;
-        } else if id.as_deref() != Some(message.stream.trim_end()) {
+        } else if !is_image_id {
             print_error_bytes(plain(&message.stream).as_bytes())?;
         }
     }
@@ -328,7 +346,8 @@ struct SecretFlag {
     id: String,
     /// A file's path or a variable's name. The default is the ID.
     source: Option<String>,
-    /// If this is not given, a variable named like the ID takes precedence over a file.
+    /// Whether `source` names a variable instead of a file. If the flag does not say, it is a file, unless there is no
+    /// `source` and a variable named like the ID is set.
     from_environment: Option<bool>,
 }
 

@@ -1,8 +1,9 @@
 //! Finds the context and the Dockerfile of `shoal build`, and writes them as the archive that the daemon reads.
 //!
-//! The daemon needs the Dockerfile in the archive, even if it is ignored or lies outside the context. It then removes
-//! the Dockerfile and `.dockerignore` from the context if the `.dockerignore` in the archive lists them. If the list had to
-//! be extended for that, the archive has both versions, and the daemon keeps the first.
+//! The daemon needs the Dockerfile in the archive, even if it is ignored or lies outside the context. Such a Dockerfile
+//! is appended, but `COPY` must not see it. The daemon removes the Dockerfile and `.dockerignore` from the context if
+//! the archive's `.dockerignore` lists them, so an extended `.dockerignore` is appended too if necessary. The archive
+//! may then have that file twice, and the daemon keeps the first, which is the user's, in the context.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -57,7 +58,7 @@ impl Context {
         }
     }
 
-    /// Returns a named context, which has no Dockerfile.
+    /// Returns the directory of a `--build-context NAME=PATH`, which has no Dockerfile.
     pub(super) fn named(location: &Path) -> Result<Self, Error> {
         let root = fs::canonicalize(location.join(".")).map_err(Error::file("open the build context", location))?;
         let ignored = matcher(read_rules(&root.join(IGNORE_FILE))?.as_deref())?;
@@ -114,13 +115,18 @@ impl Context {
         })
     }
 
-    /// `inline` is the content of a Dockerfile that is no file.
+    /// Returns the context in the directory `location`. `file` is the Dockerfile's path, or `-` for standard input.
+    /// `inline` is the Dockerfile's text, from Compose's `dockerfile_inline`.
     pub(super) fn from_directory(location: &Path, file: Option<&Path>, inline: Option<&str>) -> Result<Self, Error> {
         let root = fs::canonicalize(location.join(".")).map_err(Error::file("open the build context", location))?;
-        let default = ["Dockerfile", "dockerfile"]
+        let default_name = ["Dockerfile", "dockerfile"]
             .into_iter()
-            .find(|name| root.join(name).exists());
-        let path = file.map_or_else(|| location.join(default.unwrap_or("Dockerfile")), Path::to_owned);
+            .find(|name| root.join(name).exists())
+            .unwrap_or("Dockerfile");
+        let path = match file {
+            Some(file) => file.to_owned(),
+            None => location.join(default_name),
+        };
         let content = match inline {
             Some(text) => text.into(),
             None => input::read(&path, SPEC_BYTES_MAX)?,
@@ -128,31 +134,37 @@ impl Context {
         let is_file = path != Path::new("-") && inline.is_none();
         let resolved = if is_file { fs::canonicalize(&path).ok() } else { None };
         // The Dockerfile's path relative to the context, if it is inside.
-        let inside = resolved
+        let path_in_context = resolved
             .as_ref()
             .and_then(|path| path.strip_prefix(&root).ok()?.to_str());
 
         // As in BuildKit, an ignore file next to the Dockerfile takes precedence.
-        let own_rules = read_rules(&path.with_added_extension("dockerignore"))?;
+        let dockerfile_rules = read_rules(&path.with_added_extension("dockerignore"))?;
         let root_rules = read_rules(&root.join(IGNORE_FILE))?;
-        let ignored = matcher(own_rules.as_deref().or(root_rules.as_deref()))?;
+        let ignored = matcher(dockerfile_rules.as_deref().or(root_rules.as_deref()))?;
 
-        let dockerfile = inside.unwrap_or(OUTSIDE_DOCKERFILE).to_owned();
+        let dockerfile = path_in_context.unwrap_or(OUTSIDE_DOCKERFILE).to_owned();
         let mut extra = Vec::new();
         let mut dockerfile_name = None;
-        let must_be_added = inside.is_none() || ignored.excludes(&dockerfile);
+        let must_be_added = path_in_context.is_none() || ignored.excludes(&dockerfile);
         if must_be_added {
-            dockerfile_name = Some(inside.map_or_else(|| path.display().to_string(), str::to_owned));
+            dockerfile_name = Some(match path_in_context {
+                Some(relative) => relative.to_owned(),
+                None => path.display().to_string(),
+            });
             extra.push((dockerfile.clone(), content));
+            // The context's `.dockerignore` is in the archive unless it is itself ignored.
             let sent_rules = if ignored.excludes(IGNORE_FILE) {
                 None
             } else {
                 root_rules
             };
             // If the rules in the archive are those that excluded the Dockerfile, they list it already.
-            let is_listed = sent_rules.is_some() && own_rules.is_none() && inside.is_some();
+            let is_listed = sent_rules.is_some() && dockerfile_rules.is_none() && path_in_context.is_some();
             if !is_listed {
-                let rules = format!("{}\n{dockerfile}\n", sent_rules.as_deref().unwrap_or(IGNORE_FILE));
+                // If the context has no `.dockerignore` to send, the new one lists itself, so that it is removed too.
+                let first_rules = sent_rules.as_deref().unwrap_or(IGNORE_FILE);
+                let rules = format!("{first_rules}\n{dockerfile}\n");
                 extra.push((IGNORE_FILE.to_owned(), rules.into_bytes()));
             }
         }
@@ -174,13 +186,15 @@ pub(super) fn is_url(location: &str) -> bool {
 
 fn matcher(rules: Option<&str>) -> Result<Matcher, Error> {
     let invalid = |error| Error::usage(format!("invalid {IGNORE_FILE}: {error}"), "correct the pattern");
-    // `compose fetch` sets files aside there, and their own paths may be ignored.
+    // Always leave out the staging directories of `compose fetch`. They hold copies of project files that the rules may
+    // exclude only under their original paths.
     let mut patterns = vec![format!("{STAGING_PREFIX}*")];
     patterns.extend(dockerignore::parse(rules.unwrap_or_default()));
     Matcher::new(&patterns).map_err(invalid)
 }
 
-/// Only a missing file counts as no rules, because building without them could put secrets in an image.
+/// Reads an ignore file, and returns `None` if it does not exist. Any other error fails the build, because building
+/// without the rules could put secrets in an image.
 fn read_rules(path: &Path) -> Result<Option<String>, Error> {
     match input::read_commented_text(path, SPEC_BYTES_MAX) {
         Err(Error::ReadFile { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),

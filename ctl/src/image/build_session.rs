@@ -1,6 +1,7 @@
 //! The BuildKit session of `shoal build`: a gRPC server through which the daemon reaches SSH agents and named contexts.
 //!
-//! Every message of these methods has at most one field of bytes, which is how prost encodes [`Bytes`].
+//! The server needs no generated message types. Each message of its methods is empty or has a single field of bytes, so
+//! prost can encode and decode all of them as [`Bytes`].
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -28,7 +29,8 @@ pub(super) struct Session {
     agents: BTreeMap<String, Agent>,
     /// The URL of each named context.
     contexts: BTreeMap<String, String>,
-    /// The daemon asks for them by position, so it can read no other directory.
+    /// The local directories among the named contexts. The daemon asks for one by its index here, not by its path, so
+    /// it cannot read any other directory.
     directories: Vec<PathBuf>,
 }
 
@@ -57,7 +59,7 @@ impl Session {
             };
             let mut url = source.to_owned();
             if !is_url(source) {
-                // An unreadable directory is reported before the build starts.
+                // Open the directory now, only to report an unreadable one before the build starts.
                 Context::named(Path::new(source))?;
                 url = format!("http://buildkit-session/{}", session.directories.len());
                 session.directories.push(source.into());
@@ -77,7 +79,8 @@ impl Session {
             .post("/session", "open a build session")
             .header("x-docker-expose-session-uuid", &id);
         let (_, connection) = call.upgrade("h2c").await?;
-        // A daemon that would ignore the other parameters refuses this version.
+        // Version 2 is BuildKit. A daemon that does not support sessions refuses that version, instead of building
+        // without the agents and contexts.
         let build = build
             .query("version", "2")
             .query("session", id)
@@ -90,6 +93,7 @@ impl Session {
         Ok(build)
     }
 
+    /// Serves one HTTP/2 request as a streaming gRPC call.
     async fn respond(
         self: Arc<Self>,
         request: hyper::Request<Incoming>,
@@ -109,27 +113,29 @@ impl Session {
     ) -> Result<Response<BoxStream<'static, Result<Bytes, Status>>>, Status> {
         let (metadata, _, mut messages) = request.into_parts();
         let header = |name: &str| metadata.get(name).map_or(&[][..], |value| value.as_bytes());
-        let agent = |id: &[u8]| {
+        let find_agent = |id: &[u8]| {
             self.agents
                 .get(&*String::from_utf8_lossy(id))
                 .ok_or_else(|| Status::not_found("no such agent"))
         };
         Ok(Response::new(match method.as_str() {
+            // The request is an agent's ID. An empty reply confirms that the agent exists.
             "/moby.sshforward.v1.SSH/CheckAgent" => {
-                agent(&messages.message().await?.unwrap_or_default())?;
+                find_agent(&messages.message().await?.unwrap_or_default())?;
                 stream::iter([Ok(Bytes::new())]).boxed()
             }
             "/moby.sshforward.v1.SSH/ForwardAgent" => {
                 let requests = StreamReader::new(messages.map_err(std::io::Error::other));
-                agent(header("buildkit.ssh.id"))?
+                find_agent(header("buildkit.ssh.id"))?
                     .serve(requests)
                     .await?
                     .map_err(Status::from)
                     .boxed()
             }
+            // The reply is a named context as a tar archive.
             "/moby.upload.v1.Upload/Pull" => {
-                let position = String::from_utf8_lossy(header("urlpath")).parse::<usize>().ok();
-                let directory = position.and_then(|position| self.directories.get(position).cloned());
+                let index = String::from_utf8_lossy(header("urlpath")).parse::<usize>().ok();
+                let directory = index.and_then(|index| self.directories.get(index).cloned());
                 let directory = directory.ok_or_else(|| Status::not_found("no such context"))?;
                 let archive = produce(move |out| Context::named(&directory)?.write(out));
                 archive

@@ -56,6 +56,7 @@ impl Agent {
             .stdout(Stdio::piped())
             .spawn()
             .map_err(failed)?;
+        // The script prints the socket's path once the keys are loaded, and nothing if that fails.
         let line = process
             .stdout
             .take()
@@ -70,7 +71,8 @@ impl Agent {
         })
     }
 
-    /// Returns the replies to the requests of one connection.
+    /// Relays the requests of one connection to the agent, and returns the stream of replies. A request to do anything
+    /// but list keys or sign gets a failure, and does not reach the agent.
     pub(super) async fn serve<R: AsyncRead + Unpin>(
         &self,
         requests: R,
@@ -92,6 +94,7 @@ impl Agent {
                 } else {
                     vec![FAILURE]
                 };
+                // Each message of the protocol is preceded by its length, as 32 bits in big-endian order.
                 let framed = [&(reply.len() as u32).to_be_bytes(), reply.as_slice()].concat();
                 Ok(Some((framed.into(), (requests, agent))))
             },

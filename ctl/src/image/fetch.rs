@@ -44,11 +44,13 @@ pub(crate) struct LoadArgs {
 
 pub(crate) async fn pull(args: PullArgs, client: &Client) -> Result<u8, Error> {
     let (name, tag) = split(&args.image);
-    if !args.quiet && !args.image.contains('@') && with_tag(&args.image) != args.image {
+    let uses_default_tag = !args.image.contains('@') && with_tag(&args.image) != args.image;
+    if uses_default_tag && !args.quiet {
         print_line(&format!("Using default tag: {tag}"))?;
     }
     pull_image(client, &args.image, args.platform.as_deref(), Screen::new(args.quiet)).await?;
-    let separator = if tag.contains(':') { '@' } else { ':' };
+    let is_digest = tag.contains(':');
+    let separator = if is_digest { '@' } else { ':' };
     print_line(&format!("{name}{separator}{tag}"))?;
     Ok(EXIT_SUCCESS)
 }

@@ -102,6 +102,7 @@ fn rows(image: &ImageSummary, no_trunc: bool, now: OffsetDateTime) -> Vec<Row> {
     rows
 }
 
+/// Returns the digest that the image has in a repository, or [`NONE`].
 fn digest_in<'a>(image: &'a ImageSummary, repository: &str) -> &'a str {
     let mut digests = image
         .repo_digests

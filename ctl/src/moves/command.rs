@@ -89,7 +89,7 @@ async fn cancel(args: CancelArgs, client: &Client) -> Result<(), Error> {
     let call = client.post(format!("/shoal/moves/{}/cancel", args.id), "cancel the move");
     let cancelled: Move = call.query_if("force", args.force.then_some("1")).fetch().await?;
     if args.force {
-        // This says which node keeps which copy.
+        // After a forced cancellation, the move's error message says which node keeps which copy of the data.
         note(&cancelled.error);
     }
     print_line(&args.id)

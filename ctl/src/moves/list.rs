@@ -1,4 +1,4 @@
-//! `shoal move ls`.
+//! `shoal move ls`: lists the current and recent moves of containers and tasks between nodes.
 
 use clap::Args;
 use shoal_api::types::Move;
@@ -43,6 +43,7 @@ pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
 }
 
 fn row(status: &Move, now: OffsetDateTime) -> Row {
+    // The obstacle is the reason why the start on the target, or the cleanup, keeps failing.
     let errors: Vec<&str> = [&*status.error, &*status.obstacle]
         .into_iter()
         .filter(|text| !text.is_empty())

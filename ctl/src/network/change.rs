@@ -1,4 +1,4 @@
-//! `shoal network create` and `rm`.
+//! `shoal network create`, `rm` and `prune`.
 
 use clap::{ArgAction, Args};
 use shoal_api::types::{ConfigReferenceName, Ipam, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse};
@@ -131,14 +131,20 @@ pub(super) async fn prune(args: NetworkPruneArgs, client: &Client) -> Result<u8,
 
 impl NetworkCreateArgs {
     fn into_request(self) -> Result<NetworkCreateRequest, FlagError> {
-        let options = to_map(&self.ipam_opt).into_iter().collect();
-        let options = (!self.ipam_opt.is_empty()).then_some(options);
+        let options = if self.ipam_opt.is_empty() {
+            None
+        } else {
+            Some(to_map(&self.ipam_opt))
+        };
+        // Each of these is sent only if it differs from the default, which is IPv4 without IPv6.
+        let enable_ipv4 = if self.ipv4 { None } else { Some(false) };
+        let enable_ipv6 = if self.ipv6 { Some(true) } else { None };
         Ok(NetworkCreateRequest {
             name: self.name,
             driver: self.driver,
             scope: self.scope.unwrap_or_default(),
-            enable_ipv4: (!self.ipv4).then_some(false),
-            enable_ipv6: self.ipv6.then_some(true),
+            enable_ipv4,
+            enable_ipv6,
             ipam: Some(Ipam {
                 driver: self.ipam_driver,
                 options,

@@ -55,17 +55,23 @@ pub(crate) struct NetworkDisconnectArgs {
 }
 
 pub(super) async fn connect(args: NetworkConnectArgs, client: &Client) -> Result<u8, Error> {
-    let text = |address: Option<String>| address.unwrap_or_default();
     let ipam = EndpointIpamConfig {
-        ipv4_address: text(args.ip.map(|address| address.to_string())),
-        ipv6_address: text(args.ip6.map(|address| address.to_string())),
+        ipv4_address: args.ip.map(|address| address.to_string()).unwrap_or_default(),
+        ipv6_address: args.ip6.map(|address| address.to_string()).unwrap_or_default(),
         link_local_ips: args.link_local_ip,
+    };
+    let links = if args.link.is_empty() { None } else { Some(args.link) };
+    let aliases = if args.alias.is_empty() { None } else { Some(args.alias) };
+    let driver_opts = if args.driver_opt.is_empty() {
+        None
+    } else {
+        Some(to_map(&args.driver_opt))
     };
     let settings = EndpointSettings {
         ipam_config: Some(ipam),
-        links: (!args.link.is_empty()).then_some(args.link),
-        aliases: (!args.alias.is_empty()).then_some(args.alias),
-        driver_opts: (!args.driver_opt.is_empty()).then(|| to_map(&args.driver_opt).into_iter().collect()),
+        links,
+        aliases,
+        driver_opts,
         gw_priority: args.gw_priority,
         ..EndpointSettings::default()
     };

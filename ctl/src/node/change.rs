@@ -45,38 +45,45 @@ pub(crate) struct UpdateArgs {
 pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Error> {
     args.check_move_flags()?;
     let mut node = fetch(client, &args.node).await?;
-    let before = node.spec.clone();
+    let old_spec = node.spec.clone();
     args.apply(&mut node)?;
-    let mut moves: Vec<Move> = Vec::new();
-    if args.move_volumes {
-        // The drain and its moves must be one change, or the tasks would be replaced without their volumes.
-        let spec = NodeSpec {
-            availability: before.availability,
-            ..node.spec.clone()
-        };
-        if spec != before {
-            send(client, &Node { spec, ..node.clone() }).await?;
-        }
-        moves = client
-            .post(format!("/shoal/nodes/{}/move-volumes", node.id), "drain the node")
-            .fetch()
-            .await?;
+    let moves = if args.move_volumes {
+        drain_with_volumes(client, &node, &old_spec).await?
     } else {
         send(client, &node).await?;
-    }
+        Vec::new()
+    };
     print_line(&args.node)?;
     let is_about_drain = args.availability.is_some() || args.wait;
     if node.spec.availability != NodeAvailability::Drain || !is_about_drain {
         return Ok(EXIT_SUCCESS);
     }
     let outcome = follow_drain(&args, client, &node, moves.clone()).await;
-    let unfinished = if args.moves.detach { moves.as_slice() } else { &[] };
-    if !matches!(outcome, Err(Error::Interrupted(_)))
-        && let Some(warning) = drain_warning(client, &node, unfinished).await
-    {
+    // Warn about the volumes that stay on the node. Those whose moves continue in the background do not count.
+    let unfinished_moves = if args.moves.detach { moves.as_slice() } else { &[] };
+    let is_interrupted = matches!(outcome, Err(Error::Interrupted(_)));
+    if !is_interrupted && let Some(warning) = drain_warning(client, &node, unfinished_moves).await {
         note(&format!("WARNING: {warning}"));
     }
     outcome.map(|()| EXIT_SUCCESS)
+}
+
+/// Sends the changes to the node's spec, drains the node, and returns the moves that take its volumes along.
+///
+/// The drain and its moves must be one change, or the tasks would be replaced without their volumes. So the spec is
+/// sent with the old availability, and the request that starts the moves also drains the node.
+async fn drain_with_volumes(client: &Client, node: &Node, old_spec: &NodeSpec) -> Result<Vec<Move>, Error> {
+    let spec = NodeSpec {
+        availability: old_spec.availability,
+        ..node.spec.clone()
+    };
+    if spec != *old_spec {
+        send(client, &Node { spec, ..node.clone() }).await?;
+    }
+    client
+        .post(format!("/shoal/nodes/{}/move-volumes", node.id), "drain the node")
+        .fetch()
+        .await
 }
 
 async fn follow_drain(args: &UpdateArgs, client: &Client, node: &Node, moves: Vec<Move>) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! `shoal node ls`.
+//! `shoal node ls`: lists the swarm's nodes, and says why any of them is disconnected.
 
 use shoal_api::types::{Node, NodeAvailability, NodeState, Reachability, SystemInfo, TlsInfo};
 use shoal_client::Client;
@@ -25,7 +25,7 @@ pub(crate) async fn list(flags: ListFlags, client: &Client) -> Result<u8, Error>
             note(reason);
         }
     }
-    for warning in info.warnings.iter().flatten() {
+    for warning in info.warnings.as_deref().unwrap_or_default() {
         note(warning);
     }
     Ok(EXIT_SUCCESS)
@@ -71,9 +71,10 @@ fn row(node: &Node, is_self: bool, swarm_tls: &TlsInfo, style: &Style) -> Row {
         .with("EngineVersion", &node.description.engine.engine_version)
         .with("TLSStatus", tls_status(&node.description.tls_info, swarm_tls));
     match style {
-        // Only on request, so that `--format json` and `{{json .}}` keep Docker's keys.
+        // Docker has no `FormatVersion`. It is added only if a template names it, so that `--format json` and `{{json
+        // .}}` keep Docker's keys.
         Style::Template(template) | Style::TableTemplate(template) if template.contains("FormatVersion") => {
-            // A version 1 daemon does not report the field.
+            // A daemon of format version 1 does not report the field, so zero stands for 1.
             row.with(
                 "FormatVersion",
                 node.description.engine.format_version.max(1).to_string(),
@@ -86,10 +87,12 @@ fn row(node: &Node, is_self: bool, swarm_tls: &TlsInfo, style: &Style) -> Row {
 /// Returns a node's TLS status, which says whether its certificate is from the swarm's current root CA.
 fn tls_status(tls: &TlsInfo, swarm_tls: &TlsInfo) -> &'static str {
     let unknown = TlsInfo::default();
-    match tls {
-        _ if *tls == unknown || *swarm_tls == unknown => "Unknown",
-        _ if tls == swarm_tls => "Ready",
-        _ => "Needs Rotation",
+    if *tls == unknown || *swarm_tls == unknown {
+        "Unknown"
+    } else if tls == swarm_tls {
+        "Ready"
+    } else {
+        "Needs Rotation"
     }
 }
 

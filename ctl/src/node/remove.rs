@@ -1,4 +1,5 @@
-//! `shoal node rm`, which first names the local volumes that it abandons.
+//! `shoal node rm`: removes nodes from the swarm. If a node has local volumes, the command first says what happens to
+//! each volume's data, and asks for confirmation.
 
 use std::io::{self, IsTerminal};
 
@@ -69,7 +70,8 @@ async fn warn(client: &Client, name: &str, records: &[VolumeRecord]) -> Result<(
         let service = services
             .iter()
             .find(|service| service.spec.name.eq_ignore_ascii_case(&record.service));
-        // A daemon of an earlier release does not say whether the task waits.
+        // `waits` is whether the task stays pending, instead of starting without the data. A daemon of an earlier
+        // release does not set `always_waits`, so look at the labels too.
         let waits = record.always_waits
             || service.is_some_and(|service| always_waits(&service.spec.labels, &swarm.cluster.spec.labels));
         note(&format!("  {}: {}", describe(record), consequence(record, waits)));
@@ -81,12 +83,15 @@ async fn warn(client: &Client, name: &str, records: &[VolumeRecord]) -> Result<(
     Ok(())
 }
 
+/// Returns whether a service's labels, or else the swarm's, make a task wait for its volumes even if their node is
+/// removed.
 fn always_waits(service: &StringMap, swarm: &StringMap) -> bool {
     let setting = service.get(WAIT_FOR_VOLUMES).or_else(|| swarm.get(WAIT_FOR_VOLUMES));
     setting.is_some_and(|value| value == "always")
 }
 
-/// Says what the removal of the copy's node means for its user.
+/// Says what the removal of a volume's node means for the volume's `user`, which is the slot or global service that
+/// mounts it. `waits` is whether that slot stays pending without the data.
 fn consequence(record: &VolumeRecord, waits: bool) -> String {
     let VolumeRecord {
         name,
@@ -95,9 +100,10 @@ fn consequence(record: &VolumeRecord, waits: bool) -> String {
         recovery,
         ..
     } = record;
+    let is_of_global_service = record.slot == 0;
     if !record.in_use {
         "no service mounts it".to_owned()
-    } else if record.slot == 0 {
+    } else if is_of_global_service {
         "the global service loses this node's data".to_owned()
     } else if !record.written {
         format!("{user} only reads it, and gets the volume of that name on its next node")

@@ -159,7 +159,7 @@ fn write_tls(out: &mut String, tls: &TlsInfo) -> fmt::Result {
     if tls.trust_root.is_empty() {
         return Ok(());
     }
-    // PEM is the one value that is meant to span lines, so its newlines are restored.
+    // `decode_for_display` has escaped all newlines. Restore those of the certificate, which is meant to span lines.
     writeln!(out, "TLS Info:\n TrustRoot:\n{}", tls.trust_root.replace("\\n", "\n"))?;
     writeln!(out, " Issuer Subject:\t{}", STANDARD.encode(&tls.cert_issuer_subject.0))?;
     writeln!(

@@ -27,10 +27,10 @@ pub(super) async fn stats(args: NodeStatsArgs, client: &Client) -> Result<u8, Er
     if args.flags.since.is_some() {
         return args.flags.print_history(client, "node", &nodes).await;
     }
-    let nodes = (!nodes.is_empty()).then(|| nodes.join(","));
+    let node_filter = if nodes.is_empty() { None } else { Some(nodes.join(",")) };
     let request = || {
         let call = client.get("/shoal/stats", "read the statistics of the nodes");
-        call.query("tasks", "0").query_if("node", nodes.as_ref())
+        call.query("tasks", "0").query_if("node", node_filter.as_ref())
     };
     args.flags.watch(request, listing).await
 }
@@ -55,18 +55,20 @@ fn listing(nodes: &[Samples<'_>]) -> Listing {
 }
 
 fn row(Samples { now, before }: Samples<'_>) -> Row {
-    let cpu = before.map(|before| {
-        percent(
+    let cpu = match before {
+        Some(before) => percent(
             now.cpu_busy.saturating_sub(before.cpu_busy),
             now.cpu_total.saturating_sub(before.cpu_total),
-        )
-    });
+        ),
+        None => UNKNOWN.to_owned(),
+    };
+    // A node that has not answered has an error, and its figures are meaningless.
     let figure = |text: String| if now.error.is_empty() { text } else { UNKNOWN.to_owned() };
     Row::default()
         .with("ID", &now.node_id)
         .with("Hostname", &now.hostname)
         .with("CPUs", figure(now.cpus.to_string()))
-        .with("CPUPerc", cpu.map_or_else(|| UNKNOWN.to_owned(), figure))
+        .with("CPUPerc", figure(cpu))
         .with("MemUsage", figure(used_of(now.memory_used, now.memory_total)))
         .with("MemPerc", figure(percent(now.memory_used, now.memory_total)))
         .with("DiskUsage", figure(used_of(now.disk_used, now.disk_total)))

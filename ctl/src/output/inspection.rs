@@ -75,7 +75,8 @@ fn indented(value: &Value) -> String {
     }
 }
 
-/// Decodes a response for human-readable output, with its strings escaped. Never send the result back to the daemon.
+/// Decodes a response for human-readable output, and escapes the control characters in its strings. The result no
+/// longer equals the daemon's object, so never send it back.
 pub(crate) fn decode_for_display<T: DeserializeOwned>(response: Value, action: &'static str) -> Result<T, Error> {
     serde_json::from_value(escape::strings(response)).map_err(|source| Error::InvalidResponse {
         action,

@@ -44,7 +44,8 @@ pub(crate) fn protocol(protocol: PortProtocol) -> &'static str {
     }
 }
 
-/// One port of a container, and the port at which it is published, or zero.
+/// One port of a container (`target`), and the port at which it is published. `published` is zero if it is not
+/// published.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Mapping<K> {
     /// What the ports of one range must have in common.
@@ -76,6 +77,7 @@ pub(crate) fn collapse_if_long<K: Ord>(ports: impl ExactSizeIterator<Item = Mapp
     }
 }
 
+/// Sorts the ports, and merges each into the range before it if it continues that range.
 fn collapse<K: Ord>(ports: impl Iterator<Item = Mapping<K>>) -> Vec<Range<K>> {
     let mut ports: Vec<_> = ports.collect();
     ports.sort();
@@ -105,23 +107,25 @@ impl<K> Range<K> {
         }
     }
 
-    /// Returns whether a port extends this range. Both sides must advance together, or all ports lead to one target,
-    /// or none is published.
+    /// Returns whether a port extends this range. A range has one of three shapes: consecutive targets that are not
+    /// published (`80-82`), both sides advancing together (`8000-8002->80-82`), or consecutive published ports with one
+    /// target (`8000-8002->80`).
     fn continues(&self, target: u32, published: u32) -> bool {
         let target_advances = target.checked_sub(self.target.last) == Some(1);
         let published_advances = published.checked_sub(self.published.last) == Some(1);
-        if self.published.first == 0 {
+        let is_unpublished = self.published.first == 0;
+        if is_unpublished {
             return target_advances && published == 0;
         }
         if !published_advances {
             return false;
         }
-        let target_length = self.target.last - self.target.first;
-        let published_length = self.published.last - self.published.first;
+        let target_extent = self.target.last - self.target.first;
+        let published_extent = self.published.last - self.published.first;
         if target_advances {
-            target_length == published_length
+            target_extent == published_extent
         } else {
-            target == self.target.last && target_length == 0
+            target == self.target.last && target_extent == 0
         }
     }
 }

@@ -5,10 +5,13 @@
 pub(crate) fn familiar(image: &str) -> &str {
     let image = image.strip_prefix("docker.io/").unwrap_or(image);
     let image = image.strip_prefix("library/").unwrap_or(image);
-    match image.split_once('@') {
-        Some((name, _)) if name.rsplit('/').next().is_some_and(|last| last.contains(':')) => name,
-        _ => image,
-    }
+    let Some((name, _digest)) = image.split_once('@') else {
+        return image;
+    };
+    // A colon in an earlier component belongs to the registry's port.
+    let last_component = name.rsplit('/').next().unwrap_or(name);
+    let has_tag = last_component.contains(':');
+    if has_tag { name } else { image }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use shoal_console::human;
 /// Printed in place of an unknown value.
 pub(crate) const UNKNOWN: &str = "--";
 
-/// Formats a share as `12.50%`. A share of nothing is zero.
+/// Formats `part` as a share of `whole`, such as `12.50%`. If `whole` is zero, the share is zero.
 pub(crate) fn percent(part: u64, whole: u64) -> String {
     format!(
         "{:.2}%",

@@ -127,7 +127,10 @@ async fn remove(client: &Client, force: bool, names: &[String]) -> Result<(), Er
         let call = client
             .delete(format!("/plugins/{name}"), "remove the plugin")
             .query("force", force.to_string());
-        failures.extend(call.done().await.and_then(|()| print_line(name)).err());
+        let removed = call.done().await;
+        if let Err(error) = removed.and_then(|()| print_line(name)) {
+            failures.push(error);
+        }
     }
     Error::all(failures)
 }

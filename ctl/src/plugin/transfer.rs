@@ -107,12 +107,11 @@ pub(super) async fn create(args: CreateArgs, client: &Client) -> Result<(), Erro
 }
 
 pub(super) async fn install(args: InstallArgs, client: &Client) -> Result<(), Error> {
-    // Like the daemon, leave a digest out of the name.
-    let name = args
-        .alias
-        .as_deref()
-        .or(args.plugin.split('@').next())
-        .unwrap_or_default();
+    // The daemon names the plugin after its alias, or else after its reference without the digest.
+    let name = match &args.alias {
+        Some(alias) => alias.as_str(),
+        None => args.plugin.split('@').next().unwrap_or_default(),
+    };
     let call = client
         .post("/plugins/pull", PULL)
         .query_if("name", args.alias.as_deref());
@@ -125,6 +124,7 @@ pub(super) async fn install(args: InstallArgs, client: &Client) -> Result<(), Er
             .await?;
     }
     if !args.disable {
+        // A timeout of zero selects the daemon's default.
         client
             .post(format!("/plugins/{name}/enable"), "enable the installed plugin")
             .query("timeout", "0")
@@ -173,7 +173,8 @@ pub(super) async fn push(name: &str, client: &Client) -> Result<(), Error> {
     .await
 }
 
-/// Asks the user to grant the privileges of `remote`, and sends them with `call`.
+/// Looks up the privileges that the plugin `remote` requests, and asks the user to grant them unless `grants_all` is
+/// set. Then sends `call`, which installs or upgrades the plugin, with the granted privileges.
 async fn pull(client: &Client, call: Call<'_>, remote: &str, grants_all: bool) -> Result<(), Error> {
     let auth = registry_auth::for_image(client, remote)?;
     let lookup = client

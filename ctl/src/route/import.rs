@@ -55,7 +55,7 @@ impl ImportArgs {
     }
 }
 
-/// Adds a value of `--traefik`.
+/// Adds a file of `--traefik`, which is either the Compose file that runs Traefik, or Traefik's own configuration.
 fn add_file(setup: &mut Setup, path: &Path) -> Result<(), Error> {
     if path.extension().is_some_and(|extension| extension == "toml") {
         return Err(Error::usage(
@@ -95,7 +95,7 @@ fn print_conversion(conversion: &Conversion) -> Result<u8, Error> {
     let text = serde_saphyr::to_string(document).map_err(|source| CommandError::Yaml {
         source: Box::new(source),
     })?;
-    // The output is a Compose file, whose variables will be replaced.
+    // The output is a Compose file, in which `$` starts a variable, so escape it.
     print(&text.replace('$', "$$"))?;
     for text in notes {
         note(text);

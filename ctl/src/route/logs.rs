@@ -1,4 +1,6 @@
-//! `shoal route logs`: merges the nodes' access logs.
+//! `shoal route logs`: merges the nodes' access logs in time order.
+//!
+//! Each node returns a cursor with its entries. `--follow` polls with those cursors, so that it gets only new entries.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +18,10 @@ use crate::flags::timestamp::unix_timestamp;
 use crate::limits::ACCESS_LOG_INTERVAL;
 use crate::output::{Listing, Row, Style};
 
+/// The template of a line without `--format`.
 const LINE: &str = "{{.Time}} {{.Node}} {{.Client}} {{.Method}} {{.URL}} {{.Status}} {{.Milliseconds}}ms {{.Task}}\
     {{if .FailedTasks}} after {{.FailedTasks}} failed{{end}}";
+/// The placeholders of a row, in the order in which [`row`] gives their values.
 const FIELDS: [&str; 10] = [
     "Time",
     "Node",
@@ -80,6 +84,7 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
     };
     // Only the first response is cut to `--tail`. Later ones continue from each node's cursor.
     let mut tail = args.tail;
+    // The error of each node in the previous response, so that a lasting error is reported only once.
     let mut errors = BTreeMap::new();
     loop {
         let nodes: Vec<ProxyNode> = client
@@ -89,11 +94,11 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
             .await?;
         let mut entries = Vec::new();
         for node in &nodes {
-            let last_error = errors.insert(node.node_id.clone(), node.error.clone());
+            let previous_error = errors.insert(node.node_id.clone(), node.error.clone());
             if let Some(log) = &node.log {
                 advance(&mut request, node, log)?;
                 entries.extend(log.entries.iter().map(|entry| (&node.hostname, entry)));
-            } else if last_error.as_ref() != Some(&node.error) {
+            } else if previous_error.as_ref() != Some(&node.error) {
                 note(&escape::line(&format!(
                     "WARNING: the requests on {} are missing: {}",
                     node.hostname, node.error
@@ -101,7 +106,10 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
             }
         }
         entries.sort_by_key(|(_, entry)| entry.time.0);
-        let skipped = entries.len().saturating_sub(tail.take().unwrap_or(usize::MAX));
+        let skipped = match tail.take() {
+            Some(tail) => entries.len().saturating_sub(tail),
+            None => 0,
+        };
         let rows = entries[skipped..]
             .iter()
             .map(|(node, entry)| row(node, entry, &style))
@@ -114,7 +122,8 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
     }
 }
 
-/// Makes the next request continue after a node's log, and warns if the node has left out requests.
+/// Stores a node's cursor in the request for the next poll, and warns if the node has left out entries. Fails if the
+/// manager has ignored the filters, as older releases do.
 fn advance(request: &mut AccessLogRequest, node: &ProxyNode, log: &AccessLog) -> Result<(), Error> {
     if !log.selected && request.selection != AccessLogSelection::default() {
         return Err(Error::usage(
@@ -122,9 +131,9 @@ fn advance(request: &mut AccessLogRequest, node: &ProxyNode, log: &AccessLog) ->
             "upgrade it to a release with format version 16 or later",
         ));
     }
-    let is_first = request.after.insert(node.node_id.clone(), log.cursor).is_none();
-    // The user does not miss the requests before a complete `--tail`.
-    let is_complete_tail = is_first && request.tail.is_some_and(|tail| log.entries.len() >= tail);
+    let is_first_response = request.after.insert(node.node_id.clone(), log.cursor).is_none();
+    // `missed` also counts the entries before the tail. If the user has got all of `--tail`, those need no warning.
+    let is_complete_tail = is_first_response && request.tail.is_some_and(|tail| log.entries.len() >= tail);
     if log.missed > 0 && !is_complete_tail {
         note(&escape::line(&format!(
             "WARNING: at least {} requests on {} are left out: they were lost, are no longer kept, or need an earlier \
@@ -153,7 +162,8 @@ fn listing(rows: Vec<Row>) -> Listing {
     }
 }
 
-/// A template's output reaches a pipe unchanged, but a visitor's URL must not drive the terminal behind `grep` or `less`.
+/// Returns the row for an entry. A template's output reaches a pipe unchanged, so for a template the URL is escaped
+/// here. Otherwise a visitor's URL could send control sequences to the terminal behind `grep` or `less`.
 fn row(node: &str, entry: &AccessLogEntry, style: &Style) -> Row {
     let url = if matches!(style, Style::Template(_)) {
         escape::line(&entry.url)

@@ -23,9 +23,9 @@ pub(crate) struct PauseArgs {
 }
 
 pub(super) async fn pause(args: PauseArgs, client: &Client) -> Result<(), Error> {
-    let hold = args.hold.unwrap_or_default().as_nanos().try_into().unwrap_or(u64::MAX);
+    let hold_nanos = args.hold.unwrap_or_default().as_nanos();
     let body = RoutePause {
-        hold,
+        hold: u64::try_from(hold_nanos).unwrap_or(u64::MAX),
         message: args.message.unwrap_or_default(),
     };
     let call = client

@@ -70,14 +70,16 @@ fn listing(history: &UsageHistory, kind: &str) -> Listing {
     }
 }
 
+/// Formats an amount of memory. Zero stands for an unknown amount, or for no limit.
+fn memory_size(bytes: u64) -> String {
+    if bytes == 0 {
+        UNKNOWN.to_owned()
+    } else {
+        human::size_binary(bytes.cast_signed())
+    }
+}
+
 fn row(point: &UsagePoint) -> Row {
-    let size = |bytes: u64| {
-        if bytes == 0 {
-            UNKNOWN.to_owned()
-        } else {
-            human::size_binary(bytes.cast_signed())
-        }
-    };
     let latency = |millis: f64| {
         if point.requests == 0 {
             UNKNOWN.to_owned()
@@ -88,10 +90,14 @@ fn row(point: &UsagePoint) -> Row {
     Row::default()
         .with("Time", human::timestamp(point.time.0).trim_end_matches(" +0000 UTC"))
         .with("CPUPerc", format!("{:.2}%", point.cpu * 100.0))
-        .with("MemUsage", size(point.memory))
+        .with("MemUsage", memory_size(point.memory))
         .with(
             "MemPeak",
-            format!("{} / {}", size(point.memory_peak), size(point.memory_limit)),
+            format!(
+                "{} / {}",
+                memory_size(point.memory_peak),
+                memory_size(point.memory_limit)
+            ),
         )
         .with("DiskUsage", used_of(point.disk_used, point.disk_total))
         .with("BlockIO", in_and_out([point.block_read, point.block_written]))

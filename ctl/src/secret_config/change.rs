@@ -73,6 +73,7 @@ pub(super) async fn create_config(args: ConfigArgs, client: &Client) -> Result<u
     create(Kind::Config, args.common, data, None, client).await
 }
 
+/// Reads the content of a secret or config from a file, or from standard input for `-`. Empty content is an error.
 pub(super) fn content(file: &Path) -> Result<Vec<u8>, Error> {
     let source = match input::read(file, SECRET_OR_CONFIG_BYTES_MAX) {
         Ok(data) if data.is_empty() => Error::from(CommandError::NoContent),

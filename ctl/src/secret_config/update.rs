@@ -1,6 +1,7 @@
 //! `shoal secret update`: replaces a secret's content, and updates the services that mount it.
 //!
-//! It looks for the services that have an earlier version, so running it again continues after a failure.
+//! The new content is a new version of the secret, with the same name and a new ID. The command updates every service
+//! that refers to any earlier version, so running it again continues after a failure.
 
 use std::path::PathBuf;
 
@@ -29,12 +30,12 @@ pub(crate) struct UpdateArgs {
 }
 
 pub(super) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Error> {
-    let new = replace_content(&args, client).await?;
+    let new_secret = replace_content(&args, client).await?;
     let mut failures = Vec::new();
     let mut to_watch = Vec::new();
     let services: Vec<Service> = client.get("/services", "list the services").fetch().await?;
     for mut service in services {
-        let has_earlier_version = point_to(&mut service, &new);
+        let has_earlier_version = point_to(&mut service, &new_secret);
         if !has_earlier_version {
             continue;
         }
@@ -47,7 +48,7 @@ pub(super) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
             continue;
         }
         note(&format!("Updating service {name}"));
-        match update_service(client, &service.id, &new).await {
+        match update_service(client, &service.id, &new_secret).await {
             Ok(()) if is_job || args.wait.detach => {}
             Ok(()) => to_watch.push(name),
             Err(error) => failures.push(error),
@@ -76,14 +77,14 @@ async fn replace_content(args: &UpdateArgs, client: &Client) -> Result<Secret, E
         .json(&spec)
         .done()
         .await?;
-    let new = inspect(client, &spec.name).await?;
-    print_line(&new.id)?;
+    let new_secret = inspect(client, &spec.name).await?;
+    print_line(&new_secret.id)?;
     if let Some(stack) = spec.labels.get("com.docker.stack.namespace") {
         note(&format!(
             "Change the secret in the files of stack {stack} too, or its next deploy restores the old content."
         ));
     }
-    Ok(new)
+    Ok(new_secret)
 }
 
 async fn inspect(client: &Client, secret: &str) -> Result<Secret, Error> {
@@ -100,7 +101,7 @@ async fn update_service(client: &Client, id: &str, secret: &Secret) -> Result<()
     send(client, &service, &service.spec, UpdateOptions::default()).await
 }
 
-/// Points the service's references to other versions of the secret at this one. Returns whether there were any.
+/// Makes the service refer to `secret` wherever it refers to another version of it. Returns whether anything changed.
 fn point_to(service: &mut Service, secret: &Secret) -> bool {
     let Some(container) = &mut service.spec.task_template.container_spec else {
         return false;

@@ -24,6 +24,7 @@ pub(crate) struct ServiceCopyArgs {
 pub(super) async fn copy(args: ServiceCopyArgs, client: &Client) -> Result<u8, Error> {
     let transfer = Transfer::parse(&args.source, &args.destination, "SERVICE[.SLOT]")?;
     let selection = Selection::fetch(client, transfer.container).await?;
+    // An upload to just one of several replicas would make them differ, so the user must name the task.
     let task = if transfer.is_upload {
         selection.only()?
     } else {

@@ -161,8 +161,9 @@ impl CreateArgs {
 
     /// Returns whether any flag that describes a service was given.
     pub(crate) fn has_service_flags(&self) -> Result<bool, Error> {
-        let references = self.network.len() + self.secret.len() + self.config.len();
-        Ok(references > 0 || self.spec()? != Self::default().spec()?)
+        // `spec` leaves out these references, because they must be resolved first.
+        let has_references = !self.network.is_empty() || !self.secret.is_empty() || !self.config.is_empty();
+        Ok(has_references || self.spec()? != Self::default().spec()?)
     }
 
     /// Returns the spec that the flags describe, without resolving names.
@@ -183,7 +184,8 @@ impl CreateArgs {
         if let Some(ShellWords(words)) = &self.shared.container.entrypoint
             && words.is_empty()
         {
-            // An empty list would select the image's entrypoint.
+            // `--entrypoint ""` clears the entrypoint. That needs one empty word, because an empty list would select
+            // the image's entrypoint.
             spec.task_template.container_spec.get_or_insert_default().command = vec![String::new()];
         }
         let is_job = matches!(mode, Mode::ReplicatedJob | Mode::GlobalJob);
@@ -315,7 +317,8 @@ pub(crate) fn ulimit(flag: &UlimitFlag) -> Ulimit {
     }
 }
 
-/// Parses `file://NAME`, `registry://NAME` or `config://NAME`. An empty value removes an existing credential spec.
+/// Parses `file://NAME` or `registry://NAME`, and refuses `config://NAME`. An empty value gives an empty spec, with
+/// which `service update` removes the existing one.
 pub(crate) fn credential_spec(text: &str) -> Result<CredentialSpec, CredentialSpecError> {
     let mut spec = CredentialSpec::default();
     match text.split_once("://") {

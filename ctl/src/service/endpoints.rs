@@ -70,15 +70,24 @@ fn listing(mut endpoints: Vec<TaskEndpoint>, active_only: bool) -> Listing {
     }
 }
 
+/// Formats a traffic counter, or `-` if the endpoint has none.
+fn count(value: Option<u64>) -> String {
+    match value {
+        Some(count) => count.to_string(),
+        None => "-".to_owned(),
+    }
+}
+
+/// Like [`count`], for a number of bytes.
+fn size(value: Option<u64>) -> String {
+    match value {
+        Some(bytes) => human::size(i64::try_from(bytes).unwrap_or(i64::MAX), 3),
+        None => "-".to_owned(),
+    }
+}
+
 fn row(endpoint: &TaskEndpoint) -> Row {
     let traffic = endpoint.traffic.as_ref();
-    let count = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |count| count.to_string());
-    let size = |value: Option<u64>| {
-        value.map_or_else(
-            || "-".to_owned(),
-            |bytes| human::size(i64::try_from(bytes).unwrap_or(i64::MAX), 3),
-        )
-    };
     let state = match endpoint.listens_for.as_str() {
         "" => endpoint.state.clone(),
         family => format!("{} ({family} only)", endpoint.state),

@@ -40,7 +40,8 @@ pub(crate) struct LogsArgs {
     target: String,
 }
 
-/// Prints the logs of a service, or of one of its tasks, with short prefixes. Those of a TTY cannot have any.
+/// Prints the logs of a service, or of one of its tasks, with prefixes that omit the task's ID. There are no prefixes
+/// with `no_prefix`, or if the service has a TTY.
 pub(crate) async fn print_logs(
     client: &Client,
     service: &Service,
@@ -62,10 +63,11 @@ pub(crate) async fn print_logs(
 }
 
 pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Error> {
-    let archived = args.log.since.is_some() || args.log.until.is_some();
-    let LogSource { path, tty } = match find(client, &args.target).await {
+    // With a time range, the logs include those of removed tasks.
+    let includes_removed = args.log.since.is_some() || args.log.until.is_some();
+    let LogSource { path, tty } = match find_source(client, &args.target).await {
         // The nodes may have kept the logs of a service that was removed.
-        Err(Error::NotFound { .. }) if archived => LogSource {
+        Err(Error::NotFound { .. }) if includes_removed => LogSource {
             path: format!("/services/{}/logs", args.target),
             tty: false,
         },
@@ -78,7 +80,10 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
     // The details are needed to identify each line's task.
     args.log.details |= !args.raw;
     let call = args.log.apply(client.get(path, ACTION), OffsetDateTime::now_utc())?;
-    let call = call.query("ordered", "1").query_if("archived", archived.then_some("1"));
+    // `ordered` merges the lines of all tasks in time order.
+    let call = call
+        .query("ordered", "1")
+        .query_if("archived", includes_removed.then_some("1"));
     let response = call
         .response()
         .await
@@ -125,7 +130,7 @@ struct LogSource {
 }
 
 /// Finds the service, or else the task, with that name.
-async fn find(client: &Client, target: &str) -> Result<LogSource, Error> {
+async fn find_source(client: &Client, target: &str) -> Result<LogSource, Error> {
     if let Some(service) = unless_not_found(shoal_client::services::fetch(client, target).await)? {
         return Ok(LogSource {
             path: format!("/services/{target}/logs"),
@@ -194,20 +199,20 @@ impl LinePrefixer<'_> {
         text.extend_from_slice(self.tasks.get(origin.task_id).map_or("", String::as_str).as_bytes());
         text.extend_from_slice(b"    | ");
         if self.details {
-            let rest: Vec<&str> = parts
+            let user_details: Vec<&str> = parts
                 .details
                 .split(',')
                 .filter(|detail| !detail.starts_with("com.docker.swarm."))
                 .collect();
-            text.extend_from_slice(escape::line(&rest.join(",")).as_bytes());
+            text.extend_from_slice(escape::line(&user_details.join(",")).as_bytes());
             text.push(b' ');
         }
         text.extend_from_slice(parts.message);
         Ok(text)
     }
 
-    /// Builds a prefix such as `web.1.abcdefghijkl@host`. IDs replace names with `--no-resolve`, or if the object has
-    /// been removed.
+    /// Builds a prefix such as `web.1.abcdefghijkl@host`: the service, the slot, the task's ID and the node. IDs
+    /// replace names with `--no-resolve`, or if the object has been removed.
     async fn build_prefix(&self, origin: &LineOrigin<'_>) -> Result<String, Error> {
         let short = |id: &str| {
             if self.args.no_trunc {
@@ -216,18 +221,19 @@ impl LinePrefixer<'_> {
                 short_id(id).to_owned()
             }
         };
-        let resolves = !self.args.no_resolve;
+        let shows_names = !self.args.no_resolve;
         let service = shoal_client::services::fetch(self.client, origin.service_id).await;
         let spec = unless_not_found(service)?.map(|service| service.spec);
         let mut name = match &spec {
-            Some(spec) if resolves => spec.name.clone(),
+            Some(spec) if shows_names => spec.name.clone(),
             _ => short(origin.service_id),
         };
         let mut host = short(origin.node_id);
-        if resolves && let Some(node) = self.fetch::<Node>(format!("/nodes/{}", origin.node_id)).await? {
+        if shows_names && let Some(node) = self.fetch::<Node>(format!("/nodes/{}", origin.node_id)).await? {
             host = node.description.hostname;
         }
-        if resolves && let Some((service, rest)) = origin.task_name.and_then(|name| name.split_once('.')) {
+        // A removed task cannot be inspected, so prefer the name that the line carries.
+        if shows_names && let Some((service, rest)) = origin.task_name.and_then(|name| name.split_once('.')) {
             let slot = rest.split('.').next().unwrap_or_default();
             name = format!("{service}.{}", short(slot));
         } else if let Some(task) = self.fetch::<Task>(format!("/tasks/{}", origin.task_id)).await? {
@@ -263,14 +269,14 @@ struct Parts<'a> {
 /// Splits a line into its optional timestamp, its details and the message.
 fn split(line: &[u8], timestamps: bool) -> Parts<'_> {
     let mut rest = line;
-    let mut word = || {
+    let mut next_word = || {
         let end = rest.iter().position(|byte| *byte == b' ').unwrap_or(rest.len());
         let (word, after) = rest.split_at(end);
         rest = after.strip_prefix(b" ").unwrap_or(after);
         std::str::from_utf8(word).unwrap_or_default()
     };
-    let timestamp = if timestamps { word() } else { "" };
-    let details = word();
+    let timestamp = if timestamps { next_word() } else { "" };
+    let details = next_word();
     Parts {
         timestamp,
         details,

@@ -212,33 +212,35 @@ impl MergeFlags {
             .get_or_insert_default()
             .reservations
             .get_or_insert_default();
+        // A resource is either an amount of a kind (`gpu=2`), or one named unit of a kind (`gpu=UUID`). The flags add
+        // only amounts, but remove both.
         let mut by_kind: BTreeMap<String, GenericResource> = BTreeMap::new();
-        let mut named = Vec::new();
+        let mut named_units = Vec::new();
         for resource in std::mem::take(&mut resources.generic_resources) {
             if let Some(discrete) = &resource.discrete_resource_spec {
                 by_kind.insert(discrete.kind.clone(), resource);
             } else {
-                named.push(resource);
+                named_units.push(resource);
             }
         }
         for amount in &self.generic_resource_add {
             by_kind.insert(amount.kind.clone(), generic_resource(amount));
         }
         for kind in &self.generic_resource_rm {
-            let units = named.len();
-            named.retain(|resource| {
+            let count_before = named_units.len();
+            named_units.retain(|resource| {
                 resource
                     .named_resource_spec
                     .as_ref()
                     .is_none_or(|unit| unit.kind != *kind)
             });
-            let had_named = named.len() < units;
+            let had_named = named_units.len() < count_before;
             let had_discrete = by_kind.remove(kind).is_some();
             if !had_named && !had_discrete {
                 return Err(FlagError::NoGenericResource(kind.clone()));
             }
         }
-        resources.generic_resources = by_kind.into_values().chain(named).collect();
+        resources.generic_resources = by_kind.into_values().chain(named_units).collect();
         Ok(())
     }
 
@@ -256,6 +258,7 @@ impl MergeFlags {
         }
     }
 
+    /// Updates the mounts. An added mount replaces the existing one with the same target.
     fn mounts(&self, current: Vec<Mount>) -> Result<Vec<Mount>, FlagError> {
         let mut by_target = BTreeMap::new();
         for MountFlag(mount) in &self.mount_add {
@@ -280,20 +283,23 @@ impl MergeFlags {
         by_name.into_values().collect()
     }
 
-    /// Removes host names from the existing lines (`name`, or `name:address` for that address only), then appends the
-    /// new lines.
+    /// Returns whether `--host-rm` removes a name from an address. `NAME` removes it from every address, and
+    /// `NAME:ADDRESS` only from that address.
+    fn removes_host(&self, address: &str, name: &str) -> bool {
+        self.host_rm.iter().any(|entry| {
+            let (removed_name, only_address) = entry.split_once(':').unwrap_or((entry.as_str(), ""));
+            removed_name == name && (only_address.is_empty() || only_address == address)
+        })
+    }
+
+    /// Updates the lines for `/etc/hosts`, each an address followed by names. Removes names from the existing lines,
+    /// appends the new lines, and drops duplicates.
     fn hosts(&self, current: &[String]) -> Vec<String> {
-        let removed = |address: &str, name: &str| {
-            self.host_rm.iter().any(|entry| match entry.split_once(':') {
-                Some((removed_name, only)) => removed_name == name && (only.is_empty() || only == address),
-                None => entry == name,
-            })
-        };
         let mut lines: Vec<String> = Vec::new();
         for line in current {
             let mut words = line.split_whitespace();
             let Some(address) = words.next() else { continue };
-            let names: Vec<&str> = words.filter(|name| !removed(address, name)).collect();
+            let names: Vec<&str> = words.filter(|name| !self.removes_host(address, name)).collect();
             if !names.is_empty() {
                 lines.push(format!("{address} {}", names.join(" ")));
             }
@@ -310,22 +316,12 @@ impl MergeFlags {
 
     /// Updates the ports. Removal matches on protocol, target port and mode, regardless of the published port.
     fn ports(&self, mut current: Vec<PortConfig>) -> Vec<PortConfig> {
-        let flat = |flags: &[PublishedPorts]| flags.iter().flat_map(|ports| ports.0.clone()).collect::<Vec<_>>();
-        // A range can have tens of thousands of ports, so these are sets.
-        let target = |port: &PortConfig| (port.protocol as u8, port.target_port, port.publish_mode as u8);
-        let removed: BTreeSet<_> = flat(&self.publish_rm).iter().map(target).collect();
-        current.retain(|port| !removed.contains(&target(port)));
-        let identity = |port: &PortConfig| {
-            (
-                target(port),
-                port.published_port,
-                port.host_ip.clone(),
-                port.name.clone(),
-            )
-        };
-        let mut known: BTreeSet<_> = current.iter().map(identity).collect();
-        for port in flat(&self.publish_add) {
-            let is_new = known.insert(identity(&port));
+        // A range can have tens of thousands of ports, so look them up in sets.
+        let removed: BTreeSet<_> = all_ports(&self.publish_rm).iter().map(removal_key).collect();
+        current.retain(|port| !removed.contains(&removal_key(port)));
+        let mut known: BTreeSet<_> = current.iter().map(duplicate_key).collect();
+        for port in all_ports(&self.publish_add) {
+            let is_new = known.insert(duplicate_key(&port));
             if is_new {
                 current.push(port);
             }
@@ -338,6 +334,27 @@ impl MergeFlags {
         });
         current
     }
+}
+
+fn all_ports(flags: &[PublishedPorts]) -> Vec<PortConfig> {
+    flags.iter().flat_map(|ports| ports.0.clone()).collect()
+}
+
+/// The fields by which `--publish-rm` matches a port: its protocol, target port and publish mode.
+type RemovalKey = (u8, u32, u8);
+
+fn removal_key(port: &PortConfig) -> RemovalKey {
+    (port.protocol as u8, port.target_port, port.publish_mode as u8)
+}
+
+/// Returns the fields that must all be equal for `--publish-add` to take a port for one that the service already has.
+fn duplicate_key(port: &PortConfig) -> (RemovalKey, u32, String, String) {
+    (
+        removal_key(port),
+        port.published_port,
+        port.host_ip.clone(),
+        port.name.clone(),
+    )
 }
 
 /// Adds and removes list entries. The result is sorted and has no duplicates.

@@ -1,9 +1,9 @@
 //! `shoal service port-forward`: listens on local ports and relays each connection to a task, over a hijacked API
 //! connection of its own.
 //!
-//! All connections go to one task. When a connection fails and that task is no longer available, the reference is
-//! resolved again. The relayed bytes cannot carry an error, so a lost node looks like a task that closed the connection;
-//! [`Forwarder::report_losses`] asks the daemon which it was.
+//! All connections go to one task. When a connection fails and that task is no longer available, the user's
+//! `SERVICE[.SLOT]` is resolved again. The relayed bytes cannot carry an error, so a lost node looks like a task that
+//! closed the connection. [`Forwarder::report_losses`] asks the daemon afterwards which of the two happened.
 
 use std::cell::RefCell;
 use std::io;
@@ -125,11 +125,13 @@ impl Listener {
 /// Relays the connections of all listeners to the current task.
 struct Forwarder<'a> {
     client: &'a Client,
+    /// The `SERVICE[.SLOT]` that the user gave.
     reference: &'a str,
     /// The task that new connections go to.
     task: RefCell<RunningTask>,
     /// The distinct tasks whose side of a connection has closed since the last check.
     unchecked: RefCell<Vec<RunningTask>>,
+    /// Wakes [`Self::report_losses`] when a task is added to `unchecked`.
     closed: Notify,
 }
 
@@ -152,6 +154,8 @@ impl Forwarder<'_> {
             Err(error @ Error::Unsupported { .. }) => return Err(error),
             Err(error) => error,
         };
+        // Switch to another task only if this one is no longer available. If it still is, or the lookup fails for a
+        // reason other than a removed service, report the original failure.
         let selection = match Selection::fetch(self.client, self.reference).await {
             Ok(selection) if !selection.is_available(&task) => selection,
             Err(removed @ Error::NotFound { .. }) => return Err(removed),
@@ -190,7 +194,7 @@ impl Forwarder<'_> {
     async fn relay(&self, mut local: TcpStream, remote: TokioIo<Upgraded>, task: &RunningTask) {
         let (from_local, to_local) = local.split();
         let (from_task, to_task) = split(remote);
-        // An error in either direction ends the other.
+        // Each direction returns `Err(())` to end the other direction too.
         let upload = async {
             match pump(from_local, to_task).await {
                 // A task that has stopped reading may still have a response to deliver.
@@ -212,6 +216,7 @@ impl Forwarder<'_> {
         let _ended = tokio::try_join!(upload, download);
     }
 
+    /// Asks [`Self::report_losses`] to find out why the task's side of a connection has closed.
     fn check_later(&self, task: &RunningTask) {
         let mut unchecked = self.unchecked.borrow_mut();
         if !unchecked.contains(task) {

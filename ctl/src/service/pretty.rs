@@ -111,10 +111,9 @@ fn write_endpoint(out: &mut String, service: &Service, networks: &BTreeMap<Strin
 fn write_update_status(out: &mut String, status: Option<&UpdateStatus>) -> fmt::Result {
     let Some(status) = status else { return Ok(()) };
     let Some(state) = status.state else { return Ok(()) };
-    let state = serde_json::to_value(state)
-        .ok()
-        .and_then(|word| word.as_str().map(str::to_owned))
-        .unwrap_or_default();
+    // Show the state by its name in the API, such as `rollback_started`.
+    let state_json = serde_json::to_value(state).unwrap_or_default();
+    let state = state_json.as_str().unwrap_or_default();
     writeln!(out, "UpdateStatus:\n State:\t\t{state}")?;
     if let Some(started) = status.started_at {
         writeln!(out, " Started:\t{started}")?;
@@ -303,6 +302,7 @@ struct Amounts {
 }
 
 impl Amounts {
+    /// Adds up amounts of different units, only to find out whether any of them is set.
     fn sum(&self) -> i64 {
         self.nano_cpus + self.memory_bytes + self.pids
     }

@@ -1,5 +1,9 @@
 //! Evaluates a service's convergence from API responses, producing progress lines and a verdict. This module is pure;
 //! `watch` does the polling and the output.
+//!
+//! Task states are compared by their order in a task's life: the states before `Running` lead up to it, and those after
+//! it, from `Complete` on, are the ways in which a task has ended. A task is *done* when it has reached its
+//! [`target_state`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -72,9 +76,9 @@ pub(crate) struct Progress {
     converged_since: Option<Duration>,
     /// Whether the service had converged, and has lost a task since.
     regressed: bool,
-    /// Tasks that had already ended at the first poll, whose failures are ignored.
+    /// The tasks that had already ended at the first check for failures, whose failures are ignored. `None` until then.
     already_ended: Option<BTreeSet<String>>,
-    /// For each position, the tasks that have failed since one last ran there.
+    /// For each position, the IDs of the tasks that have failed since a task last ran or completed there.
     failures: BTreeMap<TaskPosition, BTreeSet<String>>,
 }
 
@@ -89,6 +93,7 @@ enum TaskPosition {
 struct TaskCounts<'a> {
     /// The most relevant task at each position.
     positions: BTreeMap<TaskPosition, &'a Task>,
+    /// The number of positions whose task is running or, in a job, complete.
     done: usize,
     /// The desired number of tasks. Unknown while a global service has no tasks yet.
     desired: Option<usize>,
@@ -124,11 +129,13 @@ impl Progress {
     /// Processes one poll. `now` is measured from any fixed point in time.
     pub(crate) fn observe(&mut self, now: Duration, poll: &ServicePoll) -> (Vec<Line>, Verdict) {
         let counts = count_tasks(poll);
+        // While there is a canary, the managers' message replaces the task lines, unless the service wants no tasks.
         if let Some(canary) = &poll.service.canary
             && counts.desired != Some(0)
         {
+            // A canary without a share of the traffic is a blue-green release, which the user must promote.
             let awaits_user = canary.percent == 0.0 && canary.stage == "ready";
-            // Once the canary gets traffic, the message has its counts.
+            // Once the canary gets traffic, the message includes request counts, which change with every poll.
             let line = Line {
                 changes_often: canary.stage != "starting" && !awaits_user,
                 ..Line::new("update", update_message(&poll.service))
@@ -140,7 +147,10 @@ impl Progress {
             };
             return (vec![line], verdict);
         }
-        let mut lines = Vec::from_iter(update_line(&poll.service));
+        let mut lines = Vec::new();
+        if let Some(line) = update_line(&poll.service) {
+            lines.push(line);
+        }
         lines.extend(task_lines(poll, &counts));
         if let Some(verdict) = self.update_verdict(poll).or_else(|| job_verdict(poll, &counts)) {
             return (lines, verdict);
@@ -194,7 +204,7 @@ impl Progress {
         }
         self.regressed = false;
         let since = *self.converged_since.get_or_insert(now);
-        let left = monitor(service).saturating_sub(now.saturating_sub(since));
+        let left = monitor_period(service).saturating_sub(now.saturating_sub(since));
         // The managers have already monitored an update that they report as completed.
         let was_monitored = matches!(state, Some(UpdateState::Completed | UpdateState::RollbackCompleted));
         if self.goal == Goal::Start || was_monitored || left.is_zero() {
@@ -206,15 +216,15 @@ impl Progress {
 
     /// Returns `Failed` if tasks have failed repeatedly at one position, and otherwise `Wait`.
     fn check_failures(&mut self, poll: &ServicePoll, counts: &TaskCounts<'_>) -> Verdict {
-        let ended = |task: &Task| task.status.state > TaskState::Running;
-        let old = self.already_ended.get_or_insert_with(|| {
+        let has_ended = |task: &Task| task.status.state > TaskState::Running;
+        let already_ended = self.already_ended.get_or_insert_with(|| {
             poll.tasks
                 .iter()
-                .filter(|task| ended(task))
+                .filter(|task| has_ended(task))
                 .map(|task| task.id.clone())
                 .collect()
         });
-        for task in poll.tasks.iter().filter(|task| !old.contains(&task.id)) {
+        for task in poll.tasks.iter().filter(|task| !already_ended.contains(&task.id)) {
             if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
                 self.failures
                     .entry(task_position(&poll.service, task))
@@ -231,13 +241,13 @@ impl Progress {
         let Some((position, ids)) = self.failures.iter().find(|(_, ids)| exceeds_limit(ids)) else {
             return Verdict::Wait;
         };
-        let last = poll
+        let last_failure = poll
             .tasks
             .iter()
             .filter(|task| ids.contains(&task.id))
             .max_by_key(|task| task.created_at);
         let desired = counts.desired.unwrap_or(0);
-        let text = last.map(failure_text).unwrap_or_default();
+        let text = last_failure.map(failure_text).unwrap_or_default();
         let reason = format!(
             "{} of {} running; {position} failed {} times, most recently with: {text}",
             counts.done,
@@ -304,11 +314,14 @@ fn job_verdict(poll: &ServicePoll, counts: &TaskCounts<'_>) -> Option<Verdict> {
     job_interruption(poll, counts).map(|reason| Verdict::JobInterrupted { reason })
 }
 
-/// Returns a failure reason once a global job's tasks are all complete or stopped and some were stopped, because those
-/// are not replaced.
+/// Returns a failure reason if a global job cannot finish: the managers have stopped some of its tasks, and all others
+/// are complete. A global job's stopped tasks are not replaced, so waiting would not help.
 fn job_interruption(poll: &ServicePoll, counts: &TaskCounts<'_>) -> Option<String> {
-    poll.service.spec.mode.global_job.as_ref()?;
-    let is_stopped = |task: &Task| {
+    let is_global_job = poll.service.spec.mode.global_job.is_some();
+    if !is_global_job {
+        return None;
+    }
+    let was_interrupted = |task: &Task| {
         task.desired_state >= TaskState::Shutdown
             && !matches!(
                 task.status.state,
@@ -318,7 +331,7 @@ fn job_interruption(poll: &ServicePoll, counts: &TaskCounts<'_>) -> Option<Strin
     let stopped: Vec<&str> = counts
         .positions
         .values()
-        .filter(|task| is_stopped(task))
+        .filter(|task| was_interrupted(task))
         .map(|task| short_id(&task.node_id))
         .collect();
     let done = counts.done;
@@ -392,8 +405,8 @@ pub(crate) fn ended_tasks(poll: &ServicePoll) -> Option<EndedTasks<'_>> {
     }
     let counts = count_tasks(poll);
     let desired = counts.desired?;
-    let last = if job { TaskState::Complete } else { TaskState::Running };
-    let is_live = |task: &Task| task.status.state <= last && task.desired_state <= last;
+    let target = target_state(job);
+    let is_live = |task: &Task| task.status.state <= target && task.desired_state <= target;
     if counts.positions.values().filter(|task| is_live(task)).count() >= desired {
         return None;
     }
@@ -404,6 +417,8 @@ pub(crate) fn ended_tasks(poll: &ServicePoll) -> Option<EndedTasks<'_>> {
             *known = task;
         }
     }
+    // Keep the positions whose newest task has exited on its own. For a job, completing is the goal, and does not
+    // count.
     newest.retain(|_, task| match task.status.state {
         TaskState::Failed | TaskState::Rejected => true,
         state => state == TaskState::Complete && !job,
@@ -417,7 +432,7 @@ pub(crate) fn ended_tasks(poll: &ServicePoll) -> Option<EndedTasks<'_>> {
 }
 
 /// Returns how long the service must stay converged.
-fn monitor(service: &Service) -> Duration {
+fn monitor_period(service: &Service) -> Duration {
     let monitor = service
         .spec
         .update_config
@@ -445,40 +460,22 @@ fn is_job(service: &Service) -> bool {
     service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some()
 }
 
+/// Returns the state that a task is meant to reach.
+fn target_state(job: bool) -> TaskState {
+    if job { TaskState::Complete } else { TaskState::Running }
+}
+
 fn count_tasks(poll: &ServicePoll) -> TaskCounts<'_> {
-    let mode = &poll.service.spec.mode;
     let job = is_job(&poll.service);
     let mut positions: BTreeMap<TaskPosition, &Task> = BTreeMap::new();
     for task in poll.tasks.iter().filter(|task| is_relevant(poll, task, job)) {
-        let entry = positions.entry(task_position(&poll.service, task)).or_insert(task);
-        // Lower states win, because the current task matters more than finished ones.
-        let rank = |task: &Task| {
-            if job {
-                (task.status.state, task.status.state)
-            } else {
-                (task.desired_state, task.status.state)
-            }
-        };
-        if rank(task) < rank(entry) {
-            *entry = task;
+        let current = positions.entry(task_position(&poll.service, task)).or_insert(task);
+        if is_more_current(task, current, job) {
+            *current = task;
         }
     }
-    let is_done = |task: &Task| {
-        if job {
-            task.status.state == TaskState::Complete
-        } else {
-            task.status.state == TaskState::Running && task.desired_state <= TaskState::Running
-        }
-    };
-    let done = positions.values().filter(|task| is_done(task)).count();
-    let desired = match (&mode.replicated, &mode.replicated_job) {
-        _ if is_stopped(&poll.service.spec) => Some(0),
-        (Some(replicated), _) => Some(replicated.replicas.unwrap_or(1)),
-        (_, Some(job)) => Some(job.total_completions.unwrap_or(1)),
-        // All tasks of a global service are created at once, so the existing ones give the desired count.
-        _ if !is_by_node(mode) => Some(1),
-        _ => (!positions.is_empty()).then_some(positions.len() as u64),
-    };
+    let done = positions.values().filter(|task| is_done(task, job)).count();
+    let desired = desired_tasks(&poll.service, positions.len());
     TaskCounts {
         positions,
         done,
@@ -486,18 +483,60 @@ fn count_tasks(poll: &ServicePoll) -> TaskCounts<'_> {
     }
 }
 
+/// Returns whether `task` represents its position better than `other`. The task with the earlier state does, because a
+/// task that is further along is being replaced. Outside jobs, the desired state is compared first.
+fn is_more_current(task: &Task, other: &Task, job: bool) -> bool {
+    if job {
+        task.status.state < other.status.state
+    } else {
+        (task.desired_state, task.status.state) < (other.desired_state, other.status.state)
+    }
+}
+
+/// Returns whether a job's task is complete, or another task is running and is not being stopped.
+fn is_done(task: &Task, job: bool) -> bool {
+    if job {
+        task.status.state == TaskState::Complete
+    } else {
+        task.status.state == TaskState::Running && task.desired_state <= TaskState::Running
+    }
+}
+
+/// Returns how many tasks the service should have, or `None` for a global service that has no tasks yet.
+fn desired_tasks(service: &Service, positions_with_task: usize) -> Option<u64> {
+    let mode = &service.spec.mode;
+    if is_stopped(&service.spec) {
+        Some(0)
+    } else if let Some(replicated) = &mode.replicated {
+        Some(replicated.replicas.unwrap_or(1))
+    } else if let Some(job) = &mode.replicated_job {
+        Some(job.total_completions.unwrap_or(1))
+    } else if !is_by_node(mode) {
+        // A spec without a mode means one replica.
+        Some(1)
+    } else if positions_with_task == 0 {
+        None
+    } else {
+        // All tasks of a global service are created at once, so the existing ones give the desired count.
+        Some(positions_with_task as u64)
+    }
+}
+
 /// Returns whether a task reflects the current state. Tasks of an earlier job run do not. Nor do tasks on a down node,
 /// unless they are job tasks that no other task will replace.
 fn is_relevant(poll: &ServicePoll, task: &Task, job: bool) -> bool {
-    let has_known_states = task.desired_state <= TaskState::Rejected && task.status.state <= TaskState::Rejected;
+    let is_discarded = |state: TaskState| matches!(state, TaskState::Remove | TaskState::Orphaned);
+    if is_discarded(task.desired_state) || is_discarded(task.status.state) {
+        return false;
+    }
     let is_on_down_node = !task.node_id.is_empty() && !poll.nodes.contains(&task.node_id);
     if !job {
-        return has_known_states && !is_on_down_node;
+        return !is_on_down_node;
     }
     let is_never_replaced = is_by_node(&poll.service.spec.mode) || task.status.state == TaskState::Complete;
     let will_be_replaced = is_on_down_node && !is_never_replaced;
     let iteration = poll.service.job_status.as_ref().map(|status| status.job_iteration);
-    has_known_states && !will_be_replaced && task.job_iteration == iteration
+    !will_be_replaced && task.job_iteration == iteration
 }
 
 /// Returns the line with the total, and one for each position unless there are too many.
@@ -536,8 +575,13 @@ fn task_line(id: String, task: &Task, job: bool) -> Line {
         let text = ellipsis(&task.status.err.replace('\n', " "), PROGRESS_ERROR_WIDTH);
         return Line::new(id, text);
     }
-    let last = if job { TaskState::Complete } else { TaskState::Running };
-    let bar = (task.status.state <= last).then_some((task.status.state as u64 + 1, last as u64 + 1));
+    let target = target_state(job);
+    // The bar has one step for each state up to the target. A task that is past the target has no bar.
+    let bar = if task.status.state <= target {
+        Some((task.status.state as u64 + 1, target as u64 + 1))
+    } else {
+        None
+    };
     Line {
         bar,
         ..Line::new(id, task.status.state.as_str())

@@ -57,14 +57,14 @@ pub(crate) async fn attach_files(
     if !secrets.is_empty() {
         let known: Vec<Secret> = client
             .get("/secrets", "find the secrets")
-            .filters(&named(secrets))
+            .filters(&name_filters(secrets))
             .fetch()
             .await?;
         for flag in secrets {
             let secret = known.iter().find(|secret| secret.spec.name == flag.source);
             let secret = secret.ok_or_else(|| not_found("secret", flag))?;
             let reference = SecretReference {
-                file: Some(file(flag)),
+                file: Some(file_target(flag)),
                 secret_id: secret.id.clone(),
                 secret_name: flag.source.clone(),
             };
@@ -74,14 +74,14 @@ pub(crate) async fn attach_files(
     if !configs.is_empty() {
         let known: Vec<Config> = client
             .get("/configs", "find the configs")
-            .filters(&named(configs))
+            .filters(&name_filters(configs))
             .fetch()
             .await?;
         for flag in configs {
             let config = known.iter().find(|config| config.spec.name == flag.source);
             let config = config.ok_or_else(|| not_found("config", flag))?;
             let reference = ConfigReference {
-                file: Some(file(flag)),
+                file: Some(file_target(flag)),
                 runtime: None,
                 config_id: config.id.clone(),
                 config_name: flag.source.clone(),
@@ -107,7 +107,7 @@ fn check_targets(kind: &'static str, flags: &[FileFlag]) -> Result<(), FlagError
     Ok(())
 }
 
-fn file(flag: &FileFlag) -> FileTarget {
+fn file_target(flag: &FileFlag) -> FileTarget {
     FileTarget {
         name: flag.target.clone(),
         uid: flag.uid.clone(),
@@ -116,7 +116,7 @@ fn file(flag: &FileFlag) -> FileTarget {
     }
 }
 
-fn named(flags: &[FileFlag]) -> Filters {
+fn name_filters(flags: &[FileFlag]) -> Filters {
     let names = flags.iter().map(|flag| (flag.source.clone(), true)).collect();
     Filters::from([("name".to_owned(), names)])
 }

@@ -1,7 +1,7 @@
 //! `shoal service run`: runs one command in a new task with a service's settings.
 //!
-//! The task's container starts only after this client has attached, so no output is lost. The daemon removes the job if
-//! the client dies.
+//! The daemon creates a *one-off job* for it, which is a temporary service with one task. The task's container starts
+//! only after this client has attached, so no output is lost. The daemon removes the job if the client dies.
 
 use clap::Args;
 use shoal_api::types::{OneOffSpec, Task, TaskState, UpperIdResponse};
@@ -81,30 +81,33 @@ pub(crate) async fn run_task(client: &Client, service: &str, spec: &OneOffSpec) 
         source: "the daemon closed the connection".into(),
     };
     let job = lease.next::<UpperIdResponse>().await?.ok_or_else(closed)?.id;
-    // An earlier wait may have replaced the default action of Ctrl-C.
+    // Handle Ctrl-C here, because an earlier wait in this process may have replaced its default action.
     let container = tokio::select! {
-        container = container(client, &job) => Some(container),
+        container = wait_for_container(client, &job) => Some(container),
         _ = ctrl_c() => None,
     };
     let outcome = match container {
-        None => Ok(EXIT_INTERRUPTED),
         Some(Ok(container)) => run_one_off(client, &job, &container, tty, interactive).await,
         Some(Err(error)) => Err(error),
+        None => Ok(EXIT_INTERRUPTED),
     };
-    // The daemon would do this too, but only after this process has exited.
+    // Remove the job now, so that it is gone when the command returns. If this fails, the daemon removes it after this
+    // process has exited.
     drop(client.delete(format!("/services/{job}"), ACTION).done().await);
     outcome
 }
 
 /// Waits until the task is ready to start, and returns its container.
-async fn container(client: &Client, job: &str) -> Result<String, Error> {
+async fn wait_for_container(client: &Client, job: &str) -> Result<String, Error> {
     let filters = Filters::from([("service".to_owned(), [(job.to_owned(), true)].into())]);
-    let mut obstacle = String::new();
+    let mut reported_error = String::new();
     loop {
         let tasks: Vec<Task> = client.get("/tasks", ACTION).filters(&filters).fetch().await?;
         if let Some(Task { status, .. }) = tasks.into_iter().max_by_key(|task| task.created_at) {
             match (status.state, status.container_status) {
                 (TaskState::Ready, Some(container)) => return Ok(container.container_id),
+                // The task has ended before its start. Report that as a refused start, so that the exit code is that of
+                // a `run` whose container cannot start.
                 (state, _) if state > TaskState::Running => {
                     return Err(Error::Api {
                         action: START,
@@ -113,9 +116,9 @@ async fn container(client: &Client, job: &str) -> Result<String, Error> {
                         message: status.err,
                     });
                 }
-                _ if !status.err.is_empty() && status.err != obstacle => {
-                    obstacle = status.err;
-                    note(&format!("The task is waiting: {obstacle}"));
+                _ if !status.err.is_empty() && status.err != reported_error => {
+                    reported_error = status.err;
+                    note(&format!("The task is waiting: {reported_error}"));
                 }
                 _ => {}
             }

@@ -2,6 +2,8 @@
 //!
 //! A reference is `SERVICE`, `SERVICE.SLOT`, `SERVICE.NODE` for a global service, a task's full name or a task's ID.
 //! Service names have no dots, so the first dot ends the service. Only [`Selection::fetch`] calls the daemon.
+//!
+//! The part after that dot is the *suffix*. In this file, the *slot* of a global service's task is its node's hostname.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -79,9 +81,9 @@ impl Selection {
     /// Returns the running task with the lowest slot, or with the first hostname in a global service. A task that is
     /// being stopped, or whose node is not ready, is the last resort.
     pub(super) fn best(&self) -> Result<RunningTask, Error> {
-        let with_container = self.named().filter(|task| container(task).is_some());
+        let with_container = self.referenced_tasks().filter(|task| container(task).is_some());
         let best = with_container.min_by(|left, right| self.preference(left, right));
-        let Some((task, container)) = best.and_then(|task| Some((task, container(task)?))) else {
+        let (Some(task), Some(container)) = (best, best.and_then(container)) else {
             return Err(self.unknown_slot().unwrap_or_else(|| self.not_running()));
         };
         Ok(RunningTask {
@@ -93,6 +95,7 @@ impl Selection {
 
     /// Orders tasks from the best to the worst. Of two in the same slot, the newer is better.
     fn preference(&self, left: &Task, right: &Task) -> Ordering {
+        // `false` sorts before `true`, so a task without a drawback comes first.
         let drawbacks = |task: &Task| (!self.is_node_ready(task), !is_wanted(task));
         drawbacks(left)
             .cmp(&drawbacks(right))
@@ -104,7 +107,7 @@ impl Selection {
     /// Like [`Self::best`], for a copy into a task: fails if the reference also names other replicas, running or not.
     pub(super) fn only(&self) -> Result<RunningTask, Error> {
         let best = self.best()?;
-        let slots = self.slots(self.named().filter(|task| is_wanted(task)));
+        let slots = self.slots(self.referenced_tasks().filter(|task| is_wanted(task)));
         if self.suffix.is_some() || slots.len() <= 1 {
             return Ok(best);
         }
@@ -121,12 +124,14 @@ impl Selection {
         ))
     }
 
-    /// Returns the best task of each slot that the reference names. Fails if one of them does not run.
+    /// Returns the best task of each slot that the reference names. Fails if one of them does not run. This overwrites
+    /// the suffix to select each slot in turn, so the selection must not be used afterwards.
     pub(super) fn each(&mut self) -> Result<Vec<RunningTask>, Error> {
         let mut tasks = vec![self.best()?];
-        for slot in self.slots(self.named().filter(|task| is_wanted(task))) {
+        for slot in self.slots(self.referenced_tasks().filter(|task| is_wanted(task))) {
             self.suffix = Some(slot);
             let task = self.best()?;
+            // The best task overall is already in the list.
             if task != tasks[0] {
                 tasks.push(task);
             }
@@ -144,7 +149,7 @@ impl Selection {
     }
 
     /// Returns the tasks that the reference names, in any state.
-    fn named(&self) -> impl Iterator<Item = &Task> {
+    fn referenced_tasks(&self) -> impl Iterator<Item = &Task> {
         self.tasks.iter().filter(|task| {
             self.suffix
                 .as_deref()
@@ -152,6 +157,8 @@ impl Selection {
         })
     }
 
+    /// Returns whether a suffix names the task: by its slot, by its ID, as `SLOT.ID` from its full name or, in a global
+    /// service, by its node's name or ID.
     fn has_suffix(&self, task: &Task, suffix: &str) -> bool {
         let is_id = |text: &str, id: &str| text == id || text == short_id(id);
         let position = slot_or_node(task, Some(&self.service.spec.mode));
@@ -203,7 +210,7 @@ impl Selection {
     /// Returns the error for a suffix that no task has ever had.
     fn unknown_slot(&self) -> Option<Error> {
         let suffix = self.suffix.as_ref()?;
-        if self.named().next().is_some() {
+        if self.referenced_tasks().next().is_some() {
             return None;
         }
         let name = &self.service.spec.name;
@@ -229,7 +236,7 @@ impl Selection {
     fn not_running(&self) -> Error {
         let name = &self.service.spec.name;
         let mut counts = BTreeMap::new();
-        for task in self.named() {
+        for task in self.referenced_tasks() {
             *counts.entry(task.status.state).or_insert(0) += 1;
         }
         let states: Vec<String> = counts
@@ -281,7 +288,8 @@ async fn find_service(client: &Client, reference: &str) -> Result<(Service, Opti
     }
 }
 
-/// Returns the ID of a task's container while that runs. With Compose's life cycle, it need not be healthy.
+/// Returns the ID of a task's container while that runs. A task with Compose's life cycle can stay `Starting` while its
+/// container runs but is not ready or healthy, and such a container counts too.
 fn container(task: &Task) -> Option<&str> {
     let runs_unready = task.status.state == TaskState::Starting
         && matches!(task.status.reason, Some(TaskReason::NotReady | TaskReason::Unhealthy));

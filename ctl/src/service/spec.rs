@@ -93,8 +93,11 @@ impl ResourceFlags {
 
 impl RestartFlags {
     fn apply(&self, policy: &mut Option<RestartPolicy>) {
-        let times = self.restart_delay.is_some() || self.restart_window.is_some();
-        if self.restart_condition.is_none() && self.restart_max_attempts.is_none() && !times {
+        let has_flags = self.restart_condition.is_some()
+            || self.restart_delay.is_some()
+            || self.restart_max_attempts.is_some()
+            || self.restart_window.is_some();
+        if !has_flags {
             return;
         }
         // Leave the delay unset unless it was given, so that the swarm's default backoff applies.
@@ -149,9 +152,13 @@ impl RollbackFlags {
 
 impl UpdateConfigFlags {
     fn apply(&self, config: &mut Option<UpdateConfig>) {
-        let times = self.delay.is_some() || self.monitor.is_some();
-        let numbers = self.parallelism.is_some() || self.max_failure_ratio.is_some();
-        if !times && !numbers && self.failure_action.is_none() && self.order.is_none() {
+        let has_flags = self.parallelism.is_some()
+            || self.delay.is_some()
+            || self.monitor.is_some()
+            || self.failure_action.is_some()
+            || self.max_failure_ratio.is_some()
+            || self.order.is_some();
+        if !has_flags {
             return;
         }
         let config = config.get_or_insert_with(|| UpdateConfig {
@@ -168,7 +175,8 @@ impl UpdateConfigFlags {
     }
 }
 
-/// Sets a field when the flag was given.
+/// Sets a field if its flag was given. If the field is itself an `Option`, the caller wraps the value in another
+/// `Some`.
 pub(crate) fn set<T: Clone>(field: &mut T, given: &Option<T>) {
     if let Some(value) = given {
         field.clone_from(value);

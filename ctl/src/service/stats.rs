@@ -29,7 +29,11 @@ pub(super) async fn stats(args: ServiceStatsArgs, client: &Client) -> Result<u8,
     if args.flags.since.is_some() {
         return args.flags.print_history(client, "service", &args.services).await;
     }
-    let services = (!args.services.is_empty()).then(|| args.services.join(","));
+    let services = if args.services.is_empty() {
+        None
+    } else {
+        Some(args.services.join(","))
+    };
     let request = || {
         client
             .get("/shoal/stats", "read the statistics of the services")
@@ -63,14 +67,14 @@ fn listing(nodes: &[Samples<'_>], no_trunc: bool) -> Listing {
         .flat_map(|node| node.now.tasks.iter().map(move |task| (task, *node)))
         .collect();
     tasks.sort_by(|(left, _), (right, _)| natural(&left.name, &right.name));
-    let silent = nodes
+    let unanswered_nodes = nodes
         .iter()
         .filter(|node| !node.now.error.is_empty())
         .map(|node| node_row(node.now));
     let rows = tasks
         .into_iter()
         .map(|(task, node)| task_row(task, node, no_trunc))
-        .chain(silent)
+        .chain(unanswered_nodes)
         .collect();
     Listing {
         table: COLUMNS.to_vec(),
@@ -80,7 +84,7 @@ fn listing(nodes: &[Samples<'_>], no_trunc: bool) -> Listing {
     }
 }
 
-/// Returns a row that has every placeholder, but values only for those of the node.
+/// Returns a row with the node's name, ID and error, and [`UNKNOWN`] in every other column.
 fn node_row(node: &NodeStats) -> Row {
     let unknown = COLUMNS
         .iter()
@@ -100,6 +104,7 @@ fn task_row(task: &TaskStats, node: Samples<'_>, no_trunc: bool) -> Row {
             short_id(id).to_owned()
         }
     };
+    // A limit of zero means none, so the task may use all of the node's memory.
     let limit = if task.memory_limit == 0 {
         node.now.memory_total
     } else {

@@ -47,7 +47,9 @@ pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
     for name in &args.services {
         match shoal_client::services::fetch(client, name).await {
             Ok(service) => {
-                schedules.extend(schedule_note(&service));
+                if let Some(text) = schedule_note(&service) {
+                    schedules.push(text);
+                }
                 filters
                     .entry("service".to_owned())
                     .or_default()
@@ -56,7 +58,8 @@ pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
             Err(error) => failures.push(error.or_no_such("service", name)),
         }
     }
-    if failures.len() < args.services.len() {
+    let has_found_any = failures.len() < args.services.len();
+    if has_found_any {
         print_formatted(&render_tasks(client, &args.list, &filters).await?)?;
     }
     if args.list.list.style() == Style::Table {
@@ -72,7 +75,10 @@ fn schedule_note(service: &Service) -> Option<String> {
     let job = service.job_status.as_ref()?;
     let status = service.update_status.as_ref()?;
     let is_scheduled = job.next_execution.is_some();
-    is_scheduled.then(|| format!("{}: {}", service.spec.name, status.message))
+    if !is_scheduled {
+        return None;
+    }
+    Some(format!("{}: {}", service.spec.name, status.message))
 }
 
 /// Renders the tasks that match both `filters` and the flags' filters.
@@ -90,10 +96,9 @@ pub(crate) async fn render_tasks(client: &Client, flags: &TaskListFlags, filters
         Names::fetch(client).await?
     };
     if flags.no_resolve {
-        names = Names {
-            modes: names.modes,
-            ..Names::default()
-        };
+        // The modes are still needed, to tell whether a task is named after its slot or its node.
+        names.services.clear();
+        names.nodes.clear();
     }
     let style = flags.list.style();
     let options = DisplayOptions {
@@ -155,8 +160,11 @@ impl Names {
 /// Returns a task's slot, or its node in a global service. Job slots start at 0, which is also the slot of global
 /// tasks, so only the mode distinguishes them.
 pub(crate) fn slot_or_node(task: &Task, mode: Option<&ServiceMode>) -> String {
-    // The mode of a removed service is unknown.
-    let by_node = mode.map_or(task.slot == 0 && task.job_iteration.is_none(), is_by_node);
+    let by_node = match mode {
+        Some(mode) => is_by_node(mode),
+        // The service has been removed, so guess: outside jobs, only global tasks have slot 0.
+        None => task.slot == 0 && task.job_iteration.is_none(),
+    };
     if by_node {
         task.node_id.clone()
     } else {
@@ -176,13 +184,13 @@ struct DisplayOptions {
 }
 
 fn listing(tasks: Vec<Task>, names: &Names, options: &DisplayOptions) -> Listing {
-    let mut named: Vec<(String, Task)> = tasks.into_iter().map(|task| (names.task(&task), task)).collect();
-    named.sort_by(|(left_name, left), (right_name, right)| {
+    let mut named_tasks: Vec<(String, Task)> = tasks.into_iter().map(|task| (names.task(&task), task)).collect();
+    named_tasks.sort_by(|(left_name, left), (right_name, right)| {
         natural(left_name, right_name).then_with(|| right.created_at.cmp(&left.created_at))
     });
     let mut rows = Vec::new();
     let mut previous: Option<&str> = None;
-    for (name, task) in &named {
+    for (name, task) in &named_tasks {
         let shown = if options.tree && previous == Some(name) {
             format!(" \\_ {name}")
         } else {

@@ -133,9 +133,10 @@ impl UpdateArgs {
             container.args.clone_from(&words.0);
         }
         if let Some(credentials) = &self.credential_spec {
-            let given = (*credentials != CredentialSpec::default()).then(|| credentials.clone());
             let privileges: &mut Privileges = container.privileges.get_or_insert_default();
-            privileges.credential_spec = given;
+            // An empty value of the flag removes the credential spec.
+            let is_empty = *credentials == CredentialSpec::default();
+            privileges.credential_spec = if is_empty { None } else { Some(credentials.clone()) };
         }
         if self.force {
             spec.task_template.force_update += 1;
@@ -148,7 +149,7 @@ impl UpdateArgs {
         let mut changed = spec.clone();
         self.apply(&mut changed)?;
         let registry = self.shared.registry;
-        if changed != *spec || self.references.given() || registry.no_resolve_image || registry.with_registry_auth {
+        if changed != *spec || self.references.any_given() || registry.no_resolve_image || registry.with_registry_auth {
             return Err(FlagError::RollbackAlone);
         }
         Ok(())
@@ -156,7 +157,7 @@ impl UpdateArgs {
 }
 
 impl ReferenceFlags {
-    fn given(&self) -> bool {
+    fn any_given(&self) -> bool {
         let files = self.config_add.len() + self.secret_add.len() + self.config_rm.len() + self.secret_rm.len();
         files + self.network_add.len() + self.network_rm.len() > 0
     }
@@ -182,10 +183,10 @@ impl ReferenceFlags {
             removed.push(references::network_id(client, name).await?);
         }
         // Legacy specs have their networks outside the task template, so migrate them now.
-        let old = std::mem::take(&mut spec.networks);
+        let legacy_networks = std::mem::take(&mut spec.networks);
         let networks = &mut spec.task_template.networks;
         if networks.is_empty() {
-            *networks = old;
+            *networks = legacy_networks;
         }
         networks.retain(|network| !removed.contains(&network.target));
         for flag in &self.network_add {

@@ -22,14 +22,14 @@ pub(crate) async fn watch(client: &Client, service: &str, quiet: bool) -> Result
 /// Watches a service until it reaches `goal`. Ctrl-C stops the watch but not the operation.
 pub(crate) async fn watch_for(client: &Client, service: &str, quiet: bool, goal: Goal) -> Result<u8, Error> {
     let mut watch = Watch::new(client, service, Screen::new(quiet), goal)?;
-    watch.owes_hint = !quiet;
+    watch.should_hint = !quiet;
     watch.finish().await
 }
 
 /// Watches one of several services without progress lines, for which there is no room. Problems are still reported.
 pub(crate) async fn watch_without_progress(client: &Client, service: &str, quiet: bool) -> Result<u8, Error> {
     let mut watch = Watch::new(client, service, Screen::Quiet, Goal::Update)?;
-    watch.owes_hint = !quiet;
+    watch.should_hint = !quiet;
     watch.reports_canary = !quiet;
     watch.finish().await
 }
@@ -55,9 +55,10 @@ struct Watch<'a> {
     progress: Progress,
     started: Instant,
     /// Whether the hint about a task that cannot start is wanted, and has not been shown yet.
-    owes_hint: bool,
+    should_hint: bool,
     /// Whether to print each stage of a canary, because no progress line shows it.
     reports_canary: bool,
+    /// The canary's stage that was printed last.
     canary_stage: String,
 }
 
@@ -74,7 +75,7 @@ impl<'a> Watch<'a> {
             )?,
             progress: Progress::new(goal),
             started: Instant::now(),
-            owes_hint: true,
+            should_hint: true,
             reports_canary: false,
             canary_stage: String::new(),
         })
@@ -84,6 +85,7 @@ impl<'a> Watch<'a> {
         let outcome = self.run().await;
         drop(self.follow);
         match outcome {
+            // Ctrl-C during the monitor period counts as success, because the tasks already run.
             Err(Error::Interrupted(_)) if self.progress.is_converged() => return Ok(EXIT_SUCCESS),
             Err(ref error) if is_failed_deployment(error) => task_logs::print_tail(self.client, self.service).await,
             _ => {}
@@ -95,10 +97,12 @@ impl<'a> Watch<'a> {
         loop {
             let poll = self.follow.fetch(|| poll_service(self.client, self.service)).await?;
             let outcome = self.process_poll(&poll);
-            // A task that failed repeatedly may also have used up its restart attempts.
-            let failure = outcome.as_ref().err().and_then(Error::downcast_ref);
-            let may_have_ended =
-                matches!(outcome, Ok(Next::Wait)) || matches!(failure, Some(CommandError::NotConverged { .. }));
+            // Find out whether the tasks have ended for good, before waiting longer or reporting that the service keeps
+            // trying. A task that has failed repeatedly may have used up its restart attempts.
+            let may_have_ended = match &outcome {
+                Ok(next) => *next == Next::Wait,
+                Err(error) => matches!(error.downcast_ref(), Some(CommandError::NotConverged { .. })),
+            };
             if may_have_ended && self.has_ended(&poll).await? {
                 return Ok(());
             }
@@ -116,19 +120,21 @@ impl<'a> Watch<'a> {
         let service = || self.service.to_owned();
         match verdict {
             Verdict::Wait => {
+                self.report_canary_stage(poll);
                 self.hint(poll);
                 Ok(Next::Wait)
             }
-            Verdict::Converged => self.last_line(
+            Verdict::Converged => self.finish_with_line(
                 lines,
                 Line::new("verify", format!("Service {} converged", self.service)),
             ),
             Verdict::AwaitsPromotion => {
+                self.report_canary_stage(poll);
                 self.hint(poll);
                 Ok(Next::Finish)
             }
-            Verdict::JobComplete => self.last_line(lines, Line::new("job", "complete")),
-            Verdict::Scheduled { message } => self.last_line(lines, Line::new("schedule", message)),
+            Verdict::JobComplete => self.finish_with_line(lines, Line::new("job", "complete")),
+            Verdict::Scheduled { message } => self.finish_with_line(lines, Line::new("schedule", message)),
             Verdict::Paused { operation, message } => Err(CommandError::Paused {
                 service: service(),
                 operation,
@@ -192,34 +198,38 @@ impl<'a> Watch<'a> {
         Ok(ended.all_ended)
     }
 
-    fn last_line(&mut self, mut lines: Vec<Line>, last: Line) -> Result<Next, Error> {
+    fn finish_with_line(&mut self, mut lines: Vec<Line>, last: Line) -> Result<Next, Error> {
         lines.push(last);
         self.follow.screen.replace(&lines)?;
         Ok(Next::Finish)
     }
 
-    /// Prints a one-time hint on why a task is unschedulable or not ready. The watch continues, because that may change.
-    fn hint(&mut self, poll: &ServicePoll) {
-        if self.reports_canary
-            && let (Some(canary), Some(status)) = (&poll.service.canary, &poll.service.update_status)
-            && canary.stage != self.canary_stage
-        {
+    /// Prints the managers' message whenever the canary enters another stage, if no progress line shows it.
+    fn report_canary_stage(&mut self, poll: &ServicePoll) {
+        let (Some(canary), Some(status)) = (&poll.service.canary, &poll.service.update_status) else {
+            return;
+        };
+        if self.reports_canary && canary.stage != self.canary_stage {
             self.canary_stage.clone_from(&canary.stage);
             note(&format!("service {}: {}", poll.service.spec.name, status.message));
         }
-        if self.owes_hint
+    }
+
+    /// Prints a one-time hint on why a task is unschedulable or not ready. The watch continues, as that may change.
+    fn hint(&mut self, poll: &ServicePoll) {
+        if self.should_hint
             && let Some(reason) = scheduling_error(poll)
         {
-            self.owes_hint = false;
+            self.should_hint = false;
             let name = &poll.service.spec.name;
             note(&format!(
                 "hint: service {name}: {reason}: change the service or add a suitable node; Ctrl-C stops watching"
             ));
         }
-        if self.owes_hint
+        if self.should_hint
             && let Some(reason) = start_error(poll)
         {
-            self.owes_hint = false;
+            self.should_hint = false;
             note(&format!(
                 "hint: service {}: a task is not ready: {reason}",
                 poll.service.spec.name
@@ -230,17 +240,17 @@ impl<'a> Watch<'a> {
 
 async fn poll_service(client: &Client, name: &str) -> Result<ServicePoll, Error> {
     let service = fetch(client, name).await?;
-    let one = |value: &str| [(value.to_owned(), true)].into();
+    let only_value = |value: &str| [(value.to_owned(), true)].into();
     let filters = Filters::from([
-        ("service".to_owned(), one(&service.id)),
+        ("service".to_owned(), only_value(&service.id)),
         // The daemon's filter for tasks of the current spec.
-        ("_up-to-date".to_owned(), one("true")),
+        ("_up-to-date".to_owned(), only_value("true")),
     ]);
     let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&filters).fetch().await?;
     let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
     // A disconnected node's replicas still count, but a global service does not wait for that node's task.
     let is_global = service.spec.mode.global.is_some();
-    let up = nodes.into_iter().filter(|node| match node.status.state {
+    let counted_nodes = nodes.into_iter().filter(|node| match node.status.state {
         NodeState::Down => false,
         NodeState::Disconnected => !is_global,
         NodeState::Ready | NodeState::Unknown => true,
@@ -248,7 +258,7 @@ async fn poll_service(client: &Client, name: &str) -> Result<ServicePoll, Error>
     Ok(ServicePoll {
         service,
         tasks,
-        nodes: up.map(|node| node.id).collect::<BTreeSet<_>>(),
+        nodes: counted_nodes.map(|node| node.id).collect::<BTreeSet<_>>(),
     })
 }
 

@@ -20,8 +20,9 @@ pub(super) enum MissingFieldPolicy {
     /// It evaluates to null.
     Allow,
     Fail,
-    /// On a path from the root value, it evaluates to its empty value if the type has the field, and is an error
-    /// otherwise. On any other path it evaluates to null.
+    /// The JSON omits empty fields, so the object's type decides. A field that the type has evaluates to its zero
+    /// value, and any other is an error. That check needs the field's path from the root value. Where the path is
+    /// unknown, such as inside `range`, the field evaluates to null.
     CheckType(EmptyField),
 }
 
@@ -87,7 +88,7 @@ impl Environment for Renderer<'_> {
     fn fields(&self, base: Value, path: &[String], is_root: bool) -> Result<Value, TemplateError> {
         let mut value = base;
         for (depth, name) in path.iter().enumerate() {
-            let path_from_root = is_root.then_some(&path[..=depth]);
+            let path_from_root = if is_root { Some(&path[..=depth]) } else { None };
             value = self.field(&value, name, path_from_root)?;
         }
         Ok(value)
@@ -110,15 +111,14 @@ impl Environment for Renderer<'_> {
 
     /// Prints the times, durations and bytes of swarm objects as Go prints their types, not as they appear in JSON.
     fn convert_field(&self, value: Value, path: &[String], call: Option<(&str, &[Value])>) -> Value {
-        let is_printed = call.is_none_or(|(function, before)| {
-            let wants_number = before
-                .first()
-                .and_then(Value::as_str)
-                .is_some_and(|format| format.contains("%d"));
-            function.starts_with("print") && !wants_number
-        });
+        let is_printed = match call {
+            Some((function, earlier_arguments)) => prints_as_text(function, earlier_arguments),
+            // The field is a whole action, such as `{{.CreatedAt}}`.
+            None => true,
+        };
+        // Only swarm objects have a `Version` that is an object.
         let is_swarm_object = self.root.get("Version").is_some_and(Value::is_object);
-        // A label may have the name of a typed field.
+        // A label may be named like a typed field, such as `Timeout`, but is always a plain string.
         let is_label = path.iter().any(|name| name == "Labels");
         if !is_printed || !is_swarm_object || is_label {
             return value;
@@ -148,6 +148,14 @@ impl Renderer<'_> {
         };
         empty.ok_or_else(|| no_field(name, &map.keys().map(String::as_str).collect::<Vec<_>>().join(", ")))
     }
+}
+
+/// Returns whether a function prints its next argument as text. That holds for `print`, `println` and `printf`, unless
+/// the format has `%d`, which needs a duration as a number.
+fn prints_as_text(function: &str, earlier_arguments: &[Value]) -> bool {
+    let format = earlier_arguments.first().and_then(Value::as_str);
+    let wants_number = format.is_some_and(|format| format.contains("%d"));
+    function.starts_with("print") && !wants_number
 }
 
 fn no_field(name: &str, known: &str) -> TemplateError {

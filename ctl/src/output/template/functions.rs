@@ -8,7 +8,8 @@ use shoal_console::human::capitalised;
 use super::show::{is_true, json, plain};
 use crate::failure::TemplateError;
 
-/// Returns the name of a function that exists, for the parser.
+/// Returns the static name of the function `name`, or `None` if there is no such function. The parser uses it to reject
+/// unknown functions.
 pub(super) fn named(name: &str) -> Option<&'static str> {
     NAMES.into_iter().find(|known| *known == name)
 }
@@ -65,29 +66,36 @@ fn first_or_last(arguments: &[Value], decides: fn(&Value) -> bool) -> Result<Val
     Ok(arguments.iter().find(|value| decides(value)).unwrap_or(last).clone())
 }
 
+/// Implements `eq`, `ne`, `lt`, `le`, `gt` and `ge`. As in Go, `eq` is true if the first argument equals any of the
+/// others. The rest compare only the first two arguments.
 fn compare(name: &str, arguments: &[Value]) -> Result<Value, TemplateError> {
-    let (first, others) = arguments
-        .split_first()
-        .ok_or_else(|| argument_error("comparison", "expected two arguments"))?;
-    if others.is_empty() {
+    let [first, second, ..] = arguments else {
         return Err(argument_error("comparison", "expected two arguments"));
-    }
-    let order = |other: &Value| match (first, other) {
-        (Value::Number(left), Value::Number(right)) => left.as_f64().partial_cmp(&right.as_f64()),
-        (Value::String(left), Value::String(right)) => Some(left.cmp(right)),
-        (left, right) => (left == right).then_some(Ordering::Equal),
     };
-    let first_order = others.first().and_then(order);
+    let others = &arguments[1..];
+    let ordering = order(first, second);
     Ok(Value::Bool(match name {
-        "eq" => others.iter().any(|other| order(other) == Some(Ordering::Equal)),
-        "ne" => first_order != Some(Ordering::Equal),
-        "lt" => first_order == Some(Ordering::Less),
-        "le" => matches!(first_order, Some(Ordering::Less | Ordering::Equal)),
-        "gt" => first_order == Some(Ordering::Greater),
-        _ => matches!(first_order, Some(Ordering::Greater | Ordering::Equal)),
+        "eq" => others.iter().any(|other| order(first, other) == Some(Ordering::Equal)),
+        "ne" => ordering != Some(Ordering::Equal),
+        "lt" => ordering == Some(Ordering::Less),
+        "le" => matches!(ordering, Some(Ordering::Less | Ordering::Equal)),
+        "gt" => ordering == Some(Ordering::Greater),
+        // The only remaining function is `ge`.
+        _ => matches!(ordering, Some(Ordering::Greater | Ordering::Equal)),
     }))
 }
 
+/// Orders two numbers or two strings. Any other values are either equal or have no order.
+fn order(left: &Value, right: &Value) -> Option<Ordering> {
+    match (left, right) {
+        (Value::Number(left), Value::Number(right)) => left.as_f64().partial_cmp(&right.as_f64()),
+        (Value::String(left), Value::String(right)) => Some(left.cmp(right)),
+        _ if left == right => Some(Ordering::Equal),
+        _ => None,
+    }
+}
+
+/// Implements `index`: looks up each further argument in the result of the lookup before it.
 fn index(arguments: &[Value]) -> Result<Value, TemplateError> {
     let (first, keys) = arguments
         .split_first()
@@ -109,7 +117,8 @@ fn index(arguments: &[Value]) -> Result<Value, TemplateError> {
 fn slice(arguments: &[Value]) -> Result<Value, TemplateError> {
     let invalid = || argument_error("slice", "expected a string or a list, a start and an end");
     let (value, bounds) = arguments.split_first().ok_or_else(invalid)?;
-    let bound = |at: usize, default: usize| match bounds.get(at) {
+    // Returns the start (0) or the end (1), its default if it is omitted, or `None` if it is not a valid index.
+    let bound = |position: usize, default: usize| match bounds.get(position) {
         None => Some(default),
         Some(value) => value.as_u64().and_then(|bound| usize::try_from(bound).ok()),
     };
@@ -134,13 +143,14 @@ fn slice(arguments: &[Value]) -> Result<Value, TemplateError> {
 }
 
 fn join(arguments: &[Value]) -> Result<Value, TemplateError> {
-    let [Value::Array(items), Value::String(separator)] = arguments else {
-        return match arguments {
-            [Value::Null, Value::String(_)] => Ok("".into()),
-            _ => Err(argument_error("join", "expected a list and a separator")),
-        };
-    };
-    Ok(items.iter().map(plain).collect::<Vec<_>>().join(separator).into())
+    match arguments {
+        [Value::Array(items), Value::String(separator)] => {
+            Ok(items.iter().map(plain).collect::<Vec<_>>().join(separator).into())
+        }
+        // The API sends `null` for an empty list.
+        [Value::Null, Value::String(_)] => Ok("".into()),
+        _ => Err(argument_error("join", "expected a list and a separator")),
+    }
 }
 
 fn split(arguments: &[Value]) -> Result<Value, TemplateError> {
@@ -192,10 +202,10 @@ fn printf(arguments: &[Value]) -> Result<Value, TemplateError> {
             text.push('%');
             continue;
         }
-        let (value, left) = values
+        let (value, remaining) = values
             .split_first()
             .ok_or_else(|| argument_error("printf", "too few arguments for the format"))?;
-        values = left;
+        values = remaining;
         text.push_str(&padded(&verb_text(verb, &flags, value)?, &flags));
     }
     Ok(text.into())
@@ -239,7 +249,12 @@ fn padded(text: &str, flags: &str) -> String {
 /// Parses a width or a precision, and lowers it to [`WIDTH_MAX`].
 fn bounded(digits: &str) -> Option<usize> {
     let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-    is_number.then(|| digits.parse().unwrap_or(WIDTH_MAX).min(WIDTH_MAX) as usize)
+    if !is_number {
+        return None;
+    }
+    // Parsing fails only if the number is too large.
+    let number: u64 = digits.parse().unwrap_or(WIDTH_MAX);
+    Some(number.min(WIDTH_MAX) as usize)
 }
 
 fn argument_error(function: &'static str, reason: &str) -> TemplateError {

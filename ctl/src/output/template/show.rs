@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 pub(super) fn plain(value: &Value) -> String {
     match value {
         Value::Null => "<no value>".into(),
-        other => inner(other),
+        other => element_text(other),
     }
 }
 
@@ -43,14 +43,15 @@ pub(super) fn is_true(value: &Value) -> bool {
     }
 }
 
-fn inner(value: &Value) -> String {
+/// Formats a value as Go prints it inside a list or a map, where null is `<nil>`.
+fn element_text(value: &Value) -> String {
     match value {
         Value::Null => "<nil>".into(),
         Value::String(text) => text.clone(),
-        Value::Array(items) => format!("[{}]", items.iter().map(inner).collect::<Vec<_>>().join(" ")),
+        Value::Array(items) => format!("[{}]", items.iter().map(element_text).collect::<Vec<_>>().join(" ")),
         Value::Object(map) => {
             let pairs: Vec<_> = sorted(map)
-                .map(|(key, value)| format!("{key}:{}", inner(value)))
+                .map(|(key, value)| format!("{key}:{}", element_text(value)))
                 .collect();
             format!("map[{}]", pairs.join(" "))
         }

@@ -15,25 +15,35 @@ use super::field_name::find_key;
 /// the parent is not a map, which may have any key.
 pub(super) type EmptyField = fn(object: &Value, path: &[String]) -> Option<Value>;
 
-/// Probes the type by decoding test values at `path`. A real field rejects at least one of them, and an unknown field
-/// is ignored.
+/// Implements [`EmptyField`] for the type `T`. Serde cannot list a type's fields, so this probes the type: it inserts
+/// test values at `path`, and looks at whether the object can still be decoded.
 pub(super) fn empty_field<T: DeserializeOwned>(object: &Value, path: &[String]) -> Option<Value> {
-    let accepts = |path: &[String], value: &Value| {
-        decode_exact::<T>(with_value_at(object, path, value.clone()).to_string().as_bytes()).is_ok()
-    };
-    let exists = |path: &[String]| [json!(0.5), json!(true)].iter().any(|value| !accepts(path, value));
     let (_, parent) = path.split_last()?;
-    if !exists(path) {
+    if !has_field::<T>(object, path) {
         return None;
     }
     // No struct has a field named `-`, so a parent that has one is a map.
-    let is_in_map = exists(&[parent, &["-".to_owned()]].concat());
+    let impossible_field = [parent, &["-".to_owned()]].concat();
+    let is_in_map = has_field::<T>(object, &impossible_field);
     if is_in_map {
         return Some(Value::Null);
     }
+    // The field's zero value is the one that its type accepts. That of a list, a map or a struct is null.
     let zeros = [json!(false), json!(0), json!("")];
-    let zero = zeros.into_iter().find(|zero| accepts(path, zero));
-    Some(zero.unwrap_or_default())
+    let zero = zeros.into_iter().find(|zero| accepts::<T>(object, path, zero));
+    Some(zero.unwrap_or(Value::Null))
+}
+
+/// Returns whether `T` has a field at `path`. Decoding ignores an unknown field, whatever its value. A real field has a
+/// type, so it rejects at least one of a fraction and a boolean.
+fn has_field<T: DeserializeOwned>(object: &Value, path: &[String]) -> bool {
+    !accepts::<T>(object, path, &json!(0.5)) || !accepts::<T>(object, path, &json!(true))
+}
+
+/// Returns whether the object can be decoded as `T` with `value` at `path`.
+fn accepts<T: DeserializeOwned>(object: &Value, path: &[String], value: &Value) -> bool {
+    let probe = with_value_at(object, path, value.clone());
+    decode_exact::<T>(probe.to_string().as_bytes()).is_ok()
 }
 
 /// Formats a swarm object's field as Go prints it, if that differs from its JSON form.
@@ -46,7 +56,10 @@ pub(super) fn printed(field: &str, value: &Value) -> Option<String> {
         }
         "Delay" | "Monitor" | "Window" | "StopGracePeriod" | "Interval" | "Timeout" | "StartPeriod"
         | "StartInterval" => value.as_i64().map(|nanoseconds| Nanoseconds(nanoseconds).to_string()),
-        "Data" => Some(String::from_utf8_lossy(&STANDARD.decode(value.as_str()?).ok()?).into_owned()),
+        "Data" => {
+            let bytes = STANDARD.decode(value.as_str()?).ok()?;
+            Some(String::from_utf8_lossy(&bytes).into_owned())
+        }
         _ => None,
     }
 }
