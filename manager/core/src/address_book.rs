@@ -19,8 +19,8 @@ pub struct AddressBook {
 #[derive(Debug)]
 struct LearnedAddress {
     member: Member,
-    /// The logged address when this one was learned. A later logged address wins, unless the member is still reachable
-    /// at the learned one.
+    /// The address in the log that the learned address overrides, or `None` if the log does not have the member. If the
+    /// log later gets another address, that one wins, unless the member is still reachable at the learned address.
     overrides: Option<String>,
 }
 
@@ -44,6 +44,7 @@ impl AddressBook {
             if reachable.contains(id) && logged.is_some_and(|logged| logged != learned.member.address) {
                 learned.overrides = logged.map(str::to_owned);
             }
+            // Keep the learned address only while the log still has the address that it overrides.
             logged == learned.overrides.as_deref()
         });
     }
@@ -73,9 +74,11 @@ impl AddressBook {
     /// Returns the members, possibly including this one, whose address differs from the logged one. The leader corrects
     /// the log.
     pub fn moved(&self) -> impl Iterator<Item = &Member> {
-        let own = address_of(&self.members, self.own.raft_id).is_some_and(|logged| logged != self.own.address);
-        let others = self.learned.values().filter(|learned| learned.overrides.is_some());
-        others.map(|learned| &learned.member).chain(own.then_some(&self.own))
+        let own_logged_address = address_of(&self.members, self.own.raft_id);
+        let has_moved = own_logged_address.is_some_and(|logged| logged != self.own.address);
+        let moved_self = if has_moved { Some(&self.own) } else { None };
+        let moved_peers = self.learned.values().filter(|learned| learned.overrides.is_some());
+        moved_peers.map(|learned| &learned.member).chain(moved_self)
     }
 
     /// Returns the other members with their best known addresses, by Raft ID.

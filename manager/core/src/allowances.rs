@@ -1,4 +1,7 @@
-//! What a deployer's stack may use: its own objects, and what an administrator has allowed it beyond those.
+//! Decides what the stack of a deployer may use. A *deployer* is a user who may change a stack but is no administrator.
+//!
+//! A stack may use its own objects. Anything else, such as a published port or a host path, needs an *allowance* from
+//! an administrator. A deployer's service is *confined*: it carries a label that makes the nodes check its volumes too.
 
 pub(crate) mod allow_list;
 pub(crate) mod entry;
@@ -30,19 +33,21 @@ pub(crate) fn is_allowed(tables: &Tables, stack: &str, kind: Allowance, value: &
         }),
         Allowance::Host => {
             let mut domains = allowed.iter().filter_map(|host| host.strip_prefix('*'));
-            // The catch-all allows only itself.
+            // The catch-all host `*` is no wildcard: it allows only a catch-all route, which has matched above.
             domains.any(|domain| !domain.is_empty() && value.ends_with(domain))
         }
         _ => false,
     }
 }
 
-/// Returns whether the stack's deployers may mount a plain local volume of this name. Its node checks its label too.
+/// Returns whether the stack's deployers may mount a plain local volume of this name. The node that has the volume also
+/// checks the volume's label.
 #[must_use]
 pub fn may_mount_volume(tables: &Tables, stack: &str, name: &str) -> bool {
     ownership::may_use_volume(tables, stack, name) || is_allowed(tables, stack, Allowance::Volume, name)
 }
 
+/// Parses a port or a range of ports, such as `8000-8099`.
 fn ports(text: &str) -> Option<RangeInclusive<u16>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     Some(first.parse().ok()?..=last.parse().ok()?).filter(|range| !range.is_empty())
@@ -99,13 +104,10 @@ fn check_value(kind: Allowance, value: &str) -> Result<(), String> {
 /// Refuses a writable path that contains another mounted or allowed path. A task could replace the inner path with a
 /// symlink to anywhere.
 fn check_no_nested_paths(tables: &Tables, allowances: &Allowances) -> Result<(), String> {
-    let contains = |outer: &str, inner: &str| {
-        Path::new(inner.trim_end_matches(":ro"))
-            .ancestors()
-            .skip(1)
-            .any(|above| above == Path::new(outer))
+    let Some(allowed_paths) = allowances.get(&Allowance::Bind) else {
+        return Ok(());
     };
-    for own in allowances.get(&Allowance::Bind).into_iter().flatten() {
+    for allowed_path in allowed_paths {
         let mounts = tables
             .services()
             .flat_map(|service| &service.spec.task.container.mounts);
@@ -114,32 +116,42 @@ fn check_no_nested_paths(tables: &Tables, allowances: &Allowances) -> Result<(),
             MountKind::Volume { options, .. } => options.driver_options.get("device"),
             MountKind::Cluster { .. } | MountKind::Image { .. } | MountKind::Tmpfs { .. } => None,
         });
-        if let Some(inner) = paths.find(|path| contains(own, path)) {
+        if let Some(inner) = paths.find(|path| is_writable_ancestor(allowed_path, path)) {
             return Err(format!(
-                "a service mounts {inner}, which is inside {own}: allow that path, or {own}:ro"
+                "a service mounts {inner}, which is inside {allowed_path}: allow that path, or {allowed_path}:ro"
             ));
         }
-        let all = tables
+        let all_allowances = tables
             .stack_policies()
             .map(|policy| &policy.allowed)
             .chain([allowances]);
-        if let Some(other) = all
+        let mut all_paths = all_allowances
             .filter_map(|allowed| allowed.get(&Allowance::Bind))
-            .flatten()
-            .find(|other| contains(own, other) || contains(other, own))
+            .flatten();
+        if let Some(other) = all_paths
+            .find(|other| is_writable_ancestor(allowed_path, other) || is_writable_ancestor(other, allowed_path))
         {
             return Err(format!(
-                "the allowed paths {own} and {other} are nested, and the outer one is writable: allow only one of them"
+                "the allowed paths {allowed_path} and {other} are nested, and the outer one is writable: allow only one of them"
             ));
         }
     }
     Ok(())
 }
 
+/// Returns whether `outer` is writable and lies above `inner`. A read-only `outer` ends in `:ro`, so it equals no
+/// ancestor.
+fn is_writable_ancestor(outer: &str, inner: &str) -> bool {
+    let inner = Path::new(inner.trim_end_matches(":ro"));
+    inner.ancestors().skip(1).any(|ancestor| ancestor == Path::new(outer))
+}
+
+/// Normalizes the name of a capability: `cap_net_admin` becomes `NET_ADMIN`.
 pub(crate) fn capability(name: &str) -> String {
     name.to_ascii_uppercase().trim_start_matches("CAP_").to_owned()
 }
 
+/// Returns what a node needs to check a deployer's task: its stack, and those of its volumes that have an allowance.
 pub(crate) fn confinement(tables: &Tables, stack: &str, spec: &TaskSpec) -> Confinement {
     let allowed = spec.container.mounts.iter().filter_map(|mount| match &mount.kind {
         MountKind::Volume { source, .. } if is_allowed(tables, stack, Allowance::Volume, source) => {

@@ -58,8 +58,8 @@ impl<'a> Constraint<'a> {
     /// Fails if the operator is missing, or the key or value is invalid.
     pub fn parse(text: &'a str) -> Result<Self, ConstraintError> {
         // `str::find` has a setup cost meant for long strings, which would dominate this function.
-        let find = |operator: &[u8]| text.as_bytes().windows(2).position(|pair| pair == operator);
-        let (at, operator) = match (find(b"=="), find(b"!=")) {
+        let position_of = |operator: &[u8]| text.as_bytes().windows(2).position(|pair| pair == operator);
+        let (at, operator) = match (position_of(b"=="), position_of(b"!=")) {
             (Some(at), _) => (at, Operator::Equals),
             (None, Some(at)) => (at, Operator::NotEquals),
             (None, None) => return Err(ConstraintError::Operator(text.to_owned())),
@@ -150,12 +150,14 @@ impl<'a> Constraint<'a> {
         })
     }
 
+    /// Returns the rest of the key if it begins with the prefix, in any case.
     fn key_after(&self, prefix: &str) -> Option<&'a str> {
         let head = self.key.get(..prefix.len())?;
         head.eq_ignore_ascii_case(prefix).then(|| &self.key[prefix.len()..])
     }
 
     fn matches_value(&self, found: &str) -> bool {
+        // Unicode case folding allocates, so it is used only for a value that is not ASCII.
         let equal_ignoring_case = || !found.is_ascii() && self.value.to_lowercase() == found.to_lowercase();
         let equal = self.value.eq_ignore_ascii_case(found) || equal_ignoring_case();
         (self.operator == Operator::Equals) == equal
@@ -205,18 +207,22 @@ pub(crate) fn remedy<'a>(constraints: &'a [String], node: &Node) -> ConstraintFi
         .into_iter()
         .filter(|constraint| !constraint.matches_node(node))
         .collect();
-    let fixed = unmet
+    let not_about_label = unmet
         .iter()
-        .find(|constraint| constraint.key_after(NODE_LABELS).is_none());
-    fixed
-        .copied()
-        .map_or(ConstraintFix::Label(unmet), ConstraintFix::Change)
+        .find(|constraint| constraint.key_after(NODE_LABELS).is_none())
+        .copied();
+    match not_about_label {
+        Some(constraint) => ConstraintFix::Change(constraint),
+        None => ConstraintFix::Label(unmet),
+    }
 }
 
 /// A suggested fix for unmet constraints. Node labels can be changed with a command; a node's other attributes cannot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ConstraintFix<'a> {
+    /// All unmet constraints are about node labels, which the user can add or remove.
     Label(Vec<Constraint<'a>>),
+    /// This constraint is about another attribute, so the constraint itself must change.
     Change(Constraint<'a>),
     /// Two constraints contradict each other; one must be removed.
     RemoveOne(Constraint<'a>, Constraint<'a>),
@@ -233,7 +239,7 @@ impl ConstraintFix<'_> {
                     .collect();
                 changes.join(", and ")
             }
-            Self::Change(fixed) => format!("change the constraint '{fixed}', or add a node that meets it"),
+            Self::Change(constraint) => format!("change the constraint '{constraint}', or add a node that meets it"),
             Self::RemoveOne(one, other) => format!("remove '{one}' or '{other}': no node meets both"),
         }
     }
@@ -251,10 +257,10 @@ impl fmt::Display for Constraint<'_> {
 
 fn is_key(key: &str) -> bool {
     let mut chars = key.chars();
-    let first = chars
+    let has_valid_start = chars
         .next()
         .is_some_and(|first| first.is_ascii_alphabetic() || first == '_');
-    first && key.len() > 1 && chars.all(|rest| rest.is_ascii_alphanumeric() || "-_.".contains(rest))
+    has_valid_start && key.len() > 1 && chars.all(|rest| rest.is_ascii_alphanumeric() || "-_.".contains(rest))
 }
 
 fn is_value_char(char: char) -> bool {

@@ -130,6 +130,8 @@ impl ControlPlane {
         self.leader.is_some()
     }
 
+    /// Performs Raft's effects and lets the leader decide, in turn, until neither has more to do. Then collects the
+    /// outputs that depend on the resulting state.
     fn settle(&mut self) {
         while self.halted.is_none() {
             let effects = self.raft.drain();
@@ -172,11 +174,10 @@ impl ControlPlane {
             self.outputs.extend(leader_state.poll_verifications(&self.tables));
             if leader_state.take_dry_runs_due() {
                 let members = self.members();
-                self.outputs.extend(
-                    self.leader
-                        .iter_mut()
-                        .flat_map(|leader_state| leader_state.advance_dry_runs(&self.tables, &members)),
-                );
+                if let Some(leader_state) = &mut self.leader {
+                    self.outputs
+                        .extend(leader_state.advance_dry_runs(&self.tables, &members));
+                }
             }
         }
         self.snapshot_if_due();
@@ -200,8 +201,10 @@ impl ControlPlane {
         }
     }
 
+    /// Applies a committed entry to the store, and passes its changes to the leader state and the shell.
     fn commit(&mut self, entry: &Committed) {
         let index = entry.index;
+        // If this leader proposed the entry, it still has the changes, and need not decode them.
         let proposed = self
             .leader
             .as_mut()
@@ -213,6 +216,7 @@ impl ControlPlane {
             match entry.decode() {
                 Ok(Some(command)) => (command.authors.clone(), self.tables.apply(index, command)),
                 Ok(None) => {
+                    // The entry has no command, so it has no authors and no changes.
                     self.tables.advance(index);
                     Default::default()
                 }
@@ -220,10 +224,10 @@ impl ControlPlane {
             }
         };
         if let Some(leader_state) = &mut self.leader {
-            let ended = changes
+            let leader_outputs = changes
                 .iter()
                 .filter_map(|change| leader_state.on_change(change, &self.tables));
-            self.outputs.extend(ended);
+            self.outputs.extend(leader_outputs);
             self.outputs.extend(leader_state.take_committed_replies(&self.tables));
         }
         if !changes.is_empty() {
@@ -351,8 +355,8 @@ impl ControlPlane {
         if self.leader.is_none() {
             return MembersView::default();
         }
-        let timeout =
-            self.config.tick * u32::try_from(self.config.election_ticks).unwrap_or(u32::MAX) * REACHABLE_ELECTIONS;
+        let election_ticks = u32::try_from(self.config.election_ticks).unwrap_or(u32::MAX);
+        let timeout = self.config.tick * election_ticks * REACHABLE_ELECTIONS;
         let health = |id: &u64| {
             let is_recent = self
                 .last_contact

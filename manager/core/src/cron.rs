@@ -76,15 +76,12 @@ impl Schedule {
     fn next_by_elapsed_time(&self, last: Instant) -> Option<Instant> {
         let mut offset = self.zone.to_offset(last);
         let mut from = minute_after(offset.to_datetime(last))?;
-        for change in self
-            .zone
-            .following(last)
-            .map(Some)
-            .chain([None])
-            .take(CLOCK_CHANGES_MAX)
-        {
+        let mut clock_changes = self.zone.following(last);
+        for _ in 0..CLOCK_CHANGES_MAX {
+            let next_change = clock_changes.next();
             let at = offset.to_timestamp(self.expression.first_from(from)?).ok()?;
-            match change {
+            match next_change {
+                // The offset changes before that time, so search again from the change, with the new offset.
                 Some(change) if at >= change.timestamp() => {
                     offset = change.offset();
                     from = offset.to_datetime(change.timestamp());
@@ -116,6 +113,7 @@ impl Schedule {
                 offset.to_timestamp(local).ok()
             }
             AmbiguousOffset::Gap { after, .. } => {
+                // The clocks skip this local time. Read with the later offset, it lies just before the change.
                 let before_gap = after.to_timestamp(local).ok()?;
                 self.zone.following(before_gap).next().map(|change| change.timestamp())
             }

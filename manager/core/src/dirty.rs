@@ -143,7 +143,8 @@ impl Dirty {
         self.schedule = true;
     }
 
-    /// The services that a release left waiting go on by themselves.
+    /// When an active release changes, marks its stack's homes and all held services. A service is held while it waits
+    /// for its dependencies, and must go on even if the release has ended.
     fn mark_revision(&mut self, difference: &Difference<StackRevision>, tables: &Tables) {
         if let Some(before) = &difference.before
             && before.state.is_active()
@@ -156,14 +157,17 @@ impl Dirty {
     }
 
     fn mark_backup_record(&mut self, difference: &Difference<BackupRecord>) {
+        // The scheduler depends only on these fields of the record.
         let placement = |record: &BackupRecord| {
             let stage = record.switch.as_ref().map(|switch| switch.stage);
             (record.home, record.lost_at, record.standby.is_some(), stage)
         };
         self.schedule |= difference.before.as_deref().map(placement) != difference.after.as_deref().map(placement);
-        let jobs = difference.before.iter().flat_map(|record| &record.jobs);
-        let renaming = jobs.filter(|job| job.work.renames_trees());
-        self.volume_nodes.extend(renaming.map(|job| job.node));
+        // A job that renames volumes may have ended, so its node's records must be compared with its report again.
+        if let Some(before) = &difference.before {
+            let renaming = before.jobs.iter().filter(|job| job.work.renames_trees());
+            self.volume_nodes.extend(renaming.map(|job| job.node));
+        }
     }
 
     fn mark_cluster(&mut self, difference: &Difference<Cluster>, tables: &Tables) {
@@ -182,6 +186,7 @@ impl Dirty {
         }
     }
 
+    /// Marks the service with this name, and its home if it has or needs one.
     fn mark_named(&mut self, name: &str, tables: &Tables) {
         let service = tables.service_named(name);
         self.services.extend(service.map(|service| service.id));
@@ -212,7 +217,7 @@ impl Dirty {
         }
     }
 
-    /// A label may now let tasks start without the data that these records miss.
+    /// Marks the nodes whose volume records have a fault. A changed label may now let tasks start without that data.
     fn mark_faults<'a>(&mut self, records: impl Iterator<Item = &'a Arc<VolumeRecord>>) {
         self.volume_nodes.extend(
             records
@@ -229,26 +234,7 @@ impl Dirty {
             && before.desired == after.desired
             && after.status.state < TaskState::Running
         {
-            // The task is starting. Until it runs or exits, there is little to do.
-            if after.status.state >= TaskState::Ready && has_local_volumes(&task.spec) {
-                self.volume_nodes.extend(task.node);
-            }
-            self.allocate |= after.status.state == TaskState::New;
-            self.schedule |= after.status.state == TaskState::Pending;
-            // An update reports why its new task is blocked, which may be a resource held by the task that it replaces.
-            let error_changed = before.status.error != after.status.error;
-            // Under Compose, it goes on once the container has started.
-            let progress = |task: &Task| (task.status.pid.is_some(), task.status.runs_unready());
-            let has_started = progress(before) < progress(after);
-            let has_news = error_changed || has_started;
-            if has_news
-                && tables
-                    .service(task.service)
-                    .is_some_and(|service| service.is_updating())
-            {
-                self.services.insert(task.service);
-            }
-            return;
+            return self.mark_starting_task(before, after, tables);
         }
         self.services.insert(task.service);
         self.slots.insert((task.service, Slot::of(task)));
@@ -256,6 +242,7 @@ impl Dirty {
         if has_local_volumes(&task.spec) {
             self.volume_nodes.extend(task.node);
         }
+        // The state is `None` if the task has been deleted.
         let state = after.map(|task| task.status.state);
         self.allocate |= state == Some(TaskState::New);
         // The task is waiting for a node, or has freed capacity for another.
@@ -267,6 +254,28 @@ impl Dirty {
             && tables
                 .service(task.service)
                 .is_some_and(|service| is_rebalance_enabled(tables, service));
+    }
+
+    /// Marks the little that depends on the progress of a task that has yet to run.
+    fn mark_starting_task(&mut self, before: &Task, after: &Task, tables: &Tables) {
+        if after.status.state >= TaskState::Ready && has_local_volumes(&after.spec) {
+            self.volume_nodes.extend(after.node);
+        }
+        self.allocate |= after.status.state == TaskState::New;
+        self.schedule |= after.status.state == TaskState::Pending;
+        // An update reports why its new task is blocked, which may be a resource held by the task that it replaces.
+        let error_changed = before.status.error != after.status.error;
+        // With Compose's life cycle, an update goes on as soon as the container has started, even if it is not ready.
+        let progress = |task: &Task| (task.status.pid.is_some(), task.status.runs_unready());
+        let has_started = progress(before) < progress(after);
+        let affects_update = error_changed || has_started;
+        if affects_update
+            && tables
+                .service(after.service)
+                .is_some_and(|service| service.is_updating())
+        {
+            self.services.insert(after.service);
+        }
     }
 
     fn mark_node(&mut self, difference: &Difference<Node>, tables: &Tables) {
@@ -316,7 +325,7 @@ impl Dirty {
         let is_updating =
             |service: &Option<Arc<Service>>| service.as_ref().is_some_and(|service| service.is_updating());
         if is_updating(&difference.before) && !is_updating(&difference.after) {
-            // The update kept these tasks beyond the history limit.
+            // The update kept these tasks beyond the history limit. Now that it has ended, their slots can be trimmed.
             let counted = tables
                 .service_tasks(id)
                 .filter(|task| exited_on_its_own(task) || task.node.is_none());
@@ -380,7 +389,11 @@ impl Sweep {
                         dirty.slots.insert(slot);
                         work += 1;
                     }
-                    slots.next().map_or(Self::Services(Some(first.0)), Self::Slots)
+                    let (service, _) = *first;
+                    match slots.next() {
+                        Some(next_slot) => Self::Slots(next_slot),
+                        None => Self::Services(Some(service)),
+                    }
                 }
                 Self::Nodes(last) => match tables.node_after(*last) {
                     Some(node) => {

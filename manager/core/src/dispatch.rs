@@ -66,14 +66,14 @@ impl Dispatcher {
 
     /// Opens a worker's session and closes its previous one.
     pub(crate) fn open(&mut self, node: NodeId, id: SessionId, format_version: FormatVersion) -> Option<Output> {
-        let before = self.sessions.insert(node, Session::new(id, format_version));
+        let previous = self.sessions.insert(node, Session::new(id, format_version));
         self.driver_requests.cancel_node(node);
         self.pending_nodes.insert(node);
         self.is_urgent = true;
         self.drains.opened(node);
-        before
-            .filter(|before| before.id != id)
-            .map(|before| before.close(node, CloseReason::Replaced))
+        previous
+            .filter(|previous| previous.id != id)
+            .map(|previous| previous.close(node, CloseReason::Replaced))
     }
 
     /// Returns whether this is the node's current session.
@@ -112,8 +112,8 @@ impl Dispatcher {
             .collect()
     }
 
-    /// Records that the worker has applied this revision in its kernel, and to which former backends its proxy still has
-    /// requests open.
+    /// Records that the worker has applied this revision in its kernel, and to which former backends its proxy still
+    /// has requests open.
     pub(crate) fn applied(&mut self, node: NodeId, revision: Revision, open_requests: BTreeSet<TaskId>) {
         for (task, host) in self.drains.set_open_requests(node, open_requests) {
             self.is_urgent = true;
@@ -215,17 +215,18 @@ impl Dispatcher {
             Change::Volume(volume) => self.on_volume_change(volume),
             Change::BackupRecord(object) => self.on_backup_record_change(object, tables),
             Change::Move(object) => {
-                for node in object.id(|object| [object.source, object.target]).into_iter().flatten() {
-                    self.mark_stale(node, |stale| stale.moves = true);
+                if let Some(nodes) = object.id(|object| [object.source, object.target]) {
+                    for node in nodes {
+                        self.mark_stale(node, |stale| stale.moves = true);
+                    }
                 }
             }
             Change::FloatingAddress(record) => {
-                let versions = record.before.iter().chain(&record.after);
-                for node in versions
-                    .flat_map(|record| [Some(record.holder), record.previous])
-                    .flatten()
-                {
-                    self.mark_stale(node, |stale| stale.floating = true);
+                for version in record.before.iter().chain(&record.after) {
+                    self.mark_stale(version.holder, |stale| stale.floating = true);
+                    if let Some(previous_holder) = version.previous {
+                        self.mark_stale(previous_holder, |stale| stale.floating = true);
+                    }
                 }
             }
             Change::Node(node) => return self.on_node_change(node, tables),
@@ -244,7 +245,8 @@ impl Dispatcher {
                 with_stale_tasks.insert(job.node);
             }
         }
-        // The slot has got its first standby copy, or has lost its last.
+        // If only one of the two versions has copies, the slot has got its first standby copy or lost its last. The
+        // assignments of its tasks say whether it has one.
         if versions().filter(|object| object.copies().next().is_some()).count() == 1 {
             with_stale_tasks.extend(versions().filter_map(|object| object.home));
         }
@@ -277,7 +279,7 @@ impl Dispatcher {
 
     fn on_node_change(&mut self, node: &Difference<Node>, tables: &Tables) -> Option<Output> {
         self.on_attachments_change(node);
-        // Its labels decide whether it serves routes.
+        // Flush the node's session in any case, because its labels decide whether it serves routes.
         self.pending_nodes.extend(node.id(|node| node.id));
         self.on_reachability_change(node, tables);
         let peer_info = |node: &Node| {
@@ -330,15 +332,13 @@ impl Dispatcher {
         let Some(id) = difference.id(|node| node.id) else {
             return;
         };
+        // Whether the node is down matters too, because the names of its containers then do not resolve.
         let snapshot = |node: &Node| (node.attachments.clone(), node.status.state == NodeState::Down);
         let [was, is] = [&difference.before, &difference.after].map(|node| node.as_deref().map(snapshot));
-        let versions = [&was, &is].map(|snapshot| snapshot.as_ref().map(|(attachments, _)| attachments.values()));
-        let networks: BTreeSet<NetworkId> = versions
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|attachment| attachment.spec.network)
-            .collect();
+        let mut networks: BTreeSet<NetworkId> = BTreeSet::new();
+        for node in difference.before.iter().chain(&difference.after) {
+            networks.extend(node.attachments.values().map(|attachment| attachment.spec.network));
+        }
         if was == is || networks.is_empty() {
             return;
         }
@@ -359,6 +359,7 @@ impl Dispatcher {
             .flatten()
             .flat_map(|service| assignments::networks_of(tables, service))
             .collect();
+        // The tasks' assignments depend on these properties of the service, so they are stale if any has changed.
         let [before, after] = versions.map(|service| {
             let routed = service.filter(|service| service.spec.labels.contains_key(ROUTE));
             // An option can decide whether a route's port is checked.
@@ -399,20 +400,22 @@ impl Dispatcher {
             self.mark_stale(node, |stale| stale.drained.insert(id));
         }
         let versions = [task.before.as_deref(), task.after.as_deref()];
-        let desired = versions.map(|task| task.filter(|task| task.node.is_some()).map(|task| task.desired));
-        // A task that is new to its worker can wait to be batched with others.
-        self.is_urgent |= desired[0].is_some() && desired[0] != desired[1];
+        let [desired_before, desired_after] =
+            versions.map(|task| task.filter(|task| task.node.is_some()).map(|task| task.desired));
+        // A change to an assigned task is urgent. A task that is new to its worker can wait to be batched with others.
+        let was_assigned = desired_before.is_some();
+        self.is_urgent |= was_assigned && desired_before != desired_after;
         for task in versions.into_iter().flatten() {
             if let Some(node) = task.node {
                 self.mark_stale(node, |stale| stale.tasks.insert(task.id));
             }
         }
         let addresses = |task: &Task| assignments::task_addresses(task).collect::<Vec<_>>();
-        let [was, is] = versions.map(|task| task.map(addresses).unwrap_or_default());
-        if was != is {
-            let peers: BTreeSet<(NetworkId, NodeId)> = was
+        let [old_addresses, new_addresses] = versions.map(|task| task.map(addresses).unwrap_or_default());
+        if old_addresses != new_addresses {
+            let peers: BTreeSet<(NetworkId, NodeId)> = old_addresses
                 .iter()
-                .chain(&is)
+                .chain(&new_addresses)
                 .map(|(network, node, _)| (*network, *node))
                 .collect();
             for (_, node) in &peers {
@@ -426,10 +429,12 @@ impl Dispatcher {
         };
         let [was_starting, starts] = versions.map(|task| task.is_some_and(is_starting));
         if was_starting != starts {
-            self.discovery
-                .stale
-                .names
-                .extend(was.iter().chain(&is).map(|(network, ..)| (*network, service)));
+            self.discovery.stale.names.extend(
+                old_addresses
+                    .iter()
+                    .chain(&new_addresses)
+                    .map(|(network, ..)| (*network, service)),
+            );
         }
         let backend_ports = |task: &Task| {
             let status = &task.status;
@@ -441,9 +446,13 @@ impl Dispatcher {
                 )
             })
         };
-        let [was_backend, is_backend] = versions.map(|task| task.and_then(backend_ports));
-        if was_backend != is_backend {
-            let networks: BTreeSet<NetworkId> = was.iter().chain(&is).map(|(network, ..)| *network).collect();
+        let [old_backend, new_backend] = versions.map(|task| task.and_then(backend_ports));
+        if old_backend != new_backend {
+            let networks: BTreeSet<NetworkId> = old_addresses
+                .iter()
+                .chain(&new_addresses)
+                .map(|(network, ..)| *network)
+                .collect();
             self.is_urgent = true;
             self.discovery.stale.services.insert(service);
             self.discovery
@@ -519,23 +528,20 @@ impl Dispatcher {
             changes,
         };
         let mut outputs = Vec::new();
+        // A change to the shared records concerns every worker. Without one, only the pending workers are visited.
         if flush.changes.is_empty() && routes.changes.is_empty() {
             for node in pending_nodes {
-                outputs.extend(
-                    sessions
-                        .get_mut(&node)
-                        .into_iter()
-                        .flat_map(|session| session.flush(&mut flush, node)),
-                );
+                if let Some(session) = sessions.get_mut(&node) {
+                    outputs.extend(session.flush(&mut flush, node));
+                }
             }
         } else {
-            outputs.extend(
-                sessions
-                    .iter_mut()
-                    .flat_map(|(node, session)| session.flush(&mut flush, *node)),
-            );
+            for (node, session) in sessions.iter_mut() {
+                outputs.extend(session.flush(&mut flush, *node));
+            }
         }
-        if std::mem::take(&mut flush.changes).networks {
+        let sent_changes = std::mem::take(&mut flush.changes);
+        if sent_changes.networks {
             discovery.forget_networks(tables);
         }
         routes.changes.clear();
@@ -543,6 +549,7 @@ impl Dispatcher {
             let pending_ack = |(node, session): (&NodeId, &Session)| Some((*node, session.unacknowledged(service)?));
             sessions.iter().filter_map(pending_ack).collect()
         });
+        // Some drains may be complete now. A second, small flush tells their workers that they can stop the tasks.
         let settled = drains.settle(|node| sessions.contains_key(&node), reachable_nodes(tables));
         let mut flush = FlushContext {
             tables,

@@ -5,6 +5,9 @@
 //! first reports. [`sources`] answers requests, [`spares`] chooses the nodes that keep copies, and [`reachability`]
 //! remembers blocked ports.
 //!
+//! A *holder* is a node that has an image, and a *keeper* is one that is told not to delete it. A *grant* allows one
+//! node to download an image from a holder. A node's *plan* lists its sources, its grants and the images that it keeps.
+//!
 //! Invariants: a grant exists only for a node that has a task with the image or keeps its spare copy. Until every node
 //! that is expected has reported, no node is sent to the registry, refused, or released from keeping an image.
 
@@ -85,6 +88,7 @@ impl Distribution {
 
     /// Handles a new session. What the node reported earlier stands until it reports again.
     pub(crate) fn open(&mut self, node: NodeId, session: SessionId, description: &NodeDescription) {
+        // Nodes before format version 5 neither report images nor serve them.
         if description.format_version < FormatVersion::V5 {
             return self.remove_node(node);
         }
@@ -122,8 +126,8 @@ impl Distribution {
         self.are_unfinished_due = true;
     }
 
-    /// Handles a committed change. `pending` is the leader's pending state, in which a node that has just reconnected is
-    /// no longer down.
+    /// Handles a committed change. `pending` is the leader's pending state, in which a node that has just reconnected
+    /// is no longer down.
     pub(crate) fn on_change(&mut self, change: &Change, pending: &Tables) {
         match change {
             Change::Service(service) => self.set_service(service.before.as_deref(), service.after.as_deref()),
@@ -137,11 +141,10 @@ impl Distribution {
                 let Some(name) = record.id(|record| record.service.clone()) else {
                     return;
                 };
-                for service in members(pending, &name)
-                    .iter()
-                    .chain([&name])
-                    .filter_map(|name| pending.service_named(name))
-                {
+                // The node of a standby copy keeps the images of the service, and of the other members of its group.
+                let group_members = members(pending, &name);
+                let names = group_members.iter().chain([&name]);
+                for service in names.filter_map(|name| pending.service_named(name)) {
                     self.next_pass
                         .images
                         .extend(pinned_images([&service.spec].into_iter()).into_keys());
@@ -184,9 +187,9 @@ impl Distribution {
         }
         if self.pass.images.is_empty() {
             for node in std::mem::take(&mut self.pass.new_nodes) {
-                self.nodes
-                    .entry(node)
-                    .and_modify(|record| record.is_keep_decided = record.has_reported);
+                if let Some(record) = self.nodes.get_mut(&node) {
+                    record.is_keep_decided = record.has_reported;
+                }
                 self.stale_plans.insert(node);
             }
         }
@@ -233,6 +236,7 @@ impl Distribution {
         let domain_of: BTreeMap<NodeId, usize> = domains
             .flat_map(|(index, domain)| domain.hosts.iter().map(move |host| (host.node, index)))
             .collect();
+        // Returns the index of the failure domain that has all copies of an image that is in no registry.
         let only_domain = |reference: &str| {
             let digest = ImageDigest::of_reference(reference)?;
             let image = self
@@ -277,16 +281,16 @@ impl Distribution {
             return 1;
         };
         let mut work = 1 + image.holders.len() + image.requesters.len();
-        let mut is_short = false;
+        let mut lacks_copies = false;
         if is_settled {
             let choice = spares::choose(digest, image, &self.nodes, tables);
-            is_short = choice.is_short;
+            lacks_copies = choice.is_short;
             work += choice.work;
             self.stale_plans
                 .extend(image.set_keepers(digest, choice.keepers, &mut self.nodes));
         }
         // Ended transfers free their sources before new ones are chosen.
-        let mut granting = image.update_grants(digest, &mut self.nodes);
+        let mut sources_with_changed_grants = image.update_grants(digest, &mut self.nodes);
         let reachability = &self.reachability;
         let context = SourceContext {
             digest,
@@ -300,14 +304,14 @@ impl Distribution {
             image.answer(digest, node, source, &mut self.nodes);
             self.stale_plans.insert(node);
         }
-        granting.extend(image.update_grants(digest, &mut self.nodes));
+        sources_with_changed_grants.extend(image.update_grants(digest, &mut self.nodes));
         // Other images may be waiting for the same sources.
-        self.are_unfinished_due |= !granting.is_empty();
-        self.stale_plans.extend(granting);
+        self.are_unfinished_due |= !sources_with_changed_grants.is_empty();
+        self.stale_plans.extend(sources_with_changed_grants);
         let has_unanswered = image
             .requests(digest, &self.nodes)
             .any(|(.., request)| request.source.is_none());
-        if is_short || has_unanswered {
+        if lacks_copies || has_unanswered {
             self.unfinished.insert(digest);
         }
         if image.is_empty() {
@@ -356,7 +360,9 @@ impl Distribution {
                 self.change_image(digest, |image| image.services.retain(|service, _| *service != id));
             }
             for (digest, reference) in after {
-                self.change_image(digest, |image| image.services.extend([(id, reference.clone())]));
+                self.change_image(digest, |image| {
+                    image.services.insert(id, reference.clone());
+                });
             }
         }
     }
@@ -388,25 +394,28 @@ impl Distribution {
         &mut self,
         node: NodeId,
         requests: BTreeMap<ImageDigest, ImageRequest>,
-        is_first: bool,
+        is_first_report: bool,
         now: Timestamp,
     ) {
         let Some(record) = self.nodes.get_mut(&node) else {
             return;
         };
-        let mut before = std::mem::take(&mut record.requests);
+        let mut previous_requests = std::mem::take(&mut record.requests);
         let mut changes = Vec::new();
         let is_valid = |(_, request): &(ImageDigest, ImageRequest)| request.failed_peers.len() <= PEER_ATTEMPTS_MAX;
         for (digest, reported) in requests.into_iter().filter(is_valid).take(REPORTED_IMAGES_MAX) {
-            let known = before.remove(&digest);
-            // Attempt numbers start again when the node's daemon restarts, and answers in flight end with their session.
-            let known = if is_first { None } else { known };
+            let known = previous_requests.remove(&digest);
+            // Ignore what is known from an earlier session: attempt numbers start again when the node's daemon
+            // restarts, and answers in flight end with their session.
+            let known = if is_first_report { None } else { known };
             let has_task = known.as_ref().is_some_and(|known| known.has_task);
             let is_same_attempt = known
                 .as_ref()
                 .is_some_and(|known| known.reported.attempt == reported.attempt);
             let mut source = reported.source.clone();
             let mut state = RequestState::Open;
+            // A repeated request keeps its answer. A new attempt shows that the source of the previous answer has
+            // failed.
             match known.and_then(|known| known.source) {
                 answer if is_same_attempt => source = source.or(answer),
                 Some(ImageSource::Peer(peer))
@@ -427,7 +436,7 @@ impl Distribution {
                 },
             );
         }
-        for (digest, ended) in before {
+        for (digest, ended) in previous_requests {
             let has_arrived = record.held.contains_key(&digest);
             if has_arrived && let Some(ImageSource::Peer(peer)) = ended.source {
                 self.reachability.served(peer.node);

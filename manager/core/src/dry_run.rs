@@ -50,6 +50,7 @@ pub fn survive(tables: &Tables, members: &MembersView, now: Timestamp, by: &str)
 }
 
 fn sandbox_init(tables: &Tables, now: Timestamp) -> SandboxInit<'_> {
+    // The seed is arbitrary but fixed, so that the same request gives the same result.
     let random = Random::new([1, 2, 3, 4]);
     SandboxInit {
         tables,

@@ -30,7 +30,8 @@ pub(super) fn check_backup_labels(
         return;
     };
     if !is_requested(&spec.labels) {
-        // Another member of its group may make the snapshots.
+        // The service asks for no snapshots itself. Its labels for their content still make sense if it is in a group,
+        // because another member may take the snapshots.
         if !settings.binds.is_empty() || !settings.skipped.is_empty() {
             problems.add_if(!spec.has_home(), || {
                 format!(
@@ -54,7 +55,7 @@ pub(super) fn check_backup_labels(
         format!("label {label}: at most {BACKED_UP_SLOTS_MAX} replicas in a swarm can have backups or a standby copy")
     });
     check_mounts(spec, &settings, label, problems);
-    // Adding this label replaces each task, and the new task could not start on a node that is too old for it.
+    // Adding the failover label replaces each task, and a replacement could not start on a node that is too old.
     if spec.labels.contains_key(FAILOVER_AFTER)
         && let Some(node) = existing.and_then(|service| node_without_failover(tables, service))
     {
@@ -90,7 +91,7 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
             )),
         }
     }
-    // Each source also begins with itself.
+    // Every path starts with itself, so a source is nested if it starts with more than one of the sources.
     let is_nested = |inner: &str| {
         sources
             .iter()
@@ -121,11 +122,8 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
             "label {SNAPSHOT_SKIP}: a snapshot always holds the named volume at {path:?}: remove that path"
         ));
     }
-    for device in written
-        .iter()
-        .filter_map(|mount| mount.device)
-        .filter(|device| device.starts_with("/dev/"))
-    {
+    let devices = written.iter().filter_map(|mount| mount.device);
+    for device in devices.filter(|device| device.starts_with("/dev/")) {
         problems.add(format!(
             "label {label}: a snapshot cannot hold the block device {device}: mount it on the host, and bind a \
              directory in it"
@@ -178,7 +176,8 @@ pub(super) fn check_swarm_backups(tables: &Tables, labels: &Labels) -> Result<()
     problems.into_result()
 }
 
-/// Returns what is backed up with the secret, and the location of its repository.
+/// Returns the name of each service that is backed up with the secret, together with the location of its repository.
+/// The backups of the swarm's own state have the name "the swarm".
 pub(super) fn backup_users<'a>(
     tables: &'a Tables,
     secret: &'a SecretOrConfig,

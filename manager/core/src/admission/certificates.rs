@@ -13,8 +13,13 @@ use crate::limits::CERTIFICATE_CLOCK_SKEW;
 use crate::routes::{CertificateSource, Leaf, certificate_source, fitting_version, secret};
 use crate::store::Tables;
 
-/// Checks the routes of `specs` against the secrets in `after`. A host that has the same certificate in `before` is
-/// skipped, so that one that has expired or that an earlier release accepted blocks no other change.
+const NANOS_PER_SECOND: i64 = 1_000_000_000;
+
+/// Checks the certificates that the routes of `specs` name. `before` and `after` are the store without and with the
+/// requested change.
+///
+/// A host whose certificate does not change is skipped. Otherwise a certificate that has expired, or that an earlier
+/// release accepted, would block unrelated changes.
 pub(crate) fn check_certificates<'a>(
     before: &Tables,
     after: &Tables,
@@ -27,15 +32,21 @@ pub(crate) fn check_certificates<'a>(
     for spec in specs {
         let routes = effective_routes(spec);
         for (name, routes) in by_certificate(&routes) {
-            let Some(new) = secret(after, spec, name) else { continue };
+            let Some(new_secret) = secret(after, spec, name) else {
+                continue;
+            };
             for route in routes.iter().filter(|route| route.is_tls) {
                 let host = &route.host;
-                let old = supplied(before, host);
-                if old.is_some_and(|old| old.spec.data == new.spec.data) {
+                let old_secret = supplied_secret(before, host);
+                if old_secret.is_some_and(|old_secret| old_secret.spec.data == new_secret.spec.data) {
                     continue;
                 }
-                let was_uncovered = old.is_some_and(|old| fitting_version(before, old, host).is_none());
-                let problem = match parsed.entry(new.id).or_insert_with(|| valid_leaf(new, now)) {
+                let was_uncovered =
+                    old_secret.is_some_and(|old_secret| fitting_version(before, old_secret, host).is_none());
+                let problem = match parsed
+                    .entry(new_secret.id)
+                    .or_insert_with(|| valid_leaf(new_secret, now))
+                {
                     Err(problem) => problem.clone(),
                     Ok(leaf) => {
                         let Err(problem) = leaf.expiry_for(host) else { continue };
@@ -46,7 +57,7 @@ pub(crate) fn check_certificates<'a>(
                         format!("{problem}: supply one for every HTTPS host of service {}", spec.name)
                     }
                 };
-                problems.add(format!("a route cannot use secret {}: {problem}", new.spec.name));
+                problems.add(format!("a route cannot use secret {}: {problem}", new_secret.spec.name));
                 break;
             }
         }
@@ -74,7 +85,7 @@ pub(crate) fn check_all_certificates(before: &Tables, after: &Tables, now: Times
 /// Returns whether a host gets its certificate from this superseded version of a secret.
 pub(super) fn is_served(tables: &Tables, version: &SecretOrConfig) -> bool {
     tables.routed_hosts().any(|host| {
-        let Some(current) = supplied(tables, host) else {
+        let Some(current) = supplied_secret(tables, host) else {
             return false;
         };
         let is_same_secret = version.spec.labels.get(VERSION_OF) == Some(&current.spec.name);
@@ -82,8 +93,8 @@ pub(super) fn is_served(tables: &Tables, version: &SecretOrConfig) -> bool {
     })
 }
 
-/// Returns the secret with the host's certificate, if the user supplies that.
-fn supplied<'a>(tables: &'a Tables, host: &str) -> Option<&'a SecretOrConfig> {
+/// Returns the secret with the host's certificate, or `None` if the secret is missing or a CA issues the certificate.
+fn supplied_secret<'a>(tables: &'a Tables, host: &str) -> Option<&'a SecretOrConfig> {
     match certificate_source(tables, host)? {
         CertificateSource::Secret(secret) => secret.map(AsRef::as_ref),
         CertificateSource::SwarmCa | CertificateSource::Acme(_) => None,
@@ -93,7 +104,7 @@ fn supplied<'a>(tables: &'a Tables, host: &str) -> Option<&'a SecretOrConfig> {
 /// Parses the certificate in a secret, and checks that it is valid now.
 fn valid_leaf(secret: &SecretOrConfig, now: Timestamp) -> Result<Leaf, String> {
     let leaf = Leaf::parse(secret.spec.data.reveal())?;
-    let date = |at: Timestamp| jiff::Timestamp::from_second(at.0 / 1_000_000_000).unwrap_or_default();
+    let date = |at: Timestamp| jiff::Timestamp::from_second(at.0 / NANOS_PER_SECOND).unwrap_or_default();
     if leaf.not_after <= now {
         return Err(format!(
             "the certificate expired at {}: supply a current one",

@@ -19,16 +19,20 @@ use crate::labels::floating::{FLOATING_PREFIX, FloatingSettings};
 use crate::limits::{CERTIFICATE_LIFETIME_MAX, CERTIFICATE_LIFETIME_MIN, HEARTBEAT_MIN};
 use crate::store::Tables;
 
-/// Checks only the groups of labels that change, because an earlier release stored any value.
+/// Validates an update of the swarm's spec from `stored` to `spec`.
+///
+/// A group of labels is checked only if it changes. An earlier release stored any value, and an invalid one must not
+/// block unrelated updates.
 pub(crate) fn check_cluster_update(
     tables: &Tables,
     stored: &ClusterSpec,
     spec: &ClusterSpec,
 ) -> Result<(), ControlError> {
     let is_changed = |prefix: &&str| !are_same(&stored.labels, &spec.labels, prefix);
+    // `check_cluster` validates every label that it finds, so it gets a copy without the unchanged ones.
     let mut checked = spec.clone();
-    let simple = [ALERT_DELAY, ENCRYPT_NETWORKS, NODE_GRACE_PERIOD, WAIT_FOR_VOLUMES];
-    for label in simple.into_iter().filter(|label| !is_changed(label)) {
+    let single_labels = [ALERT_DELAY, ENCRYPT_NETWORKS, NODE_GRACE_PERIOD, WAIT_FOR_VOLUMES];
+    for label in single_labels.into_iter().filter(|label| !is_changed(label)) {
         checked.labels.remove(label);
     }
     if !is_changed(&FLOATING_PREFIX) {

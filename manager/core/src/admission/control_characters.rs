@@ -1,7 +1,7 @@
 //! Rejects control characters in values that are written to line-based files or log headers.
 //!
-//! A newline in such a value would add a line to a container's /etc/hosts, /etc/hostname or resolv.conf, or forge a syslog
-//! record. Values that a stored service already has are accepted, so that it can still be scaled and updated.
+//! A newline in such a value would add a line to a container's /etc/hosts, /etc/hostname or resolv.conf, or forge a
+//! syslog record. Values that a stored service already has are accepted, so that it can still be scaled and updated.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +22,8 @@ pub fn check_node_description(description: &NodeDescription) -> Result<(), Contr
 
 /// Checks the values of `spec` that the `stored` spec does not have.
 pub(super) fn check_control_characters(spec: &ServiceSpec, stored: Option<&ServiceSpec>, problems: &mut Problems) {
-    let stored = stored.map(values).unwrap_or_default();
-    for (field, value) in values(spec).difference(&stored) {
+    let stored = stored.map(restricted_values).unwrap_or_default();
+    for (field, value) in restricted_values(spec).difference(&stored) {
         check_value(field, value, problems);
     }
 }
@@ -36,7 +36,7 @@ pub(super) fn check_default_log_tag(driver: Option<&LogDriver>, problems: &mut P
 }
 
 /// Returns the values to check, each with the name of its API field.
-fn values(spec: &ServiceSpec) -> BTreeSet<(&'static str, String)> {
+fn restricted_values(spec: &ServiceSpec) -> BTreeSet<(&'static str, String)> {
     let container = &spec.task.container;
     let fields: [(&str, Vec<String>); 9] = [
         ("ContainerSpec.Hostname", sample_hostname(spec).into_iter().collect()),

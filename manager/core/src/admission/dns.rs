@@ -11,6 +11,7 @@ use crate::limits::DNS_ENTRIES_MAX;
 use crate::routes::{Credential, no_provider, swarm_secret};
 use crate::store::Tables;
 
+/// Checks the swarm's DNS labels, and that each secret that its labels name exists and holds valid credentials.
 pub(super) fn check_dns_settings(tables: &Tables, labels: &Labels) -> Result<(), ControlError> {
     let mut problems = Problems::default();
     problems.add_error(check_lists(labels));
@@ -31,6 +32,7 @@ fn check_lists(labels: &Labels) -> Result<(), LabelError> {
         }
         let mut seen = BTreeSet::new();
         for entry in entries {
+            // `name` is the name as it is listed, and `domain` is that name without a leading wildcard.
             let (name, domain) = if key == DNS_PROVIDERS {
                 let (domain, _) = entry.split_once('=').ok_or_else(|| LabelError::malformed(key, entry))?;
                 (domain, domain)
@@ -57,7 +59,8 @@ fn check_lists(labels: &Labels) -> Result<(), LabelError> {
 
 /// Returns what the swarm's labels use the secret for.
 pub(super) fn swarm_use(tables: &Tables, object: &SecretOrConfig) -> Option<Credential> {
-    let mut all = Credential::all(&tables.cluster()?.spec.labels);
-    all.find(|(name, _)| swarm_secret(tables, name).is_ok_and(|found| found.id == object.id))
-        .map(|(_, used)| used)
+    let mut credentials = Credential::all(&tables.cluster()?.spec.labels);
+    credentials
+        .find(|(name, _)| swarm_secret(tables, name).is_ok_and(|found| found.id == object.id))
+        .map(|(_, credential)| credential)
 }

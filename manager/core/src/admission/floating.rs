@@ -44,9 +44,10 @@ fn usage(tables: &Tables, address: IpAddr) -> Option<String> {
 /// Returns whether the address is the first or the last of an IPv4 LAN. A /31 or a /32 reserves neither.
 fn is_network_or_broadcast(route: &HostRoute, address: IpAddr) -> bool {
     let (first, last) = route.subnet.bounds();
-    let (bits, _) = Cidr::host(address).bounds();
+    // The bounds are integers, so the address is converted through the subnet that contains only itself.
+    let (address_bits, _) = Cidr::host(address).bounds();
     let is_lan = route.is_direct && route.subnet.contains(address) && last - first > 1;
-    is_lan && address.is_ipv4() && [first, last].contains(&bits)
+    is_lan && address.is_ipv4() && [first, last].contains(&address_bits)
 }
 
 fn has_address(node: &Node, address: IpAddr) -> bool {

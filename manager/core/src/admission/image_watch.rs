@@ -14,14 +14,21 @@ pub fn watch_interval(spec: &ServiceSpec) -> Result<Option<Duration>, LabelError
 /// Fails if the image is watched, and has a digest but no tag.
 pub(super) fn check_watched_tag(spec: &ServiceSpec) -> Result<(), LabelError> {
     let image = &spec.task.container.image;
-    let name = image
-        .split_once('@')
-        .map(|(path, _)| path.rsplit('/').next().unwrap_or(path));
-    if spec.labels.contains_key(WATCH_IMAGE) && name.is_some_and(|name| !name.contains(':')) {
+    if spec.labels.contains_key(WATCH_IMAGE) && has_digest_without_tag(image) {
         let problem = format!("image {image} has no tag to follow: specify a tag as well as the digest");
         return Err(LabelError::new(WATCH_IMAGE, &problem));
     }
     Ok(())
+}
+
+/// Returns whether the reference has the form `NAME@DIGEST`, as opposed to `NAME:TAG@DIGEST` or one without a digest.
+fn has_digest_without_tag(image: &str) -> bool {
+    let Some((name, _digest)) = image.split_once('@') else {
+        return false;
+    };
+    // A colon in an earlier component would be the registry's port.
+    let last_component = name.rsplit('/').next().unwrap_or(name);
+    !last_component.contains(':')
 }
 
 #[cfg(test)]

@@ -31,6 +31,7 @@ fn image_problem(source: &str, subpath: &str) -> Option<String> {
     escapes.then(|| format!("invalid image subpath {subpath:?}: use a relative path without '..'"))
 }
 
+/// Returns what is wrong with the labels that give a new volume its first data, if anything.
 fn volume_problem(source: &str, options: &VolumeOptions) -> Option<String> {
     let is_anonymous = match label::boolean(&options.labels, ANONYMOUS) {
         Ok(value) => value == Some(true),

@@ -10,8 +10,9 @@ pub(super) fn check_service_name(name: &str, problems: &mut Problems) {
         return;
     }
     let is_inner = |char: char| char.is_ascii_alphanumeric() || char == '-' || char == '_';
-    let ends = |char: Option<char>| char.is_some_and(|char| char.is_ascii_alphanumeric());
-    let valid = name.chars().all(is_inner) && ends(name.chars().next()) && ends(name.chars().next_back());
+    let is_valid_end = |char: Option<char>| char.is_some_and(|char| char.is_ascii_alphanumeric());
+    let valid =
+        name.chars().all(is_inner) && is_valid_end(name.chars().next()) && is_valid_end(name.chars().next_back());
     problems.add_if(!valid, || {
         format!(
             "name must be valid as a DNS name component: '{name}' should consist of letters, digits, '-' and '_', and \

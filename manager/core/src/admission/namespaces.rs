@@ -37,13 +37,14 @@ pub(crate) fn check_namespaces(tables: &Tables, spec: &ServiceSpec) -> Result<()
     for joiner in tables.namespace_joiners(&spec.name) {
         check_pair(&joiner.spec, spec, &mut problems);
     }
-    // A task that joins another also enters the namespaces that this one has joined.
-    let mut open = tables.namespace_joiners(&spec.name);
+    // A joiner also enters the namespaces that its owner has joined. So the services that reach `spec` through a chain
+    // of joins must be allowed its settings too.
+    let mut unvisited = tables.namespace_joiners(&spec.name);
     let mut seen = BTreeSet::new();
-    while let Some(joiner) = open.pop() {
+    while let Some(joiner) = unvisited.pop() {
         if seen.insert(joiner.id) {
             check_confined_joiner(tables, &joiner.spec, spec, &mut problems);
-            open.extend(tables.namespace_joiners(&joiner.spec.name));
+            unvisited.extend(tables.namespace_joiners(&joiner.spec.name));
         }
     }
     problems.into_result()
@@ -90,7 +91,8 @@ fn check_pair(joiner: &ServiceSpec, owner: &ServiceSpec, problems: &mut Problems
     ));
 }
 
-/// A deployer's tasks would follow the owner into whatever an administrator gives it, such as the host's processes.
+/// If a deployer's service joins the owner, checks that the stack's deployers may use all of the owner's settings.
+/// Otherwise their tasks would gain whatever an administrator gives the owner, such as the host's processes.
 fn check_confined_joiner(tables: &Tables, joiner: &ServiceSpec, owner: &ServiceSpec, problems: &mut Problems) {
     if joiner.labels.contains_key(CONFINED)
         && let Some(stack) = joiner.stack()
@@ -105,16 +107,16 @@ fn check_confined_joiner(tables: &Tables, joiner: &ServiceSpec, owner: &ServiceS
 
 /// Returns whether the chain of owners leads back to the service.
 fn joins_itself(tables: &Tables, spec: &ServiceSpec) -> bool {
-    let mut open: Vec<&str> = namespace_owners(&spec.task).collect();
+    let mut unvisited: Vec<&str> = namespace_owners(&spec.task).collect();
     let mut seen = BTreeSet::new();
-    while let Some(name) = open.pop() {
+    while let Some(name) = unvisited.pop() {
         if name.eq_ignore_ascii_case(&spec.name) {
             return true;
         }
         if seen.insert(fold_case(name))
             && let Some(owner) = tables.service_named(name)
         {
-            open.extend(namespace_owners(&owner.spec.task));
+            unvisited.extend(namespace_owners(&owner.spec.task));
         }
     }
     false

@@ -7,7 +7,7 @@ use shoal_proto::model::{
 use shoal_syntax::boolean;
 
 use super::Problems;
-use super::subnets::{check_subnets, choose_subnets, has_family};
+use super::subnets::{Family, check_subnets, choose_subnets, has_family};
 use crate::labels::network_options::{OPTION_ENCRYPTED, OPTION_MTU, parse_encrypted_option};
 use crate::limits::{IPV6_MTU, NETWORK_NAME_LENGTH, VNIS};
 use crate::names::display_name;
@@ -27,8 +27,8 @@ const BRIDGE_RESTRICTIONS: [(&str, &[&str]); 2] = [
 /// Docker's label for the networks that are created with the swarm.
 const PREDEFINED: &str = "com.docker.swarm.predefined";
 
-/// Validates a new network and allocates its subnets and VXLAN ID. A node-local network gets neither. `sequence` must
-/// increase with each network.
+/// Validates a new network, and returns the subnets and the VXLAN ID that it gets. A node-local network gets neither.
+/// `sequence` guides the choice of the VXLAN ID, and must increase with each network.
 pub(crate) fn admit_network(
     tables: &Tables,
     spec: &NetworkSpec,
@@ -167,8 +167,8 @@ fn attached_containers(tables: &Tables, network: &Network) -> impl Iterator<Item
 
 fn check_name(name: &str, problems: &mut Problems) {
     let is_inner = |char: char| char.is_ascii_alphanumeric() || matches!(char, '-' | '_' | '.');
-    let begins = name.chars().next().is_some_and(|char| char.is_ascii_alphanumeric());
-    problems.add_if(!begins || !name.chars().all(is_inner) || name.len() > NETWORK_NAME_LENGTH, || {
+    let has_valid_start = name.chars().next().is_some_and(|char| char.is_ascii_alphanumeric());
+    problems.add_if(!has_valid_start || !name.chars().all(is_inner) || name.len() > NETWORK_NAME_LENGTH, || {
         format!(
             "network name '{name}' is invalid: use 1 to {NETWORK_NAME_LENGTH} letters, digits, '-', '_' and '.', beginning with a letter or digit"
         )
@@ -214,6 +214,7 @@ fn check_kind(spec: &NetworkSpec, problems: &mut Problems) {
 
 /// Validates the driver options and auxiliary addresses. Returns the VXLAN ID that the user requested, if any.
 fn check_options(tables: &Tables, spec: &NetworkSpec, problems: &mut Problems) -> Option<u32> {
+    // A missing option is checked like one without a value, which is valid.
     let encrypted = spec.driver_options.get(OPTION_ENCRYPTED).map_or("", String::as_str);
     problems.add_if(parse_encrypted_option(encrypted).is_none(), || {
         format!("option {OPTION_ENCRYPTED} '{encrypted}' is invalid: use true, false or no value")
@@ -224,12 +225,10 @@ fn check_options(tables: &Tables, spec: &NetworkSpec, problems: &mut Problems) -
             format!("option '{key}' does not enable encryption: use {OPTION_ENCRYPTED}")
         });
     }
-    for (key, defaults) in BRIDGE_RESTRICTIONS {
-        let value = spec
-            .driver_options
-            .get(key)
-            .filter(|value| !defaults.contains(&value.as_str()));
-        problems.add_if(value.is_some(), || {
+    for (key, harmless_values) in BRIDGE_RESTRICTIONS {
+        let value = spec.driver_options.get(key);
+        let restricts_access = value.is_some_and(|value| !harmless_values.contains(&value.as_str()));
+        problems.add_if(restricts_access, || {
             format!("option {key} applies only to bridge networks: remove it")
         });
     }
@@ -243,8 +242,9 @@ fn check_options(tables: &Tables, spec: &NetworkSpec, problems: &mut Problems) -
         problems.add_if(!fits, || {
             format!("option {OPTION_MTU} '{text}' is invalid: use 576 to 65485 bytes")
         });
-        let is_short = has_family(spec, false) && text.parse::<u32>().is_ok_and(|mtu| mtu < IPV6_MTU);
-        problems.add_if(is_short, || {
+        let is_too_small_for_ipv6 =
+            has_family(spec, Family::Ipv6) && text.parse::<u32>().is_ok_and(|mtu| mtu < IPV6_MTU);
+        problems.add_if(is_too_small_for_ipv6, || {
             format!("option {OPTION_MTU} '{text}' is too small for IPv6: use {IPV6_MTU} or more")
         });
     }

@@ -1,7 +1,5 @@
 //! Validation of node updates and removal.
 
-use std::sync::Arc;
-
 use shoal_proto::model::{ControlError, ControlErrorKind, Node, NodeSpec, NodeState, Role, Task, Timestamp};
 use shoal_syntax::label::PUBLIC_ADDRESS;
 
@@ -22,7 +20,7 @@ pub(crate) fn check_node_update(node: &Node, spec: &NodeSpec, members: &MembersV
             spec.name.len()
         )
     });
-    // An earlier release stored any value.
+    // An earlier release stored any value, so the label is checked only when it changes.
     if spec.labels.get(PUBLIC_ADDRESS) != node.spec.labels.get(PUBLIC_ADDRESS) {
         problems.add_error(stated_addresses(&spec.labels));
     }
@@ -64,11 +62,17 @@ pub(crate) fn check_node_removal(node: &Node, force: bool) -> Result<(), Control
 /// Rejects the removal of a node that may still be running an at-most-one task. Without the node, nothing would wait
 /// for that task to stop.
 pub(crate) fn check_at_most_one_tasks(tables: &Tables, node: &Node, now: Timestamp) -> Result<(), ControlError> {
-    let at_most_one = tables.node_tasks(node.id).filter(|task| task.is_leased());
-    let may_run = |task: &'_ Arc<Task>| Some((task.clone(), confirm_stopped(tables, task, now).err()?));
-    let Some((task, until)) = at_most_one.into_iter().find_map(may_run) else {
-        return Ok(());
-    };
+    for task in tables.node_tasks(node.id).filter(|task| task.is_leased()) {
+        if let Err(until) = confirm_stopped(tables, task, now) {
+            return Err(still_running_error(node, task, until, now));
+        }
+    }
+    Ok(())
+}
+
+/// Describes a task that may still be running. `until` is the end of its lease, or `None` if the task may run until its
+/// worker reports otherwise.
+fn still_running_error(node: &Node, task: &Task, until: Option<Timestamp>, now: Timestamp) -> ControlError {
     let remedy = match until {
         Some(until) => format!(
             "its lease expires in {} s; try again then",
@@ -80,5 +84,5 @@ pub(crate) fn check_at_most_one_tasks(tables: &Tables, node: &Node, now: Timesta
         "node {} may still be running task {} of at-most-one service {}: {remedy}",
         node.id, task.id, task.service_name
     );
-    Err(ControlError::new(ControlErrorKind::FailedPrecondition, text))
+    ControlError::new(ControlErrorKind::FailedPrecondition, text)
 }

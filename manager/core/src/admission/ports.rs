@@ -8,6 +8,10 @@ use super::Problems;
 use crate::limits::PORTS_PER_SERVICE;
 use crate::store::Tables;
 
+/// The published port of a spec that leaves the choice of the port to the swarm.
+const AUTOMATIC_PORT: u16 = 0;
+
+/// Checks the ports of one service, without regard to other services.
 pub(super) fn check_endpoint(spec: &EndpointSpec, problems: &mut Problems) {
     problems.add_if(spec.ports.len() > PORTS_PER_SERVICE, || {
         format!(
@@ -33,7 +37,7 @@ pub(super) fn check_endpoint(spec: &EndpointSpec, problems: &mut Problems) {
         // A port without a host address is bound on all of them.
         let overlaps = bindings.len() > 1 && bindings.contains(&None);
         let is_duplicate = !is_new || overlaps;
-        problems.add_if(published != 0 && is_duplicate, || {
+        problems.add_if(published != AUTOMATIC_PORT && is_duplicate, || {
             format!("EndpointSpec: duplicate published ports provided: {published} is listed twice; publish it once")
         });
     }
@@ -50,14 +54,15 @@ pub(super) fn check_reserved_ports(tables: &Tables, spec: &EndpointSpec, problem
         .filter_map(|member| member.address.rsplit_once(':')?.1.parse().ok());
     let manager_ports: BTreeSet<u16> = manager_ports.chain([DEFAULT_MANAGER_PORT]).collect();
     let data_path_port = tables.cluster().map_or(0, |cluster| cluster.data_path_port);
-    for port in spec.ports.iter().filter(|port| port.published_port != 0) {
+    // The fallback VXLAN port and WireGuard's port lie at fixed distances from the data path port.
+    let vxlan_ports = [data_path_port, data_path_port.saturating_sub(3)];
+    let wireguard_port = data_path_port.saturating_add(1);
+    for port in spec.ports.iter().filter(|port| port.published_port != AUTOMATIC_PORT) {
         let number = port.published_port;
         let used_by = match port.protocol {
             _ if manager_ports.contains(&number) => "managers",
-            PortProtocol::Udp if [data_path_port, data_path_port.saturating_sub(3)].contains(&number) => {
-                "overlay networks"
-            }
-            PortProtocol::Udp if number == data_path_port.saturating_add(1) => "encrypted networks",
+            PortProtocol::Udp if vxlan_ports.contains(&number) => "overlay networks",
+            PortProtocol::Udp if number == wireguard_port => "encrypted networks",
             _ => continue,
         };
         problems.add(format!(
@@ -68,25 +73,31 @@ pub(super) fn check_reserved_ports(tables: &Tables, spec: &EndpointSpec, problem
 
 /// Rejects ports that another service already publishes. Two services may share a port in host mode; their tasks are
 /// then never placed on the same node.
-pub(super) fn check_conflicts(tables: &Tables, own: Option<ServiceId>, spec: &EndpointSpec, problems: &mut Problems) {
+pub(super) fn check_conflicts(
+    tables: &Tables,
+    updated_service: Option<ServiceId>,
+    spec: &EndpointSpec,
+    problems: &mut Problems,
+) {
     let mut users: BTreeMap<(PortProtocol, u16), Vec<(&Service, PublishMode)>> = BTreeMap::new();
-    users.extend(
-        spec.ports
-            .iter()
-            .map(|port| ((port.protocol, port.published_port), Vec::new())),
-    );
-    for service in tables.services().filter(|service| Some(service.id) != own) {
+    // Only the users of the requested ports are collected.
+    for requested in &spec.ports {
+        users.insert((requested.protocol, requested.published_port), Vec::new());
+    }
+    for service in tables.services().filter(|service| Some(service.id) != updated_service) {
         for port in service.spec.endpoint.ports.iter().chain(&service.endpoint.ports) {
             if let Some(users) = users.get_mut(&(port.protocol, port.published_port)) {
                 users.push((&**service, port.mode));
             }
         }
     }
-    for requested in spec.ports.iter().filter(|port| port.published_port != 0) {
+    for requested in spec.ports.iter().filter(|port| port.published_port != AUTOMATIC_PORT) {
         let port = requested.published_port;
-        let mut users = users.get(&(requested.protocol, port)).into_iter().flatten();
-        let Some((service, mode)) = users.find(|(_, mode)| [*mode, requested.mode].contains(&PublishMode::Ingress))
-        else {
+        let Some(port_users) = users.get(&(requested.protocol, port)) else {
+            continue;
+        };
+        let conflicts = |mode: PublishMode| mode == PublishMode::Ingress || requested.mode == PublishMode::Ingress;
+        let Some((service, mode)) = port_users.iter().find(|(_, mode)| conflicts(*mode)) else {
             continue;
         };
         let port_kind = match mode {

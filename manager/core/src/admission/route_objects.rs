@@ -31,7 +31,7 @@ pub(super) fn check_named_objects(
 /// The length of a bcrypt hash in its text form.
 const BCRYPT_LENGTH: usize = 60;
 
-/// Returns the fix for data that a route cannot use.
+/// Returns what the user must change if a route cannot use the data as `content`, or `None` if it can.
 fn fix_for(data: &[u8], content: Content) -> Option<&'static str> {
     if data.len() > ROUTE_SECRET_BYTES {
         return Some("it can have at most 64 KiB");
@@ -49,20 +49,32 @@ fn fix_for(data: &[u8], content: Content) -> Option<&'static str> {
                 .filter(|line| !line.is_empty() && !line.starts_with('#'))
                 .peekable();
             let is_valid = lines.peek().is_some() && lines.all(is_entry);
-            (!is_valid).then_some("each line must be USER:HASH with a bcrypt hash, as from `htpasswd -nB USER`")
+            if is_valid {
+                None
+            } else {
+                Some("each line must be USER:HASH with a bcrypt hash, as from `htpasswd -nB USER`")
+            }
         }
         Content::Certificate => {
             let text = text::pem(data);
             let is_whole = text.contains("-----BEGIN CERTIFICATE-----")
                 && text.contains("PRIVATE KEY-----")
                 && !text.contains("ENCRYPTED");
-            (!is_whole).then_some("it must hold the certificate chain and the unencrypted key, both in PEM")
+            if is_whole {
+                None
+            } else {
+                Some("it must hold the certificate chain and the unencrypted key, both in PEM")
+            }
         }
         Content::Roots => {
             let text = text::pem(data);
             let roots: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
             let is_valid = roots.is_ok_and(|roots| !roots.is_empty()) && !text.contains("PRIVATE KEY");
-            (!is_valid).then_some("it must hold only certificates, in PEM")
+            if is_valid {
+                None
+            } else {
+                Some("it must hold only certificates, in PEM")
+            }
         }
         Content::ErrorPage => None,
     }
@@ -99,8 +111,8 @@ pub(super) fn route_users(tables: &Tables, object: &SecretOrConfig) -> Vec<(Stri
     users
 }
 
-/// Returns whether an update or a release in progress may yet give a service routes that use the secret or config.
-/// Without the object, its name could then mean another stack's.
+/// Returns whether an update or a release in progress may yet give a service routes that use the secret or config. The
+/// object must then stay, because routes look it up by name, and could otherwise find another stack's object.
 pub(super) fn is_awaited_by_routes(tables: &Tables, object: &SecretOrConfig) -> bool {
     let uses = |spec: &ServiceSpec| {
         let routes = effective_routes(spec);
@@ -128,8 +140,8 @@ pub(super) fn check_new_content(
 
 /// Checks the services that `forward-auth` names.
 ///
-/// A sign-in service may be missing or have no route yet, because Docker's client creates and updates a stack's services
-/// in any order. Until it has its route, the proxy admits nobody.
+/// A sign-in service may be missing or have no route yet, because Docker's client creates and updates a stack's
+/// services in any order. Until it has its route, the proxy admits nobody.
 pub(crate) fn check_sign_in_services(tables: &Tables, spec: &ServiceSpec) -> Result<(), String> {
     let routes = effective_routes(spec);
     for auth in routes.forward_auths() {
@@ -137,11 +149,12 @@ pub(crate) fn check_sign_in_services(tables: &Tables, spec: &ServiceSpec) -> Res
         let Some(found) = named_service(tables, spec, name) else {
             continue;
         };
-        // A deployer's service would take over whenever the stack's own is missing.
-        if tables
+        // A short name is looked up in the stack first. If a deployer has another service with exactly this name, that
+        // service would take over the sign-ins whenever the stack's own service is missing.
+        let deployer_could_take_over = tables
             .service_named(name)
-            .is_some_and(|other| other.id != found.id && other.spec.labels.contains_key(CONFINED))
-        {
+            .is_some_and(|other| other.id != found.id && other.spec.labels.contains_key(CONFINED));
+        if deployer_could_take_over {
             return Err(format!(
                 "the sign-in service {name} is ambiguous: write the full name, {}",
                 found.spec.name

@@ -16,6 +16,7 @@ use crate::routes::{
 };
 use crate::store::Tables;
 
+/// Checks a service's route labels, and that its hosts and ports conflict with no other service's routes.
 pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &ServiceSpec, problems: &mut Problems) {
     let keeps_stored_labels = || {
         existing.is_some_and(|existing| RouteSpec::labels(&existing.spec.labels).eq(RouteSpec::labels(&spec.labels)))
@@ -26,28 +27,11 @@ pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &S
         Err(_) if keeps_stored_labels() => None,
         Err(problem) => return problems.add(problem),
     };
-    let is_other = |service: &Service| service.spec.name != spec.name;
-    if !spec.endpoint.ports.is_empty()
-        && let Some(port) = proxy_port_of(spec, &settings(tables))
-    {
-        let keeps_routes =
-            |other: &Service| !gives_up(tables, other, spec, |next| !effective_routes(next).routes.is_empty());
-        let other = tables
-            .routed_services()
-            .find(|(other, _)| is_other(other) && keeps_routes(other));
-        let user = if routes.is_some() {
-            Some(&spec.name)
-        } else {
-            other.map(|(other, _)| &other.spec.name)
-        };
-        if let Some(user) = user {
-            problems.add(format!(
-                "port '{port}' is in use by the routes of service {user}: publish another port, or {MOVE_PORTS}"
-            ));
-        }
-    }
+    check_published_ports(tables, spec, routes.as_ref(), problems);
     let Some(routes) = routes else { return };
-    if tables.routed_services().next().is_none() {
+    // The proxy takes its ports only once the swarm has a route, so until now any service could publish them.
+    let is_first_route = tables.routed_services().next().is_none();
+    if is_first_route {
         check_ports_free(tables, &settings(tables), Some(spec), problems);
     }
     problems.add_if(spec.mode.is_job(), || {
@@ -75,7 +59,33 @@ pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &S
     check_hosts(tables, spec, &routes, problems);
 }
 
-/// A wildcard that the service already has is skipped, so that the removal of its provider blocks no other change.
+/// Refuses to publish one of the proxy's ports while this service or another has routes. `routes` are those of `spec`.
+fn check_published_ports(tables: &Tables, spec: &ServiceSpec, routes: Option<&ServiceRoutes>, problems: &mut Problems) {
+    if spec.endpoint.ports.is_empty() {
+        return;
+    }
+    let Some(port) = proxy_port_of(spec, &settings(tables)) else {
+        return;
+    };
+    let keeps_routes =
+        |other: &Service| !gives_up(tables, other, spec, |next| !effective_routes(next).routes.is_empty());
+    let other_routed = tables
+        .routed_services()
+        .find(|(other, _)| other.spec.name != spec.name && keeps_routes(other));
+    let user = if routes.is_some() {
+        &spec.name
+    } else if let Some((other, _)) = other_routed {
+        &other.spec.name
+    } else {
+        return;
+    };
+    problems.add(format!(
+        "port '{port}' is in use by the routes of service {user}: publish another port, or {MOVE_PORTS}"
+    ));
+}
+
+/// Checks that the swarm can obtain a certificate for each wildcard host that has no supplied one. A wildcard that the
+/// service already has is skipped, so that the removal of its DNS provider blocks no other change.
 fn check_wildcards(tables: &Tables, existing: Option<&Service>, routes: &ServiceRoutes, problems: &mut Problems) {
     let stored = existing.and_then(|service| tables.route_spec(service.id));
     for host in routes.wildcards_without_certificate() {
@@ -96,6 +106,7 @@ fn check_wildcards(tables: &Tables, existing: Option<&Service>, routes: &Service
     }
 }
 
+/// Checks that each host belongs to one stack, and each combination of host and path to one service.
 fn check_hosts(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, problems: &mut Problems) {
     let is_other = |service: &Service| service.spec.name != spec.name;
     for route in &routes.routes {
@@ -107,10 +118,10 @@ fn check_hosts(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, prob
                     .any(|known| known.host == route.host && known.path == route.path)
             };
             if other.spec.stack() != spec.stack() {
-                let owner = other.spec.stack().map_or_else(
-                    || format!("service {name}"),
-                    |stack| format!("stack {stack} (service {name})"),
-                );
+                let owner = match other.spec.stack() {
+                    Some(stack) => format!("stack {stack} (service {name})"),
+                    None => format!("service {name}"),
+                };
                 problems.add(format!(
                     "host {} belongs to {owner}: choose another host, or remove its route first",
                     route.host
@@ -129,22 +140,32 @@ fn check_hosts(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, prob
 const MOVE_PORTS: &str =
     "move the routes to other ports with `shoal swarm update --proxy-http-port PORT --proxy-https-port PORT`";
 
-/// Returns whether a release of the claimant's stack is about to give `holder` a spec that no longer `has` something.
-fn gives_up(tables: &Tables, holder: &Service, claimant: &ServiceSpec, has: impl Fn(&ServiceSpec) -> bool) -> bool {
+/// Returns whether `holder` is about to give up a route or a port that `claimant` wants. This lets one release pass
+/// either from one service of a stack to another.
+///
+/// It is true if a release of the claimant's stack will remove the holder, or give it a spec for which `still_holds` is
+/// false.
+fn gives_up(
+    tables: &Tables,
+    holder: &Service,
+    claimant: &ServiceSpec,
+    still_holds: impl Fn(&ServiceSpec) -> bool,
+) -> bool {
     let Some(revision) = claimant.stack().and_then(|stack| tables.active_revision(stack)) else {
         return false;
     };
     let Some(entry) = tables.entry_named(revision.id, &holder.spec.name) else {
         return false;
     };
-    let next = if revision.state == RevisionState::Reverting {
+    let next_spec = if revision.state == RevisionState::Reverting {
         &entry.before
     } else {
         &entry.after
     };
-    !next.as_deref().is_some_and(has)
+    !next_spec.as_deref().is_some_and(still_holds)
 }
 
+/// Returns one of the proxy's ports that the service publishes, if there is any.
 fn proxy_port_of(spec: &ServiceSpec, settings: &ProxySettings) -> Option<u16> {
     let tcp = spec
         .endpoint
@@ -155,6 +176,8 @@ fn proxy_port_of(spec: &ServiceSpec, settings: &ProxySettings) -> Option<u16> {
         .find(|port| settings.ports().contains(port))
 }
 
+/// Checks that no service publishes one of the proxy's ports. `claimant` is the spec that adds the first route, or
+/// `None` if the proxy's ports are being changed.
 fn check_ports_free(
     tables: &Tables,
     settings: &ProxySettings,
@@ -193,10 +216,11 @@ pub(crate) fn admit_route_defaults(tables: &Tables, labels: &Labels) -> Result<L
     let mut problems = Problems::default();
     match ServiceRoutes::check_defaults(&defaults) {
         Err(problem) => problems.add(problem),
+        // An older proxy can safely ignore these options, so the nodes' versions do not matter.
         Ok(options) if options.is_optional() => {}
         // Removing a default must remain possible.
         Ok(_) if defaults.iter().all(|(key, value)| in_effect.get(key) == Some(value)) => {}
-        Ok(_) => problems.0.extend(check_serving_nodes(tables, "these defaults").err()),
+        Ok(_) => problems.add_error(check_serving_nodes(tables, "these defaults")),
     }
     if let Some(name) = defaults.get(label::ROUTE_ERROR_PAGE).filter(|name| *name != "off") {
         match tables.secret_or_config_named(SecretOrConfigKind::Config, name) {
@@ -237,7 +261,7 @@ pub(super) fn check_proxy_settings(tables: &Tables, labels: &Labels) -> Result<(
             ACME_CA => value.contains("-----BEGIN CERTIFICATE-----") && !value.contains("PRIVATE KEY"),
             _ => continue,
         };
-        // Only the first line, because the rest may be a private key.
+        // The error quotes only the first line, because the rest may be a private key.
         problems.add_if(!is_valid, || {
             LabelError::malformed(key, value.lines().next().unwrap_or_default()).into()
         });

@@ -37,6 +37,7 @@ pub(crate) fn check_secret_or_config(
     check_content(tables, kind, spec, problems)
 }
 
+/// Checks the size of the spec, and its data or driver. The error also lists the `problems` that the caller has found.
 fn check_content(
     tables: &Tables,
     kind: SecretOrConfigKind,
@@ -77,6 +78,7 @@ pub(crate) fn check_secret_or_config_change(
         );
         return Err(ControlError::new(ControlErrorKind::Invalid, text));
     }
+    // An update without data keeps the stored data.
     let has_other_data = !spec.data.is_empty() && spec.data != stored.data;
     if let Some(credential) = swarm_use(tables, object) {
         let data = if has_other_data { &spec.data } else { &stored.data };
@@ -87,8 +89,9 @@ pub(crate) fn check_secret_or_config_change(
     }
     if has_other_data || spec.template != stored.template || spec.driver != stored.driver {
         check_new_content(tables, object, spec, &mut problems);
-        if let Some(problem) = backup_users(tables, object).find_map(|(_, to)| credentials::environment(spec, to).err())
-        {
+        let backup_problem =
+            backup_users(tables, object).find_map(|(_, location)| credentials::environment(spec, location).err());
+        if let Some(problem) = backup_problem {
             problems.add(problem);
         }
         return check_content(tables, kind, spec, problems).map(|()| SecretOrConfigChange::Content);
@@ -175,11 +178,10 @@ pub(crate) fn check_secret_or_config_removal(tables: &Tables, object: &SecretOrC
             volume.spec.name
         ));
     }
-    let mut active = tables
+    let mut desired_tasks = tables
         .tasks()
         .filter(|task| task.desired <= TaskState::Complete && refers(&task.spec));
-    let active = active.find(|task| !task.status.state.is_terminal());
-    match active {
+    match desired_tasks.find(|task| !task.status.state.is_terminal()) {
         Some(task) => reject(format!(
             "{kind} '{name}' is in use by task {}, which has not been updated yet: wait for the service update to finish, or update the service again",
             task.name()
@@ -201,8 +203,9 @@ fn check_name(kind: SecretOrConfigKind, name: &str, problems: &mut Problems) {
         return;
     }
     let is_inner = |char: char| char.is_ascii_alphanumeric() || matches!(char, '-' | '_' | '.');
-    let ends = |char: Option<char>| char.is_some_and(|char| char.is_ascii_alphanumeric());
-    let valid = name.chars().all(is_inner) && ends(name.chars().next()) && ends(name.chars().next_back());
+    let is_valid_end = |char: Option<char>| char.is_some_and(|char| char.is_ascii_alphanumeric());
+    let valid =
+        name.chars().all(is_inner) && is_valid_end(name.chars().next()) && is_valid_end(name.chars().next_back());
     problems.add_if(!valid || name.len() > SECRET_OR_CONFIG_NAME_LENGTH, || {
         format!(
             "invalid name, only {SECRET_OR_CONFIG_NAME_LENGTH} [a-zA-Z0-9-_.] characters allowed, and the start and end character \

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_proto::model::{
-    ContainerSpec, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget,
-};
+use shoal_proto::model::{ContainerSpec, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigTarget};
 use shoal_syntax::label::VERSION_OF;
 
 use super::Problems;
@@ -34,19 +32,9 @@ fn check_existence(
     references: &[SecretOrConfigRef],
     problems: &mut Problems,
 ) {
-    let exists = |reference: &&SecretOrConfigRef| {
-        let found = tables
-            .secret_or_config(reference.id)
-            .filter(|object| object.kind == kind);
-        // A reference to a superseded version uses the name that the version originally had.
-        let is_named = |spec: &SecretOrConfigSpec| {
-            spec.name == reference.name || spec.labels.get(VERSION_OF) == Some(&reference.name)
-        };
-        found.is_some_and(|object| is_named(&object.spec))
-    };
     let missing: Vec<String> = references
         .iter()
-        .filter(|reference| reference.kind == kind && !exists(reference))
+        .filter(|reference| reference.kind == kind && !exists(tables, reference))
         .map(|reference| format!("{} ({})", reference.name, reference.id))
         .collect();
     if let [first, ..] = missing.as_slice() {
@@ -55,12 +43,23 @@ fn check_existence(
         } else {
             format!("{kind}s")
         };
+        // The entry has the form `NAME (ID)`.
         let name = first.split(' ').next().unwrap_or_default();
         problems.add(format!(
             "{kinds} not found: {}; create it with `{kind} create {name}`, and refer to it by name and ID",
             missing.join(", ")
         ));
     }
+}
+
+/// Returns whether an object with the reference's ID, kind and name exists.
+fn exists(tables: &Tables, reference: &SecretOrConfigRef) -> bool {
+    let Some(object) = tables.secret_or_config(reference.id) else {
+        return false;
+    };
+    // A reference to a superseded version uses the name that the version originally had.
+    let has_name = object.spec.name == reference.name || object.spec.labels.get(VERSION_OF) == Some(&reference.name);
+    object.kind == reference.kind && has_name
 }
 
 fn check_target(reference: &SecretOrConfigRef, problems: &mut Problems) {
@@ -95,15 +94,15 @@ fn check_target_conflicts(container: &ContainerSpec, problems: &mut Problems) {
         let kind = reference.kind;
         let name = &reference.name;
         if let Some(other) = taken.get(&path) {
+            let kinds = if other.kind == kind {
+                kind.to_string()
+            } else {
+                "secret and config".to_owned()
+            };
             problems.add(format!(
-                "{} references '{}' and '{name}' have a conflicting target: '{path}'; give each a target of its own",
-                if other.kind == kind {
-                    kind.to_string()
-                } else {
-                    "secret and config".to_owned()
-                },
-                other.name
-            ));
+"{kinds} references '{}' and '{name}' have a conflicting target: '{path}'; give each a target of its own",
+other.name
+));
         }
         problems.add_if(
             container

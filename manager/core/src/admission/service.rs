@@ -160,7 +160,7 @@ fn check_update(kind: &str, config: &UpdateConfig, problems: &mut Problems) {
 }
 
 fn check_networks(tables: &Tables, spec: &ServiceSpec, problems: &mut Problems) {
-    let ingress_ports = spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress);
+    let has_ingress_ports = spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress);
     let mut seen = BTreeSet::new();
     let mut local_networks = 0;
     let mut overlays = 0;
@@ -187,7 +187,7 @@ fn check_networks(tables: &Tables, spec: &ServiceSpec, problems: &mut Problems) 
         }
         let driver = network.map(|network| network.spec.driver);
         let is_host = target == "host" || driver == Some(NetworkDriver::Host);
-        problems.add_if(is_host && ingress_ports, || {
+        problems.add_if(is_host && has_ingress_ports, || {
             format!("network '{name}' can't be combined with ports in ingress mode: publish them with mode=host")
         });
         if !is_local && network.is_some_and(|network| network.is_user_defined()) {
@@ -198,7 +198,8 @@ fn check_networks(tables: &Tables, spec: &ServiceSpec, problems: &mut Problems) 
                 format!("network '{name}' takes no driver options: remove them, or use a user-defined network")
             });
         }
-        problems.add_if(!seen.insert(network.map(|network| network.id)), || {
+        let is_repeated = !seen.insert(network.map(|network| network.id));
+        problems.add_if(is_repeated, || {
             format!("network '{name}' is specified twice: specify each network once")
         });
     }
@@ -210,7 +211,7 @@ fn check_networks(tables: &Tables, spec: &ServiceSpec, problems: &mut Problems) 
     problems.add_if(overlays > OVERLAYS_MAX, || {
         format!("a task can be attached to at most {OVERLAYS_MAX} networks: {overlays} were specified")
     });
-    problems.add_if(ingress_ports && tables.ingress().is_none(), || {
+    problems.add_if(has_ingress_ports && tables.ingress().is_none(), || {
         "service needs ingress network, but no ingress network is present: publish with mode=host".to_owned()
     });
 }

@@ -1,6 +1,7 @@
 //! Keeps a service updatable if it has a label that an earlier release stored and this one would refuse.
 //!
-//! Every release stores the `shoal.*` labels that it does not know. A request is refused only for the problems that it adds.
+//! Every release stores the `shoal.*` labels that it does not know. A request is refused only for the problems that it
+//! adds.
 
 use shoal_proto::model::{Labels, Service, ServiceRoutes, ServiceSpec};
 use shoal_syntax::label::{self, DEVICES, PRIVILEGED, SHM_SIZE};
@@ -12,7 +13,8 @@ use super::traffic::check_traffic;
 use crate::labels::backups::Settings;
 use crate::store::Tables;
 
-/// Checks a service's labels, and reports the problems that its stored spec does not have.
+/// Checks the labels that an earlier release may have stored without validation. It reports only the problems that the
+/// service's stored spec does not have.
 pub(super) fn check_later_labels(
     tables: &Tables,
     existing: Option<&Service>,
@@ -26,11 +28,16 @@ pub(super) fn check_later_labels(
     let mut excused = existing
         .map(|service| all_problems(tables, existing, &service.spec))
         .unwrap_or_default();
-    // A secret or host that an earlier spec names may be gone by now, so only its own problems are excused.
+    // A rollback to an earlier spec must remain possible, so the problems of that spec's own labels are excused too.
+    // Those that involve other objects are not, because a secret or host that it names may be gone by now.
     if is_earlier_spec(tables, spec) {
         excused.extend(own_problems(spec));
-        excused.extend(ServiceRoutes::from_labels(&spec.labels).err().map(String::from));
-        excused.extend(Settings::from_labels(&spec.labels).err().map(String::from));
+        if let Err(problem) = ServiceRoutes::from_labels(&spec.labels) {
+            excused.push(String::from(problem));
+        }
+        if let Err(problem) = Settings::from_labels(&spec.labels) {
+            excused.push(String::from(problem));
+        }
     }
     found.retain(|problem| !excused.contains(problem));
     problems.0.extend(found);

@@ -23,16 +23,34 @@ const RESERVED: [&str; 6] = [
     "ff00::/8",
 ];
 
+/// One IP address family.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Family {
+    Ipv4,
+    Ipv6,
+}
+
+impl Family {
+    fn of(subnet: &Cidr) -> Self {
+        if subnet.address.is_ipv4() {
+            Self::Ipv4
+        } else {
+            Self::Ipv6
+        }
+    }
+}
+
 /// Returns whether the spec enables the address family. The ingress network has both families, unless its MTU is below
 /// the IPv6 minimum.
-pub(super) fn has_family(spec: &NetworkSpec, ipv4: bool) -> bool {
+pub(super) fn has_family(spec: &NetworkSpec, family: Family) -> bool {
     let is_requested = match spec.families {
-        AddressFamilies::Ipv4 => ipv4,
-        AddressFamilies::Ipv6 => !ipv4,
+        AddressFamilies::Ipv4 => family == Family::Ipv4,
+        AddressFamilies::Ipv6 => family == Family::Ipv6,
         AddressFamilies::Both => true,
     };
-    let needed_by_ingress = spec.ingress && (ipv4 || requested_mtu(spec).is_none_or(|mtu| mtu >= IPV6_MTU));
-    is_requested || needed_by_ingress || spec.ipam.iter().any(|config| config.subnet.address.is_ipv4() == ipv4)
+    let needed_by_ingress =
+        spec.ingress && (family == Family::Ipv4 || requested_mtu(spec).is_none_or(|mtu| mtu >= IPV6_MTU));
+    is_requested || needed_by_ingress || spec.ipam.iter().any(|config| Family::of(&config.subnet) == family)
 }
 
 /// Validates the subnets that the user specified.
@@ -56,9 +74,10 @@ pub(super) fn check_subnets(tables: &Tables, spec: &NetworkSpec, problems: &mut 
                 other.subnet
             ));
         }
-        check_subnet_size(&subnet, has_family(spec, true), problems);
+        let has_ipv4 = has_family(spec, Family::Ipv4);
+        check_subnet_size(&subnet, has_ipv4, problems);
         check_subnet_available(tables, &subnet, problems);
-        check_gateway_and_range(config, has_family(spec, true), problems);
+        check_gateway_and_range(config, has_ipv4, problems);
     }
 }
 
@@ -73,10 +92,10 @@ pub(super) fn choose_subnets(tables: &Tables, spec: &NetworkSpec) -> Result<Vec<
         );
         ControlError::new(ControlErrorKind::FailedPrecondition, text)
     };
-    let lacks = |subnets: &[Cidr], ipv4: bool| {
-        has_family(spec, ipv4) && !subnets.iter().any(|subnet| subnet.address.is_ipv4() == ipv4)
+    let lacks = |subnets: &[Cidr], family: Family| {
+        has_family(spec, family) && !subnets.iter().any(|subnet| Family::of(subnet) == family)
     };
-    if lacks(&subnets, true) {
+    if lacks(&subnets, Family::Ipv4) {
         let free = if spec.ingress {
             ingress_subnet(tables)
         } else {
@@ -84,7 +103,7 @@ pub(super) fn choose_subnets(tables: &Tables, spec: &NetworkSpec) -> Result<Vec<
         };
         subnets.push(free.ok_or_else(|| exhausted("address pools"))?);
     }
-    if lacks(&subnets, false) {
+    if lacks(&subnets, Family::Ipv6) {
         subnets.push(free_ipv6_subnet(tables).ok_or_else(|| exhausted("IPv6 addresses"))?);
     }
     subnets.sort_by_key(|subnet| subnet.address.is_ipv6());
@@ -93,9 +112,10 @@ pub(super) fn choose_subnets(tables: &Tables, spec: &NetworkSpec) -> Result<Vec<
 
 fn check_subnet_size(subnet: &Cidr, has_ipv4: bool, problems: &mut Problems) {
     let (lowest, highest) = subnet.bounds();
-    let smallest = if subnet.address.is_ipv4() { 30 } else { 126 };
+    let longest_prefix = if subnet.address.is_ipv4() { 30 } else { 126 };
+    // A subnet must have at least four addresses.
     problems.add_if(highest - lowest < 3, || {
-        format!("subnet {subnet} has no room for tasks: use a /{smallest} or larger")
+        format!("subnet {subnet} has no room for tasks: use a /{longest_prefix} or larger")
     });
     problems.add_if(has_ipv4 && subnet.address.is_ipv6() && subnet.prefix > DUAL_STACK_IPV6_PREFIX_MAX, || {
         format!(

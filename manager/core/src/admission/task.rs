@@ -75,9 +75,9 @@ fn check_container(container: &ContainerSpec, problems: &mut Problems) {
     for ulimit in &container.ulimits {
         let soft = ulimit.soft;
         let hard = ulimit.hard;
-        // A negative limit means none.
-        let above = hard >= 0 && (soft > hard || soft < 0);
-        problems.add_if(above, || {
+        // A negative value means unlimited.
+        let soft_exceeds_hard = hard >= 0 && (soft > hard || soft < 0);
+        problems.add_if(soft_exceeds_hard, || {
             format!(
                 "ulimit {}: soft limit {soft} must not be above the hard limit {hard}",
                 ulimit.name
@@ -95,7 +95,7 @@ fn check_container(container: &ContainerSpec, problems: &mut Problems) {
     }
 }
 
-/// Also accepts a path that starts with a template. The node checks it after expansion.
+/// Returns whether the path is absolute or starts with a template. The node checks a template after it has expanded it.
 fn may_be_absolute(path: &str) -> bool {
     path.starts_with('/') || path.starts_with("{{")
 }
@@ -116,6 +116,7 @@ fn check_health(check: &HealthCheck, problems: &mut Problems) {
     }
 }
 
+/// Checks the limits and reservations. An amount of CPU or memory that is 0 is not set.
 fn check_resources(resources: &Resources, problems: &mut Problems) {
     let limits = &resources.limits;
     let reservations = &resources.reservations;
@@ -165,11 +166,14 @@ fn check_resources(resources: &Resources, problems: &mut Problems) {
             swappiness.unwrap_or_default()
         )
     });
-    let above = |reserved: i64, limit: i64| limit > 0 && reserved > limit;
-    problems.add_if(above(reservations.memory_bytes, limits.memory_bytes), || {
-        format!(
-            "memory reservation {} is above the memory limit {}: lower one or raise the other",
-            reservations.memory_bytes, limits.memory_bytes
-        )
-    });
+    let has_memory_limit = limits.memory_bytes > 0;
+    problems.add_if(
+        has_memory_limit && reservations.memory_bytes > limits.memory_bytes,
+        || {
+            format!(
+                "memory reservation {} is above the memory limit {}: lower one or raise the other",
+                reservations.memory_bytes, limits.memory_bytes
+            )
+        },
+    );
 }

@@ -22,8 +22,10 @@ pub(super) fn check_traffic(spec: &ServiceSpec, problems: &mut Problems) {
 
 /// Returns why the service's canary label cannot have effect.
 pub(crate) fn canary_problem(spec: &ServiceSpec) -> Option<String> {
-    if let Err(problem) = Share::from_labels(&spec.labels).transpose()? {
-        return Some(problem.into());
+    match Share::from_labels(&spec.labels) {
+        Ok(None) => return None,
+        Ok(Some(_)) => {}
+        Err(problem) => return Some(problem.into()),
     }
     if spec.mode.replicas().is_none() {
         return Some(format!("label {CANARY} applies only to replicated services: remove it"));
@@ -58,8 +60,8 @@ fn deadline_problem(spec: &ServiceSpec) -> Option<String> {
 
 /// Returns why no second version can run beside this one.
 fn runs_alone(spec: &ServiceSpec) -> Option<&'static str> {
-    let is_per_slot = |kind: &MountKind| matches!(kind, MountKind::Volume { source, .. } | MountKind::Bind { source, .. } if source.contains(".Task.Slot"));
-    // `shoal up` names an image's volumes unasked, which must not keep a service from getting its first canary.
+    // `shoal up` turns the anonymous volumes of an image into named ones without being asked. Those mounts are ignored,
+    // so that they do not keep a service from getting its first canary.
     let mut task = spec.task.clone();
     task.container.mounts.retain(|mount| !mount.replaces_anonymous());
     if spec.is_at_most_one() {
@@ -73,7 +75,15 @@ fn runs_alone(spec: &ServiceSpec) -> Option<&'static str> {
     }
 }
 
-/// The options of a route that a task must be set up for.
+/// Returns whether each slot gets its own source for the mount, through a template.
+fn is_per_slot(kind: &MountKind) -> bool {
+    match kind {
+        MountKind::Volume { source, .. } | MountKind::Bind { source, .. } => source.contains(".Task.Slot"),
+        MountKind::Cluster { .. } | MountKind::Image { .. } | MountKind::Tmpfs { .. } => false,
+    }
+}
+
+/// The options of a route that change how requests reach a task, so that the task must be set up for them.
 #[derive(PartialEq)]
 struct TaskSettings<'a> {
     h2c: bool,
@@ -103,22 +113,24 @@ pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> R
     if let Some(reason) = runs_alone(stable) {
         refuse(reason.to_owned());
     }
-    let old = effective_routes(stable);
-    let new = effective_routes(spec);
-    if let Some(route) = new
+    let stable_routes = effective_routes(stable);
+    let canary_routes = effective_routes(spec);
+    let route_to_new_port = canary_routes
         .to_tasks()
-        .find(|route| old.to_tasks().all(|known| known.port != route.port))
-    {
+        .find(|route| stable_routes.to_tasks().all(|known| known.port != route.port));
+    if let Some(route) = route_to_new_port {
         refuse(format!("has no route to port {}", route.port));
     }
-    let is_changed = new.with_options().any(|(route, options)| {
-        let same = old
+    // Each route is compared with the stable route for the same host and path, or else with one to the same port.
+    let changes_task_settings = canary_routes.with_options().any(|(route, options)| {
+        let same_address = stable_routes
             .with_options()
             .find(|(known, _)| known.host == route.host && known.path == route.path);
-        let known = same.or_else(|| old.with_options().find(|(known, _)| known.port == route.port));
-        known.is_some_and(|(_, known)| task_settings(known) != task_settings(options))
+        let counterpart =
+            same_address.or_else(|| stable_routes.with_options().find(|(known, _)| known.port == route.port));
+        counterpart.is_some_and(|(_, stable_options)| task_settings(stable_options) != task_settings(options))
     });
-    if is_changed {
+    if changes_task_settings {
         refuse(format!(
             "needs its values of {ROUTE}.h2c and {ROUTE}.strip-prefix, and of replace-prefix and task-tls"
         ));
@@ -130,12 +142,12 @@ pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> R
             port.target_port
         ));
     }
-    if let Some(network) = stable
+    let dropped_network = stable
         .task
         .networks
         .iter()
-        .find(|old| spec.task.networks.iter().all(|new| new.target != old.target))
-    {
+        .find(|old| spec.task.networks.iter().all(|new| new.target != old.target));
+    if let Some(network) = dropped_network {
         refuse(format!("would lose its name on the network {}", network.target));
     }
     problems.into_result()

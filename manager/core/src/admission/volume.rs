@@ -10,21 +10,10 @@ use crate::store::Tables;
 /// Validates the spec of a new volume.
 pub(crate) fn check_volume(tables: &Tables, spec: &VolumeSpec) -> Result<(), ControlError> {
     let mut problems = Problems::default();
-    let is_name = |text: &str| {
-        let is_plain = text
-            .chars()
-            .all(|char| char.is_ascii_alphanumeric() || "_.-".contains(char));
-        is_plain && (1..=VOLUME_NAME_LENGTH).contains(&text.len())
-    };
-    let mut check_name = |field: &str, text: &str| {
-        problems.add_if(!is_name(text), || {
-            format!("{field} '{text}' is invalid: use 1 to {VOLUME_NAME_LENGTH} letters, digits, '_', '.' and '-'")
-        });
-    };
     if !spec.group.is_empty() {
-        check_name("group", &spec.group);
+        check_name("group", &spec.group, &mut problems);
     }
-    check_name("name", &spec.name);
+    check_name("name", &spec.name, &mut problems);
     problems.add_if(matches!(spec.driver.as_str(), "" | "local"), || {
         "driver must be specified: use a managed CSI plugin, or one passed to the daemons with --csi-plugin".to_owned()
     });
@@ -70,6 +59,17 @@ pub(crate) fn check_volume(tables: &Tables, spec: &VolumeSpec) -> Result<(), Con
         ControlErrorKind::Conflict,
         format!("volume {} already exists: {remedy}", spec.name),
     ))
+}
+
+/// Checks the name of a volume or of a volume group. `field` says which, for the message.
+fn check_name(field: &str, text: &str, problems: &mut Problems) {
+    let is_plain = text
+        .chars()
+        .all(|char| char.is_ascii_alphanumeric() || "_.-".contains(char));
+    let is_valid = is_plain && (1..=VOLUME_NAME_LENGTH).contains(&text.len());
+    problems.add_if(!is_valid, || {
+        format!("{field} '{text}' is invalid: use 1 to {VOLUME_NAME_LENGTH} letters, digits, '_', '.' and '-'")
+    });
 }
 
 /// Checks that no task uses the volume, so that its plugin may delete it.

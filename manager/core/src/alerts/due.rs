@@ -1,4 +1,8 @@
-//! What a channel has yet to hear of a record, after its filters, the silences and the folding of causes.
+//! Decides which news of a problem is due for an alert channel, given the channel's filters and the silences.
+//!
+//! A *record* is one occurrence of a problem in the store. *News* is its start or its end, until the channel has
+//! accepted a message about that. A problem is *folded* for a channel that also accepts the problem's cause: the
+//! message about the cause lists it, and it gets no message of its own.
 
 use std::iter::successors;
 use std::time::Duration;
@@ -65,7 +69,7 @@ pub(super) fn news(
             // The problem began and ended without a message. A channel that was added later does not hear of it.
             None => end.at >= channel.meta.created_at && accepts(channel, problem),
         };
-        return is_due.then_some(Announced::End);
+        return if is_due { Some(Announced::End) } else { None };
     }
     let is_unheard = match announced {
         Some(Announced::End) => false,
@@ -74,7 +78,11 @@ pub(super) fn news(
         None => true,
     };
     let is_due = is_unheard && is_wanted(tables, channel, problem, now);
-    is_due.then_some(Announced::Start(problem.severity))
+    if is_due {
+        Some(Announced::Start(problem.severity))
+    } else {
+        None
+    }
 }
 
 /// Returns whether the channel should hear that the problem has started.
@@ -127,14 +135,22 @@ fn covers(tables: &Tables, scope: &SilenceScope, problem: &Problem) -> bool {
         service,
         node,
     } = scope;
-    // The ID of a subject that is on one node, such as a container, contains that node's ID.
-    let names_node = |problem: &Problem| {
-        problem.subject.id.contains(node) || problem.caused_by.as_ref().is_some_and(|key| key.contains(node))
-    };
     let matches_stack = stack.is_empty() || problem.subject.stack.as_ref() == Some(stack);
     let matches_service = service.is_empty() || problem.subject.service == *service;
-    let matches_name = || name.is_empty() || *name == problem.rule.to_string() || *name == problem.key();
-    let matches_node =
-        || node.is_empty() || names_node(problem) || causes(tables, problem).any(|cause| names_node(&cause.problem));
-    matches_stack && matches_service && matches_name() && matches_node()
+    if !matches_stack || !matches_service {
+        return false;
+    }
+    let matches_name = name.is_empty() || *name == problem.rule.to_string() || *name == problem.key();
+    if !matches_name {
+        return false;
+    }
+    node.is_empty()
+        || names_node(problem, node)
+        || causes(tables, problem).any(|cause| names_node(&cause.problem, node))
+}
+
+/// Returns whether the problem or its direct cause is about the node with this ID. The ID of a subject that is on one
+/// node, such as a container, contains that node's ID.
+fn names_node(problem: &Problem, node: &str) -> bool {
+    problem.subject.id.contains(node) || problem.caused_by.as_ref().is_some_and(|key| key.contains(node))
 }

@@ -1,4 +1,4 @@
-//! The content of one notification, apart from its channel's format.
+//! Builds the content of one alert notification. The shell converts it to the format of its channel.
 
 use std::sync::Arc;
 
@@ -93,12 +93,7 @@ impl Message {
         items: Vec<Item>,
         records: Vec<(ProblemId, Announced)>,
     ) -> Self {
-        let swarm = tables
-            .cluster()
-            .map_or_else(String::new, |cluster| match cluster.restored_at {
-                Some(at) => format!("{:.12} (restored {})", cluster.id, utc(at)),
-                None => format!("{:.12}", cluster.id),
-            });
+        let swarm = swarm_name(tables);
         let id = format!("msg_{:032x}", hash(&format!("{swarm} {} {records:?}", channel.id)));
         Self {
             id,
@@ -157,6 +152,7 @@ impl Message {
             0 => format!("Swarm {}", self.swarm),
             more => format!("and {more} more: run `shoal status`\n\nSwarm {}", self.swarm),
         };
+        // Reserve space for the longest footer, which is the one that follows no items.
         let room = limit.saturating_sub(footer(0).len() + "\n\n".len());
         let mut text = String::new();
         let mut shown = 0;
@@ -182,6 +178,18 @@ impl Message {
     }
 }
 
+/// Returns the value of [`Message::swarm`].
+fn swarm_name(tables: &Tables) -> String {
+    let Some(cluster) = tables.cluster() else {
+        return String::new();
+    };
+    match cluster.restored_at {
+        Some(at) => format!("{:.12} (restored {})", cluster.id, utc(at)),
+        None => format!("{:.12}", cluster.id),
+    }
+}
+
+/// Returns a newline followed by `LABEL: TEXT`, or nothing if the text is empty.
 fn line(label: &str, text: &str) -> String {
     if text.is_empty() {
         String::new()
@@ -190,6 +198,7 @@ fn line(label: &str, text: &str) -> String {
     }
 }
 
+/// Cuts the text to at most `bytes` bytes, including an ellipsis that marks the cut.
 fn shorten(text: String, bytes: usize) -> String {
     if text.len() <= bytes {
         return text;

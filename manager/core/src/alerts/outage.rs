@@ -1,4 +1,7 @@
-//! A time in which a manager has no leader. The manager announces the start itself, and hands the end to the next leader.
+//! Announces an *outage*: a time in which a manager has no leader.
+//!
+//! Nothing can be stored without a leader, so the manager itself tells the alert channels that the outage has started.
+//! It later reports the outage to the next leader, which stores it and announces the end.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,8 +42,10 @@ pub(super) fn speaks_at(
     if !is_manager || has_lower_peer {
         return None;
     }
+    // Managers that cannot reach each other announce the outage one after another, in the order of their IDs.
     let rank = tables.managers().filter(|manager| manager.id < own).count();
-    // Neither of two managers can reboot without an outage.
+    // With two managers, the reboot of either loses the quorum. During maintenance that is expected, so the
+    // announcement waits longer.
     let is_planned = tables.managers().count() == 2 && tables.managers().any(|manager| is_in_maintenance(manager));
     let delay = if is_planned {
         PLANNED_ABSENCE
@@ -79,8 +84,11 @@ impl Outage {
     }
 }
 
-/// Stores an outage as ended. Overlapping reports share one record, so that the end is announced once. A report that
-/// comes after that announcement gets its own record, because its start may have been the later message.
+/// Stores a reported outage as ended. `told` lists the channels that have heard of its start.
+///
+/// Several managers may report the same outage. Overlapping reports share one record, so that the end is announced
+/// once. But if a channel in `told` has already heard of that end, the report gets a new record: the reporter's message
+/// about the start may have arrived last, and must be followed by another end.
 pub(super) fn record(pending: &mut PendingState, id: ProblemId, problem: Problem, told: &[AlertChannelId]) {
     let tables = pending.tables();
     let now = pending.now();
@@ -89,6 +97,7 @@ pub(super) fn record(pending: &mut PendingState, id: ProblemId, problem: Problem
         matches!(record.problem.rule, Rule::NodeDown | Rule::ManagerUnreachable)
             && record.meta.created_at > problem.since + OUTAGE_DELAY_MIN
     });
+    // Only the reporting manager was cut off, and it told nobody, so there is nothing to announce.
     if had_leader && told.is_empty() {
         return;
     }
@@ -123,6 +132,7 @@ pub(super) fn record(pending: &mut PendingState, id: ProblemId, problem: Problem
         if told.contains(&channel.id) {
             record.announced.entry(channel.id).or_insert(start);
         } else if had_leader {
+            // The swarm as a whole had no outage, so a channel that has not heard of one gets no message.
             record.announced.entry(channel.id).or_insert(Announced::End);
         }
     }

@@ -111,8 +111,10 @@ pub struct Planner {
 }
 
 impl Planner {
-    /// `describe` is `problems::without_leader`. An outage is taken over from the planner of this node's previous manager,
-    /// which `--force-new-cluster` replaces.
+    /// Creates the planner of the node `own`. `describe` is `problems::without_leader`.
+    ///
+    /// `previous` is the planner of the manager that this one replaces, as after `--force-new-cluster`. If it ran on
+    /// the same node, the new planner takes over its outage.
     #[must_use]
     pub fn new(own: NodeId, describe: DescribeOutage, previous: Option<Self>) -> Self {
         let outage = previous
@@ -137,8 +139,8 @@ impl Planner {
             self.outage = None;
             return due;
         }
-        let is_speaking = self.follow_outage(tables, standing, now, &mut due);
-        if is_speaking || *standing == Standing::Leader {
+        let announces_outage = self.track_outage(tables, standing, now, &mut due);
+        if announces_outage || *standing == Standing::Leader {
             // The end of a silence can make news due.
             for silence in tables.silences() {
                 due.wake_at(silence.until, now);
@@ -147,13 +149,13 @@ impl Planner {
         for channel in tables.alert_channels() {
             let pace = self.channels.entry(channel.id).or_default();
             let message = match standing {
-                Standing::Leader => pace.lead(tables, channel, now, &mut due),
+                Standing::Leader => pace.next_message(tables, channel, now, &mut due),
                 Standing::Follower => {
-                    pace.follow(now, &mut due);
+                    pace.hand_over(now, &mut due);
                     None
                 }
                 Standing::Leaderless(_) => {
-                    let may_send = is_speaking && pace.is_ready(now, &mut due);
+                    let may_send = announces_outage && pace.is_ready(now, &mut due);
                     match &self.outage {
                         Some(outage) if may_send => outage.message(tables, channel, now),
                         Some(_) | None => None,
@@ -169,11 +171,13 @@ impl Planner {
         due
     }
 
-    /// Returns whether this manager is the one to announce that there is no leader.
-    fn follow_outage(&mut self, tables: &Tables, standing: &Standing, now: Timestamp, due: &mut Due) -> bool {
+    /// Tracks how long this manager has had no leader, and reports an announced outage once there is a leader again.
+    /// Returns whether this manager must now announce the outage.
+    fn track_outage(&mut self, tables: &Tables, standing: &Standing, now: Timestamp, due: &mut Due) -> bool {
         let Standing::Leaderless(reachable) = standing else {
             self.leaderless_since = None;
-            // A message in flight may still add its channel to the notified ones.
+            // The report lists the channels that have heard of the outage, so it waits for the result of a message in
+            // flight. It does not wait for a channel that has been failing.
             let awaits_result = self.channels.values().any(|pace| pace.is_sending && pace.failures == 0);
             if !awaits_result && let Some(outage) = &self.outage {
                 due.report(outage.report(), &mut self.next_outage_report, now);
@@ -181,11 +185,11 @@ impl Planner {
             return false;
         };
         let since = *self.leaderless_since.get_or_insert(now);
-        let is_speaking = speaks_at(tables, self.own, reachable, since).is_some_and(|at| due.has_come(at, now));
-        if is_speaking && self.outage.is_none() {
+        let announces_outage = speaks_at(tables, self.own, reachable, since).is_some_and(|at| due.has_come(at, now));
+        if announces_outage && self.outage.is_none() {
             self.outage = Some(Outage::new(self.own, (self.describe)(tables, self.own, since)));
         }
-        is_speaking
+        announces_outage
     }
 
     /// Notes the result of sending a message.
@@ -208,7 +212,7 @@ impl Planner {
                 message: error,
                 retry_after,
             }) => {
-                // An outside service would take a long pause of the heartbeat for the loss of the swarm.
+                // A heartbeat does not back off, because its monitor would take a long pause for the loss of the swarm.
                 let backoff = if message.purpose == Purpose::Heartbeat {
                     DELIVERY_BACKOFF.first
                 } else {
@@ -257,8 +261,8 @@ impl Pace {
     }
 
     /// Hands the last result to the leader, now that another manager leads.
-    fn follow(&mut self, now: Timestamp, due: &mut Due) {
-        // The new leader's results are more recent than this manager's failure.
+    fn hand_over(&mut self, now: Timestamp, due: &mut Due) {
+        // Drop a failure, because it would overwrite the more recent results of the new leader.
         if matches!(self.report, Some(AlertRequest::DeliveryFailed { .. })) {
             self.report = None;
         }
@@ -267,13 +271,19 @@ impl Pace {
     }
 
     /// Returns the leader's next message for the channel.
-    fn lead(&mut self, tables: &Tables, channel: &Arc<AlertChannel>, now: Timestamp, due: &mut Due) -> Option<Message> {
+    fn next_message(
+        &mut self,
+        tables: &Tables,
+        channel: &Arc<AlertChannel>,
+        now: Timestamp,
+        due: &mut Due,
+    ) -> Option<Message> {
         self.repeat_report(now, due);
         if self.report.is_some() || !self.is_ready(now, due) {
             return None;
         }
         if channel.spec.kind == ChannelKind::Heartbeat {
-            // The heartbeats of a restored swarm have lost their URL.
+            // Restoring a swarm from a backup clears the URLs of its heartbeats, which then send nothing.
             if channel.spec.url.0.is_empty() {
                 return None;
             }
@@ -285,21 +295,23 @@ impl Pace {
                 Vec::new(),
             ));
         }
-        let with_news = |record: &'_ Arc<ProblemRecord>| Some((record.clone(), news(tables, channel, record, now)?));
-        let all: Vec<_> = tables.problem_records().filter_map(with_news).collect();
-        if all.is_empty() {
+        let record_with_news =
+            |record: &'_ Arc<ProblemRecord>| Some((record.clone(), news(tables, channel, record, now)?));
+        let due_news: Vec<_> = tables.problem_records().filter_map(record_with_news).collect();
+        if due_news.is_empty() {
             self.due_since = None;
             return None;
         }
+        // Wait briefly, so that problems that begin together share a message.
         let since = *self.due_since.get_or_insert(now);
         if !due.has_come(since + MESSAGE_GATHER, now) {
             return None;
         }
-        Some(compose(tables, channel, all))
+        Some(compose(tables, channel, due_news))
     }
 }
 
-/// Returns the time between two messages that keeps within the rate limit of the service.
+/// Returns the pause between two messages that stays within the rate limit of the channel's provider.
 fn interval(tables: &Tables, kind: ChannelKind) -> Duration {
     match kind {
         ChannelKind::Webhook => Duration::from_millis(100),
@@ -313,29 +325,33 @@ fn interval(tables: &Tables, kind: ChannelKind) -> Duration {
 }
 
 /// Builds one message from as much of the news as the channel takes at once.
-fn compose(tables: &Tables, channel: &Arc<AlertChannel>, mut all: Vec<(Arc<ProblemRecord>, Announced)>) -> Message {
+fn compose(
+    tables: &Tables,
+    channel: &Arc<AlertChannel>,
+    mut due_news: Vec<(Arc<ProblemRecord>, Announced)>,
+) -> Message {
     if matches!(channel.spec.kind, ChannelKind::PagerDuty | ChannelKind::Webhook) {
         // A program gets each problem on its own, and one occurrence's end before the next one's start.
-        all.sort_by_key(|(record, _)| (record.meta.created_at, record.end.is_none()));
-        all.truncate(1);
+        due_news.sort_by_key(|(record, _)| (record.meta.created_at, record.end.is_none()));
+        due_news.truncate(1);
     } else {
         // People read the open problems first, and of those the worst.
-        all.sort_by_key(|(record, _)| {
+        due_news.sort_by_key(|(record, _)| {
             (
                 record.end.is_some(),
                 Reverse(record.problem.severity),
                 record.problem.since,
             )
         });
-        all.truncate(MESSAGE_RECORDS_MAX);
+        due_news.truncate(MESSAGE_RECORDS_MAX);
     }
     let item = |record: &ProblemRecord| Item::new(&record.problem, record.end, affected(tables, channel, record));
-    let items = all
+    let items = due_news
         .iter()
         .take(MESSAGE_ITEMS_MAX)
         .map(|(record, _)| item(record))
         .collect();
-    let records = all.iter().map(|(record, news)| (record.id, *news)).collect();
+    let records = due_news.iter().map(|(record, news)| (record.id, *news)).collect();
     Message::new(tables, channel, Purpose::News, items, records)
 }
 

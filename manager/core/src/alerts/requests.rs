@@ -41,6 +41,7 @@ pub(crate) fn find_silence<'a>(tables: &'a Tables, reference: &str) -> Result<&'
     )
 }
 
+/// Applies a request. The reply to a user's request lists the channel or silence that was added or removed.
 pub(crate) fn apply(
     pending: &mut PendingState,
     random: &mut Random,
@@ -135,8 +136,11 @@ fn remove_expired_silences(pending: &mut PendingState) {
     }
 }
 
-/// Takes the URLs from the heartbeats of a restored swarm, which would otherwise hide the loss of the original. The
-/// channels fail until they are replaced, so that a real recovery is not left without a heartbeat unnoticed.
+/// Clears the URLs of the heartbeat channels in a swarm that was restored from a backup. Its heartbeats would otherwise
+/// hide the loss of the original swarm from the monitor.
+///
+/// The channels are marked as failing until they are replaced, so that the user notices after a real recovery that no
+/// heartbeat is sent.
 pub(crate) fn stop_heartbeats(pending: &mut PendingState) {
     let since = pending.now();
     let heartbeats = pending
@@ -214,7 +218,8 @@ fn check_channel(tables: &Tables, spec: &AlertChannelSpec) -> Result<(), Control
     Err(invalid(problem))
 }
 
-/// Replaces the references to a node and a service. The service's stack is added, so that its users see the silence.
+/// Replaces the user's references with the node's ID and the service's name. The service's stack is added, so that the
+/// stack's users see the silence. An empty field of the scope matches everything, and needs no lookup.
 fn resolve_scope(tables: &Tables, mut scope: SilenceScope) -> Result<SilenceScope, ControlError> {
     if !scope.stack.is_empty() {
         check_name("stack", &scope.stack, "-_.")?;
@@ -237,23 +242,26 @@ fn resolve_scope(tables: &Tables, mut scope: SilenceScope) -> Result<SilenceScop
     Ok(scope)
 }
 
-fn check_silence(
-    pending: &PendingState,
-    scope: &SilenceScope,
-    duration: Duration,
-    comment: &str,
-) -> Result<(), ControlError> {
-    let rule = scope.problem.split(':').next().unwrap_or_default();
+/// Returns whether the swarm or the stack has reached its limit of silences in effect.
+fn has_too_many_silences(pending: &PendingState, stack: &str) -> bool {
     let active = || {
         pending
             .tables()
             .silences()
             .filter(|silence| silence.until > pending.now())
     };
-    let is_full = || {
-        let in_stack = active().filter(|silence| silence.scope.stack == scope.stack);
-        active().count() >= SILENCES_MAX || in_stack.count() >= SILENCES_PER_STACK
-    };
+    let in_stack = active().filter(|silence| silence.scope.stack == stack);
+    active().count() >= SILENCES_MAX || in_stack.count() >= SILENCES_PER_STACK
+}
+
+fn check_silence(
+    pending: &PendingState,
+    scope: &SilenceScope,
+    duration: Duration,
+    comment: &str,
+) -> Result<(), ControlError> {
+    // The problem is given as a rule, or as an ID that begins with the rule and a colon.
+    let rule = scope.problem.split(':').next().unwrap_or_default();
     let is_line = |text: &str| text.len() <= SILENCE_TEXT_BYTES && one_line(text) == text;
     let problem = if !is_line(comment) || !is_line(&scope.problem) {
         format!("a silence's comment or problem is invalid: use one line of at most {SILENCE_TEXT_BYTES} bytes")
@@ -265,7 +273,7 @@ fn check_silence(
     } else if !(Duration::from_secs(1)..=SILENCE_DURATION_MAX).contains(&duration) {
         let days = SILENCE_DURATION_MAX.as_secs() / 86_400;
         format!("invalid duration {duration:?}: a silence lasts from 1 second to {days} days")
-    } else if is_full() {
+    } else if has_too_many_silences(pending, &scope.stack) {
         format!("a swarm can have at most {SILENCES_MAX} silences, and a stack {SILENCES_PER_STACK}: remove one")
     } else {
         return Ok(());

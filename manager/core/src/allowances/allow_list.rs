@@ -1,4 +1,5 @@
-//! The allow-list for the specs of deployers.
+//! Checks the specs of deployers against an allow-list. A deployer may change one stack, but must not reach the host or
+//! another stack. Each setting is either harmless, refused, or needs an administrator's *allowance* for its value.
 //!
 //! The patterns are exhaustive on purpose: a new field does not compile until it is listed, and a `shoal.*` label is
 //! refused unless its row in the table of labels allows it. Bind a field to `_` only if no value of it can affect the
@@ -74,22 +75,10 @@ impl<'a> AllowList<'a> {
         }
     }
 
+    /// Records a missing allowance, unless the stack has it.
     fn require(&mut self, kind: Allowance, value: &str) {
         if !is_allowed(self.tables, self.stack, kind, value) {
-            // An administrator may paste it into a shell.
-            let is_plain = value
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte));
-            let quoted = || {
-                format!(
-                    "'{}'",
-                    value.replace(|character: char| character == '\'' || character.is_control(), "?")
-                )
-            };
-            add(
-                &mut self.missing,
-                format!("{kind}={}", if is_plain { value.to_owned() } else { quoted() }),
-            );
+            add(&mut self.missing, format!("{kind}={}", shell_word(value)));
         }
     }
 
@@ -97,12 +86,13 @@ impl<'a> AllowList<'a> {
         labels.get(STACK_LABEL).is_some_and(|owner| owner == self.stack)
     }
 
-    /// `stored` has the labels of the object that already has the name.
+    /// Checks that the stack owns the object with this name, or may create it. `stored` holds the labels of the
+    /// existing object, if there is one.
     fn identity(&mut self, name: &str, labels: &Labels, stored: Option<&Labels>) {
-        let is_own = stored.map_or_else(
-            || may_take_name(self.tables, self.stack, name),
-            |labels| self.owns(labels),
-        );
+        let is_own = match stored {
+            Some(stored_labels) => self.owns(stored_labels),
+            None => may_take_name(self.tables, self.stack, name),
+        };
         self.name(name, labels, is_own);
     }
 
@@ -114,6 +104,7 @@ impl<'a> AllowList<'a> {
         self.name(name, labels, is_own);
     }
 
+    /// Refuses a name that is not the stack's own, and an object without the stack's label.
     fn name(&mut self, name: &str, labels: &Labels, is_own: bool) {
         let stack = self.stack;
         self.refuse_if(
@@ -161,10 +152,11 @@ impl<'a> AllowList<'a> {
         self.task(name, task);
     }
 
-    /// A value that cannot be parsed has no effect, so it needs no allowance. Admission refuses it if it is new.
+    /// Checks one label of a service. A value that cannot be parsed has no effect, so it needs no allowance; admission
+    /// refuses such a value if it is new.
     fn service_label(&mut self, spec: &ServiceSpec, key: &str, value: &str) {
         let row = label::find(key).filter(|row| row.deployer != Deployer::Refused);
-        // The key of a route's option may have a selector.
+        // Match by the key in the table of labels, because the key of a route's option may also contain a selector.
         match row.map_or(key, |row| row.key) {
             ROUTE => self.routes(spec),
             // `routes` has checked it. Without a route, it has no effect.
@@ -187,7 +179,8 @@ impl<'a> AllowList<'a> {
     }
 
     fn named_object(&mut self, kind: SecretOrConfigKind, name: &str) {
-        // Both, because the second takes over if the first is removed.
+        // The name may mean the stack's own object or a global one. Both are checked, because the global one takes over
+        // if the stack's own is removed.
         for name in [&format!("{}_{name}", self.stack), name] {
             if let Some(object) = self.tables.secret_or_config_named(kind, name) {
                 self.reference(object);
@@ -196,7 +189,8 @@ impl<'a> AllowList<'a> {
     }
 
     fn routes(&mut self, spec: &ServiceSpec) {
-        // An invalid option keeps the routes out of effect only until someone corrects it.
+        // The hosts are checked even if an invalid option keeps the routes out of effect, because someone may correct
+        // that option later.
         for route in ServiceRoutes::named_in(&spec.labels).unwrap_or_default() {
             self.require(Allowance::Host, &route.host);
         }
@@ -265,13 +259,15 @@ impl<'a> AllowList<'a> {
         for kind in generic.keys().chain(named_generic.keys()) {
             self.require(Allowance::Resource, kind);
         }
-        // The other drivers connect from the host.
+        let is_swarm_default = self
+            .tables
+            .cluster()
+            .is_some_and(|cluster| cluster.spec.log_driver == *log_driver);
+        // Log drivers other than the local ones connect from the host's network, so they need an allowance, unless the
+        // spec repeats the swarm's default.
         if let Some(LogDriver { name, options }) = log_driver
             && !matches!(name.as_str(), "" | "json-file" | "local" | "none")
-            && self
-                .tables
-                .cluster()
-                .is_none_or(|cluster| cluster.spec.log_driver != *log_driver)
+            && !is_swarm_default
         {
             self.require(Allowance::LogDriver, name);
             for (_, address) in options.iter().filter(|(key, _)| key.ends_with("-address")) {
@@ -294,7 +290,8 @@ impl<'a> AllowList<'a> {
                 continue;
             }
             self.require(Allowance::Network, network.map_or(target, |network| &network.name));
-            // Other stacks resolve these names.
+            // On a shared network, other stacks resolve these names. So an alias needs an allowance if it could be a
+            // domain or a template, or lacks the stack's prefix.
             for alias in aliases.iter().chain(&container.hostname) {
                 if alias.contains(['.', '{']) || !may_take_name(self.tables, self.stack, alias) {
                     self.require(Allowance::Alias, alias);
@@ -306,7 +303,7 @@ impl<'a> AllowList<'a> {
 
     fn container(&mut self, service: &str, spec: &ContainerSpec) {
         #[rustfmt::skip]
-let ContainerSpec {
+        let ContainerSpec {
             labels, privileges, mounts, sysctls, capability_add, ulimits, oom_score_adj, secrets_and_configs, health_check, dns,
             image: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _, init: _, stop_signal: _, tty: _,
             open_stdin: _, read_only: _, stop_grace_period: _, hosts: _, capability_drop: _, pull_credentials: _,
@@ -316,6 +313,7 @@ let ContainerSpec {
             search: _,
             options: _,
         } = dns;
+        // Like the pattern above, this one only makes sure that a new field does not compile until it is listed.
         let (None
         | Some(HealthCheck {
             test: _,
@@ -331,16 +329,6 @@ let ContainerSpec {
                 (API, value) => self.require(Allowance::Api, value),
                 (NAMESPACES, _) => self.namespaces(Namespaces::from_labels(labels).unwrap_or_default()),
                 (POST_START | PRE_STOP, _) => {
-                    let is_privileged = |hook: &Hook| {
-                        let Hook {
-                            privileged,
-                            command: _,
-                            user: _,
-                            working_dir: _,
-                            environment: _,
-                        } = hook;
-                        *privileged
-                    };
                     // Admission refuses a malformed label.
                     let hooks = Hook::from_label(labels, key).unwrap_or_default();
                     self.refuse_if(
@@ -425,6 +413,7 @@ let ContainerSpec {
         }
     }
 
+    /// Requires an allowance for a secret or config outside the stack. All versions of it share the allowance.
     fn reference(&mut self, object: &SecretOrConfig) {
         let kind = match object.kind {
             SecretOrConfigKind::Secret => Allowance::Secret,
@@ -456,7 +445,7 @@ let ContainerSpec {
             // The node refuses the project files of another stack, whatever the image is called.
             MountKind::Image { source: _, subpath: _ } => {}
             MountKind::Cluster { source } => self.require(Allowance::Volume, source),
-            // Only the exact path, because a task can put symlinks below it.
+            // An allowance covers only its exact path, because a task can put symlinks below it.
             MountKind::Bind {
                 source,
                 options:
@@ -471,6 +460,7 @@ let ContainerSpec {
                     matches!(propagation, MountPropagation::Shared | MountPropagation::RShared),
                     "shared mount propagation",
                 );
+                // Such a source would match a read-only allowance, even if the mount is writable.
                 self.refuse_if(source.ends_with(":ro"), format_args!("the bind source {source:?}"));
                 if !is_allowed(self.tables, self.stack, Allowance::Bind, source) {
                     let suffix = if *read_only && !read_only_non_recursive {
@@ -497,16 +487,23 @@ let ContainerSpec {
                     .tables
                     .stack_services(self.stack)
                     .flat_map(|service| &service.spec.task.container.mounts);
-                if !is_plain && !stored.any(|known| known.kind == *kind) {
+                // A driver or its options can reach the host, so a deployer may only repeat what the stack already
+                // mounts.
+                let has_new_driver_settings = !is_plain && !stored.any(|known| known.kind == *kind);
+                let is_anonymous = source.is_empty();
+                let needs_no_allowance = is_plain && (is_anonymous || self.owns_volume(service, source));
+                if has_new_driver_settings {
                     self.refuse(format_args!("a new driver or driver options of volume {source:?}"));
-                } else if !is_plain || !(source.is_empty() || self.owns_volume(service, source)) {
+                } else if !needs_no_allowance {
                     self.require(Allowance::Volume, source);
                 }
             }
         }
     }
 
-    /// Other templates could expand to any name.
+    /// Returns whether the stack owns every volume that `source` can name. The known template fields are replaced by
+    /// their values, or by `*` where those vary. Any other template could expand to any name, so it never counts as
+    /// owned.
     fn owns_volume(&self, service: &str, source: &str) -> bool {
         let mut name = source
             .replace("{{ .", "{{.")
@@ -536,7 +533,7 @@ let ContainerSpec {
         } = spec;
         let stored = self.tables.resolve_network(name);
         self.identity(name, labels, stored.map(|stored| &stored.spec.labels));
-        // Nothing changes an existing network.
+        // No request changes an existing network, so the remaining fields have no effect.
         if stored.is_some() {
             return;
         }
@@ -570,14 +567,15 @@ let ContainerSpec {
             .secret_or_config_named(kind, name)
             .map(|stored| &stored.spec);
         self.identity(name, labels, stored.map(|stored| &stored.labels));
-        // A driver chooses the value by the labels.
+        // A driver chooses the value by the secret's labels, so a deployer could ask it for any value.
         self.refuse_if(
             driver.is_some() || stored.is_some_and(|stored| stored.driver.is_some()),
             "a secret driver",
         );
     }
 
-    /// A restore or a failover replaces the bind mounts that snapshots hold, even if the task only reads them.
+    /// Requires a writable allowance for each bind mount that snapshots hold. A restore or a failover replaces those
+    /// directories, even if the task only reads them.
     fn replaced_data(&mut self, spec: &ServiceSpec) {
         for listed in Settings::from_labels(&spec.labels).unwrap_or_default().binds {
             let mounts = spec.task.container.mounts.iter();
@@ -588,6 +586,17 @@ let ContainerSpec {
     }
 }
 
+fn is_privileged(hook: &Hook) -> bool {
+    let Hook {
+        privileged,
+        command: _,
+        user: _,
+        working_dir: _,
+        environment: _,
+    } = hook;
+    *privileged
+}
+
 /// Returns whether a deployer may give the label any value on this kind of object.
 fn is_free(object: Object, key: &str) -> bool {
     let is_allowed =
@@ -595,6 +604,19 @@ fn is_free(object: Object, key: &str) -> bool {
     is_allowed || !key.starts_with(label::PREFIX)
 }
 
+/// Quotes a value if necessary, because an administrator may paste the suggested command into a shell.
+fn shell_word(value: &str) -> String {
+    let is_plain = value
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte));
+    if is_plain {
+        return value.to_owned();
+    }
+    let harmless = value.replace(|character: char| character == '\'' || character.is_control(), "?");
+    format!("'{harmless}'")
+}
+
+/// Appends the text, unless the list is full or has it already.
 fn add(list: &mut Vec<String>, text: String) {
     if list.len() < PROBLEMS_MAX && !list.contains(&text) {
         list.push(text);

@@ -1,6 +1,8 @@
-//! The one check for everything with which a deployer runs a command in a task or reaches the task's data.
+//! Decides whether a deployer may *enter* a task: run a command in it, or reach its data. Every such access uses this
+//! check.
 //!
-//! It judges the task's own spec. The service's spec says nothing about a task that an update has yet to replace.
+//! The check judges the task's own spec, because the service's spec says nothing about a task that an update has yet to
+//! replace.
 
 use shoal_proto::model::{CONFINED, STACK_LABEL, Service, Task};
 
@@ -18,7 +20,8 @@ pub(crate) fn check_entry(tables: &Tables, stack: &str, task: &Task) -> Result<(
 /// Checks that the service's labels for backups and standby copies may act on the task. They take effect at once and
 /// without a request, so those of a deployer must not reach a task that runs an administrator's earlier spec.
 pub(crate) fn check_labels_reach(tables: &Tables, service: &Service, task: &Task) -> Result<(), String> {
-    // Whoever wrote the labels was allowed the spec beside them.
+    // An administrator's labels may act on any task. A deployer's may act on a task with the service's current spec,
+    // because that spec was checked together with the labels.
     if !service.spec.labels.contains_key(CONFINED) || *task.spec == service.spec.task {
         return Ok(());
     }

@@ -1,7 +1,7 @@
-//! Which stack owns the name of a volume or of a removed service.
+//! Decides which stack owns the name of a volume or of a removed service.
 //!
-//! Other objects have their owner in a label. These have it in the volume records, which last as long as the data. The
-//! prefix `STACK_` only says which unused names a stack may take.
+//! Other objects name their stack in a label. For these two, the owner comes from the volume records, which last as
+//! long as the data. The prefix `STACK_` only says which unused names a stack may take.
 
 use std::sync::Arc;
 
@@ -29,7 +29,8 @@ pub(super) fn may_use_volume(tables: &Tables, stack: &str, name: &str) -> bool {
     may_use(tables, stack, name, matching)
 }
 
-/// Returns whether the stack may create a service. That would inherit the data of an earlier one with its name.
+/// Returns whether the stack may create a service with this name. The service would inherit the data of any earlier
+/// service with the same name, so that data must not belong to another stack.
 pub(super) fn may_name_service(tables: &Tables, stack: &str, name: &str) -> bool {
     may_use(tables, stack, name, tables.service_volume_records(name))
 }
@@ -44,7 +45,8 @@ fn may_use<'a>(
     let users = records.filter_map(|record| record.user.as_ref());
     let owners: Vec<Option<&str>> = users.map(|user| stack_of_user(tables, user)).collect();
     if owners.contains(&Some(stack)) {
-        // A name without the prefix was used under an allowance, which may have been withdrawn.
+        // The stack has used the name before. If the name lacks its prefix, that was under an allowance, which may have
+        // been withdrawn since, so the use does not make the stack an owner.
         return without_prefix(stack, name).is_some();
     }
     let has_no_known_owner = owners.is_empty() || owners.contains(&None);
@@ -61,6 +63,7 @@ pub(super) fn may_take_name(tables: &Tables, stack: &str, name: &str) -> bool {
     let Some(rest) = without_prefix(stack, name) else {
         return false;
     };
+    // A stack with a longer name, such as `shop_eu` for `shop`, can only claim a name with a second underscore.
     if !rest.contains('_') {
         return true;
     }
@@ -69,13 +72,13 @@ pub(super) fn may_take_name(tables: &Tables, stack: &str, name: &str) -> bool {
         let prefix = other.to_ascii_lowercase() + "_";
         name.starts_with(&prefix) || name.split_once('*').is_some_and(|(known, _)| prefix.starts_with(known))
     };
-    let granted = tables
+    let stacks_in_roles = tables
         .users()
         .flat_map(|user| user.rights.roles.keys())
         .map(String::as_str);
     let mut stacks = tables
         .services()
         .filter_map(|service| service.spec.stack())
-        .chain(granted);
+        .chain(stacks_in_roles);
     !stacks.any(|other| other.len() > stack.len() && claims(other))
 }

@@ -1,4 +1,5 @@
-//! Builds the data jobs in a worker's assignments. A node has a repository's credentials only during a job that needs them.
+//! Builds the data jobs in a worker's assignments. A node has a repository's credentials only during a job that needs
+//! them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,13 +30,18 @@ fn assignment(tables: &Tables, record: &BackupRecord, job: &DataJob) -> DataJobA
     let slot = BackedUpSlot::new(tables, record);
     let allowed_tasks = slot.tasks_for_commands(job.node);
     let confinement = slot.confinement();
+    // A group may have gained volumes since the backup was made, so its restore accepts a backup that lacks some.
     let allows_missing = slot.slots.is_group() && matches!(job.work, DataWork::Restore { .. });
     let settings = slot.settings;
+    // The backup's command runs only for a backup, and the snapshot's command for every kind of snapshot.
     let mut commands = Vec::new();
-    if matches!(job.work, DataWork::Backup { .. }) {
-        commands.extend(settings.backup.and_then(|backup| backup.command));
+    let is_backup = matches!(job.work, DataWork::Backup { .. });
+    if is_backup && let Some(command) = settings.backup.and_then(|backup| backup.command) {
+        commands.push(command);
     }
-    commands.extend(settings.command);
+    if let Some(command) = settings.command {
+        commands.push(command);
+    }
     let interval = settings.standby.map(|standby| standby.interval).unwrap_or_default();
     let uses_repository = job.work.locks_repository() || matches!(job.work, DataWork::Restore { .. });
     // The first node performs the job. Only a job that sends a copy has a second.
@@ -45,7 +51,7 @@ fn assignment(tables: &Tables, record: &BackupRecord, job: &DataJob) -> DataJobA
     } else {
         None
     };
-    // An older node would apply retention to manual backups, and to those of other swarms.
+    // An older node would also apply retention to manual backups and to those of other swarms, so it gets no rules.
     let is_old = tables
         .node(job.node)
         .is_some_and(|node| node.description.format_version < FormatVersion::V12);
@@ -72,7 +78,8 @@ fn assignment(tables: &Tables, record: &BackupRecord, job: &DataJob) -> DataJobA
     }
 }
 
-/// Returns the data that a job may accept as the continuation of a copy.
+/// Returns the identity that each tree (a volume or a host directory) must have on the job's node. An identity tells
+/// one set of data from another with the same name, so that a job does not continue a copy with unrelated data.
 fn expected_identities(tables: &Tables, record: &BackupRecord, job: &DataJob) -> DataIdentities {
     let mut expected = DataIdentities::new();
     match job.work {
@@ -85,7 +92,7 @@ fn expected_identities(tables: &Tables, record: &BackupRecord, job: &DataJob) ->
             may_begin_series: false,
             ..
         } => {
-            // A directory has no volume record.
+            // A directory has no volume record, so its identity comes from the last backup.
             if let Some(point) = &record.backup {
                 expected.clone_from(&point.identities);
             }

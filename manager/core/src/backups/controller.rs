@@ -1,6 +1,8 @@
-//! Creates and deletes the records, applies the nodes' reports, and issues jobs.
+//! The leader's controller for backups and standby copies. It keeps one backup record for each slot that needs copies,
+//! applies the nodes' reports on the record's jobs, and issues the next jobs.
 //!
-//! Reports are leader memory. The nodes repeat them to each new leader.
+//! The reports are kept only in the leader's memory. The nodes repeat them to each new leader. The parent module
+//! defines the terms *tree*, *home*, *activity* and *switch*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,8 +47,12 @@ impl Controller {
             Change::BackupRecord(update) => return self.due.extend(update.id(|record| record.id)),
             _ => None,
         };
-        // A change of one member may leave the copies of its group to another.
-        let was_member = matches!(change, Change::Service(update) if update.before.as_ref().is_some_and(|before| before.spec.has_home()));
+        // When a member of a group changes, another member may have to take over the group's copies, and then needs a
+        // record.
+        let was_member = match change {
+            Change::Service(update) => update.before.as_ref().is_some_and(|before| before.spec.has_home()),
+            _ => false,
+        };
         if was_member || labels.is_some_and(is_requested) {
             self.is_complete = false;
         }
@@ -78,6 +84,7 @@ impl Controller {
 
     /// Examines the records that are due, until the log entry is full.
     pub(crate) fn advance(&mut self, pending: &mut PendingState, random: &mut Random, wall: Timestamp) {
+        // Managers of earlier format versions cannot read backup records.
         if in_use(pending.tables()) < FormatVersion::V9 {
             return;
         }
@@ -111,7 +118,7 @@ impl Controller {
             standby::decide(&mut draft);
             schedule::decide(&mut draft, wall);
             issue_jobs(&mut draft);
-            // The service is down meanwhile, so this does not wait for the next poll.
+            // The service is down during these stages, so examine the record again at once, not at the next poll.
             let stage = draft.record.switch.as_ref().map(|switch| switch.stage);
             if matches!(stage, Some(SwitchStage::LastSync | SwitchStage::Stopping)) {
                 self.due.insert(id);
@@ -138,6 +145,7 @@ fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
         .cluster()
         .is_some_and(|cluster| is_requested(&cluster.spec.labels))
     {
+        // The record for the swarm's own state has an empty service name and slot 0.
         slots.insert((String::new(), 0));
     }
     let replicated = tables
@@ -175,15 +183,21 @@ fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
             jobs: Vec::new(),
             outcomes: BTreeMap::new(),
         };
-        if BackedUpSlot::new(pending.tables(), &record).is_needed_by_group(&record) != Some(false) {
+        // A slot without a group always needs its record.
+        let is_needed = BackedUpSlot::new(pending.tables(), &record)
+            .is_needed_by_group(&record)
+            .unwrap_or(true);
+        if is_needed {
             execute(pending, random, Step::SetBackupRecord(Box::new(record)));
         }
     }
     true
 }
 
+/// Returns whether the record can be deleted: the labels no longer ask for it, and no task, job or copy depends on it.
 fn is_obsolete(draft: &Draft<'_>) -> bool {
     let Draft { record, slot, .. } = draft;
+    // The swarm's own state (slot 0) and a service's first slot always exist. Other slots need data or a task.
     let exists = record.slot <= 1 || record.home.is_some() || slot.has_live_task();
     let is_wanted = slot
         .is_needed_by_group(record)
@@ -208,7 +222,10 @@ fn end_jobs(draft: &mut Draft<'_>, reports: &DataJobReports, wall: Timestamp) {
     }
 }
 
-/// Returns `None` while the job goes on. One that follows a decision is retried until it succeeds or its node is removed.
+/// Returns the job's result, or `None` while the job goes on. A job fails if one of its nodes becomes unusable.
+///
+/// A job that follows a decision cannot fail: it is retried until it succeeds, and counts as done if its node is
+/// removed.
 fn job_result(tables: &Tables, reports: &DataJobReports, job: &DataJob) -> Option<Result<DataJobSuccess, String>> {
     match reports.get(&job.id).and_then(|report| report.result.clone()) {
         Some(Ok(details)) => Some(Ok(details)),
@@ -264,19 +281,22 @@ fn issue_jobs(draft: &mut Draft<'_>) {
     }
 }
 
-/// Returns whether a job waits for others. A repository has one job at a time that locks it. A node gets the jobs that
-/// follow a decision one at a time, and no later job while it has trees to rename.
+/// Returns whether a queued job must wait. `earlier` holds the record's jobs before it. The rules are:
+///
+/// - A job waits while an earlier one has yet to rename trees on its node.
+/// - A job that locks or reads the repository waits for the jobs that conflict with it.
+/// - A node gets the jobs that follow a decision one at a time.
 fn must_wait(draft: &Draft<'_>, job: &DataJob, earlier: &[DataJob]) -> bool {
     let on_same_node = || earlier.iter().filter(|other| other.node == job.node);
-    // Another record of the group may have switched before.
+    // The switch of another record, such as one of the same group, may have yet to rename this job's trees.
     let has_same_tree = |other: &DataJob| other.trees.iter().any(|tree| has_tree(&job.trees, tree.name()));
-    let mut of_others = draft
+    let mut other_records_jobs = draft
         .tables
         .node_data_jobs(job.node)
         .filter(|(other, _)| other.id != draft.record.id);
-    let awaits_other =
-        !follows_decision(job) && of_others.any(|(_, other)| other.work.renames_trees() && has_same_tree(other));
-    if awaits_other || on_same_node().any(|other| other.work.renames_trees()) {
+    let awaits_other_record = !follows_decision(job)
+        && other_records_jobs.any(|(_, other)| other.work.renames_trees() && has_same_tree(other));
+    if awaits_other_record || on_same_node().any(|other| other.work.renames_trees()) {
         true
     } else if job.work.locks_repository() {
         earlier.iter().any(|other| other.work.locks_repository()) || is_repository_busy(draft, &job.work)

@@ -11,7 +11,7 @@ use shoal_syntax::label::BACKUP_SECRET;
 use crate::labels::variables;
 use crate::store::Tables;
 
-/// None of these makes restic run a command or read a file of the host.
+/// The variables that the secret may set. None of them makes restic run a command or read a file of the host.
 const ALLOWED: &str = "RESTIC_PASSWORD RESTIC_REST_USERNAME RESTIC_REST_PASSWORD \
     AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN AWS_DEFAULT_REGION B2_ACCOUNT_ID B2_ACCOUNT_KEY \
     AZURE_ACCOUNT_NAME AZURE_ACCOUNT_KEY AZURE_ACCOUNT_SAS AZURE_ENDPOINT_SUFFIX GOOGLE_PROJECT_ID GOOGLE_ACCESS_TOKEN \
@@ -19,7 +19,8 @@ const ALLOWED: &str = "RESTIC_PASSWORD RESTIC_REST_USERNAME RESTIC_REST_PASSWORD
     OS_USER_DOMAIN_NAME OS_USER_DOMAIN_ID OS_PROJECT_NAME OS_PROJECT_DOMAIN_NAME OS_PROJECT_DOMAIN_ID OS_TRUST_ID \
     OS_APPLICATION_CREDENTIAL_ID OS_APPLICATION_CREDENTIAL_NAME OS_APPLICATION_CREDENTIAL_SECRET OS_STORAGE_URL OS_AUTH_TOKEN";
 
-/// Repository prefixes, each with variables of which it needs one. Without them, restic would use the host's own identity.
+/// Each entry is a prefix of repository locations, and variables of which the secret must set at least one. The empty
+/// prefix matches every repository. Without the storage's credentials, restic would use the host's own identity.
 const REQUIRED: [(&str, &[&str]); 5] = [
     ("", &["RESTIC_PASSWORD"]),
     ("s3:", &["AWS_ACCESS_KEY_ID"]),

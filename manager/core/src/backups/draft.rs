@@ -1,4 +1,12 @@
-//! The change of one record that is being planned.
+//! Plans the changes to one [`BackupRecord`], which tracks the backups and the standby copy of a slot.
+//!
+//! A decision about backups consists of several changes to the record, and often to tasks and volume records too. A
+//! [`Draft`] collects them, so that they are stored in one log entry. This file uses these terms:
+//!
+//! - The *home* is the node that has the slot's current data, and a *tree* is a volume or host directory in that data.
+//! - An *activity* is one kind of work, such as a backup. The record lists its jobs and its last outcome.
+//! - A *switch* is a restore or a failover: it makes another copy the current data. Its stage `Committed` is the point
+//!   after which it cannot be undone, and has nothing to do with a Raft commit.
 
 use shoal_backoff::Backoff;
 use shoal_proto::format::FormatVersion;
@@ -64,7 +72,8 @@ impl<'a> Draft<'a> {
         self.steps
     }
 
-    /// Records a new home. What was known about the old one no longer holds.
+    /// Records a new home, and drops the jobs and outcomes of standby snapshots and repository checks, which were
+    /// specific to the old home.
     pub(super) fn set_home(&mut self, home: Option<NodeId>) {
         self.record.home = home;
         self.record.lost_at = None;
@@ -80,7 +89,9 @@ impl<'a> Draft<'a> {
         }
         self.slot.check_no_other_switch(&self.record)?;
         self.slot.check_trees()?;
-        if self.slot.slots.is_group() && self.slot.trees_on(home).is_empty() {
+        // A group can have a home before any of its tasks has created a volume there.
+        let is_group = self.slot.slots.is_group();
+        if is_group && self.slot.trees_on(home).is_empty() {
             return Err("no task has created its data yet".to_owned());
         }
         if self.slot.move_phase() >= Some(MovePhase::Stopping) {
@@ -146,10 +157,12 @@ impl<'a> Draft<'a> {
         self.add_job(copy.node, DataWork::Release { copy: copy.id }, Vec::new());
     }
 
-    /// Describes the snapshot that a job has taken.
+    /// Describes the snapshot that a job has taken. This moves the identities out of `details` and into the result. An
+    /// identity tells a tree's data from other data with the same name.
     pub(super) fn recovery_point(&self, job: DataJob, details: &mut DataJobSuccess) -> RecoveryPoint {
         let mut identities = std::mem::take(&mut details.identities);
         identities.retain(|name, _| has_tree(&job.trees, name));
+        // Identities are part of format version 12, so they are left out while a manager cannot read that version.
         if !can_store(self.tables, FormatVersion::V12) {
             identities.clear();
         }
@@ -173,8 +186,8 @@ impl<'a> Draft<'a> {
         );
     }
 
-    /// Records a failure. If the activity is the switch in progress, this ends the switch, which must not have been
-    /// committed.
+    /// Records a failure. If the activity is the restore or failover in progress, this also abandons that switch and
+    /// withdraws its jobs. The caller must not abandon a switch that has reached the stage `Committed`.
     pub(super) fn fail(&mut self, activity: Activity, reason: String) {
         let failures = self
             .record
@@ -189,8 +202,14 @@ impl<'a> Draft<'a> {
             ..Default::default()
         };
         self.record.outcomes.insert(activity, outcome);
-        if let Some(switch) = self.record.switch.take_if(|switch| switch.activity() == activity) {
+        let is_current_switch = self
+            .record
+            .switch
+            .as_ref()
+            .is_some_and(|switch| switch.activity() == activity);
+        if is_current_switch && let Some(switch) = self.record.switch.take() {
             self.withdraw(activity);
+            // A restore has made its own copy. The copy of a failover is the standby, which is still needed.
             if switch.cause == SwitchCause::Restore {
                 self.discard(switch.to);
             }

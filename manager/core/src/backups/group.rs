@@ -1,4 +1,7 @@
-//! What a group adds to the record of one member: its other records, and the data that must change nodes together.
+//! Checks the backups and standby copies of a *group*: services that share data, and therefore one home node.
+//!
+//! A backup record belongs to one member, but its snapshots hold the *trees* (volumes and host directories) of all
+//! members. A *switch*, which is a restore or a failover, must take all of them to the new node together.
 
 use std::sync::Arc;
 
@@ -37,7 +40,8 @@ impl<'a> BackedUpSlot<'a> {
         if !self.slots.is_group() {
             return None;
         }
-        // The record of another replica stays only to restore the backups from before the group.
+        // The record of the first slot covers the whole group. The record of another slot is needed only to restore the
+        // backups that it made before the service joined the group.
         let may_have_backups = record.slot == 1 || record.backup.is_some();
         let has_backups = self.settings.backup.is_some() && may_have_backups;
         Some(has_backups || self.settings.standby.is_some())
@@ -55,7 +59,7 @@ impl<'a> BackedUpSlot<'a> {
         Some(confinement)
     }
 
-    /// Checks the size of a group's snapshots. Admission sees only one service.
+    /// Checks the number of trees in a group's snapshots. Admission cannot do that, because it sees only one service.
     pub(super) fn check_trees(&self) -> Result<(), String> {
         if !self.slots.is_group() {
             return Ok(());
@@ -86,7 +90,8 @@ impl<'a> BackedUpSlot<'a> {
         ))
     }
 
-    /// Names the paths that members now read from their new node, although they did not keep the group from moving.
+    /// Returns a warning if a switch has changed nodes and a member reads a host path that was not copied. The member
+    /// now sees the new node's files at that path.
     pub(super) fn read_from_new_node(&self, switch: &Switch) -> Option<String> {
         if switch.from == Some(switch.to.node) {
             return None;
@@ -115,10 +120,13 @@ impl<'a> BackedUpSlot<'a> {
                 let MountKind::Bind { source, .. } = &mount.kind else {
                     continue;
                 };
-                // The trees have the expanded form of a template.
-                let is_template = source.contains("{{") && listed.iter().any(|path| bind_source(mount, path).is_some());
-                let is_settled = is_template || has_path(trees.iter(), source) || skipped.contains(&source);
-                if !is_settled && matters(spec, source) {
+                // The trees hold the expanded form of a template, which would not match `source`, so check the label
+                // instead.
+                let is_listed_template =
+                    source.contains("{{") && listed.iter().any(|path| bind_source(mount, path).is_some());
+                let is_copied_or_skipped =
+                    is_listed_template || has_path(trees.iter(), source) || skipped.contains(&source);
+                if !is_copied_or_skipped && matters(spec, source) {
                     unlisted.push((spec, mount));
                 }
             }
@@ -144,7 +152,7 @@ impl<'a> BackedUpSlot<'a> {
                 other.service
             ));
         }
-        // The last snapshot will have every tree.
+        // The home has yet to send a last snapshot, which will hold every tree, so the copy need not be complete now.
         if switch.stage == SwitchStage::LastSync {
             return Ok(());
         }
@@ -188,8 +196,10 @@ impl<'a> BackedUpSlot<'a> {
     }
 }
 
-/// Returns whether the service must not start on another node without the data of a host path. For a path that it only
-/// reads, that holds under `shoal compose`. Other services have always failed over without those, and get a warning.
+/// Returns whether the service must not start on another node without the data of a host path.
+///
+/// That is true for a path that it writes. For a path that it only reads, it is true only under `shoal compose`; other
+/// services fail over without such a path, and get a warning.
 fn needs_copy(spec: &ServiceSpec, source: &str) -> bool {
     let is_written = data_paths(&spec.task).any(|path| path == source);
     let is_of_compose = spec.task.container.labels.contains_key(COMPOSE_CONTAINER);

@@ -43,6 +43,7 @@ pub(crate) fn list(
 fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<BackupRecord>>, ControlError> {
     let missing = |text: String| ControlError::new(ControlErrorKind::NotFound, truncate_middle(text));
     if reference.is_empty() {
+        // The record for the swarm's own state has an empty service name and slot 0.
         let text = "the swarm's state has no backups: set them up with shoal swarm update --backup-to";
         return Ok(vec![
             tables.backup_record_of("", 0).ok_or_else(|| missing(text.to_owned()))?,
@@ -51,23 +52,28 @@ fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<BackupRec
     let (name, slot) = split_slot(reference);
     let spec = &find_service(tables, name)?.spec;
     let name = &spec.name;
-    let mut all: Vec<_> = tables.service_backup_records(name).collect();
+    let mut records: Vec<_> = tables.service_backup_records(name).collect();
     if spec.has_home() {
-        let own = tables
+        // Prefer the service's own record for the slot, or else for its first slot. Without either, use the other
+        // members' first slots, whose records cover the whole group.
+        let own_record = tables
             .backup_record_of(name, slot.unwrap_or(1))
             .or_else(|| tables.backup_record_of(name, 1));
-        all = own.map_or_else(|| backup_records_of(tables, name, 1), |own| vec![own]);
-        all.retain(|record| record.slot == 1 || own.is_some());
-        if all.len() == 1 {
-            return Ok(all);
+        records = match own_record {
+            Some(record) => vec![record],
+            None => backup_records_of(tables, name, 1),
+        };
+        records.retain(|record| record.slot == 1 || own_record.is_some());
+        if records.len() == 1 {
+            return Ok(records);
         }
-        if !all.is_empty() {
-            let others = name_list(all.iter().map(|record| record.service.clone()).collect());
+        if !records.is_empty() {
+            let others = name_list(records.iter().map(|record| record.service.clone()).collect());
             let text = format!("several services make copies of the group of {name}: name one of {others}");
             return Err(ControlError::new(ControlErrorKind::Invalid, text));
         }
     }
-    if all.is_empty() {
+    if records.is_empty() {
         return Err(missing(format!(
             "service {name} has no backups and no standby copy: set the label {BACKUP_TO} or {STANDBY}"
         )));
@@ -78,9 +84,9 @@ fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<BackupRec
             .ok_or_else(|| missing(format!("service {name} has no slot {slot}")))?;
         return Ok(vec![record]);
     }
-    let mut active = all.clone();
+    let mut active = records.clone();
     active.retain(|record| BackedUpSlot::new(tables, record).has_live_task());
-    Ok(if active.is_empty() { all } else { active })
+    Ok(if active.is_empty() { records } else { active })
 }
 
 /// Begins the requested work on each slot that `SERVICE[.SLOT]` names, and describes those slots.
@@ -148,20 +154,19 @@ fn begin(draft: &mut Draft<'_>, request: &BackupAction) -> Result<(), String> {
         }
         BackupAction::Backup | BackupAction::Verify | BackupAction::Restore { .. } => record.repository.is_some(),
     };
-    if !can_serve(&draft.record)
-        && let Some(other) = draft
-            .slot
-            .other_records(&draft.record)
-            .into_iter()
-            .find(|other| can_serve(other))
-    {
-        return Err(format!("{} does that for its group: name that service", other.service));
+    // In a group, another member's record may have the copy or the job that the request needs. Point the user to it.
+    if !can_serve(&draft.record) {
+        let other_records = draft.slot.other_records(&draft.record);
+        if let Some(other) = other_records.into_iter().find(|other| can_serve(other)) {
+            return Err(format!("{} does that for its group: name that service", other.service));
+        }
     }
     match request {
         BackupAction::Backup => {
             repository(draft.tables, &draft.record)?;
             let node = draft.snapshot_node()?;
-            // A backup that is running lacks the latest writes, so this one follows it.
+            // Replace a backup that is only queued. One that is already running lacks the latest writes, so it stays,
+            // and the new backup follows it.
             draft
                 .record
                 .jobs
@@ -183,15 +188,13 @@ fn begin(draft: &mut Draft<'_>, request: &BackupAction) -> Result<(), String> {
             switch::begin(draft, planned);
         }
         BackupAction::Cancel => {
-            if let Some(switch) = draft
-                .record
-                .switch
-                .as_ref()
-                .filter(|switch| switch.stage == SwitchStage::Committed)
+            if let Some(switch) = &draft.record.switch
+                && switch.stage == SwitchStage::Committed
             {
                 return Err(format!("its {} is committed", switch.activity()));
             }
             cancel(draft, "cancelled");
+            // Restart the schedule, so that a cancelled backup is not due again at once.
             draft.record.scheduled_until = Timestamp::default();
         }
     }
@@ -199,7 +202,8 @@ fn begin(draft: &mut Draft<'_>, request: &BackupAction) -> Result<(), String> {
 }
 
 fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str>) -> Result<(), String> {
-    if draft.record.service.is_empty() {
+    let is_swarm_state = draft.record.service.is_empty();
+    if is_swarm_state {
         return Err("use restic dump and shoal swarm restore".to_owned());
     }
     repository(draft.tables, &draft.record)?;
@@ -209,7 +213,11 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
     let node = match (node, draft.usable_home()) {
         (Some(reference), _) => find_node(draft.tables, reference).map_err(|error| error.message)?.id,
         (None, Some(home)) => home,
-        (None, None) => standby::best_node(&draft.slot, draft.record.home.unwrap_or(NodeId::from_random(0)))?.id,
+        (None, None) => {
+            // `best_node` excludes the home. Without a home, an ID that no node has excludes nothing.
+            let excluded = draft.record.home.unwrap_or(NodeId::from_random(0));
+            standby::best_node(&draft.slot, excluded)?.id
+        }
     };
     let planned = Switch {
         cause: SwitchCause::Restore,
@@ -235,12 +243,10 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
     Ok(())
 }
 
+/// Fails every activity in progress with this reason. The jobs that publish or delete a copy stay.
 fn cancel(draft: &mut Draft<'_>, reason: &str) {
-    if let Some(switch) = draft
-        .record
-        .switch
-        .as_ref()
-        .filter(|switch| switch.stage < SwitchStage::Committed)
+    if let Some(switch) = &draft.record.switch
+        && switch.stage < SwitchStage::Committed
     {
         draft.fail(switch.activity(), reason.to_owned());
     }
@@ -258,6 +264,8 @@ pub(crate) fn abandon(pending: &mut PendingState) {
         .map(|record| record.id)
         .collect::<Vec<_>>()
     {
+        // The caller has no random generator, so seed one for the IDs of new jobs from values that differ for each
+        // record and recovery.
         let mut random = Random::new([
             id.bits() as u64,
             (id.bits() >> 64) as u64,
@@ -267,8 +275,9 @@ pub(crate) fn abandon(pending: &mut PendingState) {
         let Some(mut draft) = Draft::new(pending, &mut random, id) else {
             continue;
         };
-        if draft.record.service.is_empty() {
-            // The state was saved by this job.
+        let is_swarm_state = draft.record.service.is_empty();
+        if is_swarm_state {
+            // A backup of the swarm's state contains the job that made it, so that job must not count as failed.
             draft.withdraw(Activity::Backup);
         }
         cancel(&mut draft, "the swarm was recovered meanwhile");

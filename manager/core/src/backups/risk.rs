@@ -1,4 +1,4 @@
-//! Says what the loss of nodes would cost a volume.
+//! Finds the backup or standby copy that would remain of a volume after the loss of nodes, and which writes it lacks.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +12,8 @@ use crate::volumes::backed_up::{backup_records_of, has_tree, is_up};
 /// Returns the time of the newest copy that would survive these nodes, and a description of the writes that would not.
 pub(crate) fn recovery(tables: &Tables, volume: &VolumeRecord, lost: &BTreeSet<NodeId>) -> Option<(Timestamp, String)> {
     let covers = |point: &RecoveryPoint| has_tree(&point.trees, &volume.name);
+    let survives = |node: NodeId| !lost.contains(&node) && is_up(tables, node);
+    // Several slots may share the volume, and a copy of any of them may hold it.
     let sharing = tables
         .copy_records(volume.node, &volume.name)
         .filter(|other| other.is_current);
@@ -20,8 +22,7 @@ pub(crate) fn recovery(tables: &Tables, volume: &VolumeRecord, lost: &BTreeSet<N
     for record in users.flat_map(|user| backup_records_of(tables, &user.service_name, user.slot)) {
         if let Some(standby) = &record.standby
             && covers(&standby.point)
-            && !lost.contains(&standby.copy.node)
-            && is_up(tables, standby.copy.node)
+            && survives(standby.copy.node)
         {
             copies.push((
                 standby.point.at,

@@ -1,4 +1,7 @@
-//! Decides when a slot's repository is checked, when it gets a backup, and when that is verified.
+//! Decides when a slot gets a backup, and when its restic repository is checked and verified.
+//!
+//! A *check* only opens the repository, and a *verification* reads all of its data. Schedules follow the wall clock,
+//! which the functions get as `wall`; the times of outcomes are in the swarm's time.
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Activity, DataJob, DataJobSuccess, DataWork, SwitchStage, Timestamp, Tree};
@@ -46,22 +49,25 @@ pub(super) fn decide(draft: &mut Draft<'_>, wall: Timestamp) {
     }
 }
 
-/// The first slot verifies the repository for all. A failure is not retried, because each attempt reads all data.
+/// Returns whether the schedule asks for a verification. A failed one is not retried before its next scheduled time,
+/// because each attempt reads all data.
 fn is_verification_due(draft: &Draft<'_>, wall: Timestamp) -> bool {
     let record = &draft.record;
     let settings = draft.slot.settings.backup.as_ref();
     let Some(schedule) = settings.and_then(|backup| backup.verify_schedule.as_ref()) else {
         return false;
     };
-    let last = record
+    let last_verified_at = record
         .outcomes
         .get(&Activity::Verify)
         .map_or(record.meta.created_at, |outcome| outcome.at);
     let is_due = schedule
-        .after(wall_time(draft, last, wall))
+        .after(wall_time(draft, last_verified_at, wall))
         .is_some_and(|due| due <= wall);
     let is_running = record.job(Activity::Verify).is_some();
-    is_due && !is_running && record.slot <= 1 && record.backup.is_some()
+    // The slots of a service share one repository, so only the first verifies it. Slot 0 is the swarm's own state.
+    let is_first_slot = record.slot <= 1;
+    is_due && !is_running && is_first_slot && record.backup.is_some()
 }
 
 /// Queues a verification of the repository on the home, or else on a manager.
@@ -87,7 +93,8 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
         .backup
         .as_ref()
         .and_then(|backup| backup.schedule.as_ref());
-    // The schedule counts from when the slot first has both a schedule and data, or from a clock that was set back.
+    // The schedule starts when the slot first has both a schedule and data; the default timestamp means that it has not
+    // started. It starts again if the clock has been set back.
     let until = &mut draft.record.scheduled_until;
     if schedule.is_none() || draft.record.home.is_none() {
         *until = Timestamp::default();
@@ -101,7 +108,7 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
         return;
     }
     let Ok(node) = draft.snapshot_node() else { return };
-    // A missing restic or a wrong password shows at once, and not only when a backup is due.
+    // Check the repository early, so that a missing restic or a wrong password shows before a backup is due.
     let is_checked = draft
         .record
         .outcomes
@@ -118,7 +125,9 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
         .is_none_or(|last| draft.now >= last.at + DATA_JOB_RETRY);
     if is_due && has_paused && draft.may_begin(Activity::Backup, BACKUP_BACKOFF) {
         let trees = draft.slot.trees_on(node);
-        // A directory, unlike a volume, gets a new identity in a restore or a failover, which drop the old one.
+        // A node refuses to continue a series of backups with data of another identity. A restore or a failover gives a
+        // directory a new identity and clears the recorded ones, so the next backup may begin a new series. A volume
+        // keeps its identity, and needs no such exception.
         let has_dropped_identities = draft
             .record
             .backup
@@ -126,6 +135,7 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
             .is_some_and(|point| point.identities.is_empty());
         let has_volumes = trees.iter().any(|tree| matches!(tree, Tree::Volume(_)));
         let may_begin_series = has_dropped_identities && !has_volumes;
+        // The flag is part of format version 12, so it stays unset while a manager cannot read that version.
         let is_scheduled = can_store(draft.tables, FormatVersion::V12);
         draft.add_job(
             node,

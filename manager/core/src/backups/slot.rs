@@ -1,4 +1,7 @@
-//! Which tasks use the data of a slot, and whether its nodes can be given jobs.
+//! Finds the tasks that use the data of a backed-up slot, and checks whether its nodes can be given backup jobs.
+//!
+//! A *tree* is a volume or a host directory that is copied, and the *home* is the node that has the slot's current
+//! data.
 
 use std::sync::Arc;
 
@@ -17,8 +20,8 @@ use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, check_node, has
 use crate::volumes::{advice, records};
 
 impl<'a> BackedUpSlot<'a> {
-    /// Like [`Self::check_complete`], but also fails if the home does not find a volume. Snapshots are still tried then,
-    /// because they make the node look again.
+    /// Like [`Self::check_complete`], but also fails if the home has reported a fault of a volume, such as that it is
+    /// missing. Snapshots use the weaker check, because an attempt makes the node look for the volume again.
     pub(crate) fn check_intact(&self, record: &BackupRecord) -> Result<(), String> {
         for volume in self.needed_volumes() {
             if let Some(fault) = volume.fault {
@@ -28,11 +31,14 @@ impl<'a> BackedUpSlot<'a> {
         self.check_complete(record)
     }
 
-    /// Returns the tasks that may be writing to the trees on a node, including those of other slots, and all of a group.
+    /// Returns the tasks that may be writing to the trees on a node, including those of other slots, and all of a
+    /// group.
     pub(super) fn writers_on(&self, record: &BackupRecord, node: NodeId) -> Vec<&'a Arc<Task>> {
         let mut trees = self.trees();
-        // The copy may have the volumes of a service that has left the group since.
-        trees.extend(record.standby.iter().flat_map(|standby| &standby.point.trees).cloned());
+        // The standby copy may have the volumes of a service that has since left the group.
+        if let Some(standby) = &record.standby {
+            trees.extend(standby.point.trees.iter().cloned());
+        }
         let is_member = |task: &Task| self.slots.is_group() && self.slots.has_task(task);
         let may_write = |task: &Task| is_member(task) || mounts(self.tables, task, &trees, Access::Write);
         let may_run = |task: &Task| !task.status.state.is_terminal() || task.status.state == TaskState::Orphaned;
@@ -42,8 +48,8 @@ impl<'a> BackedUpSlot<'a> {
             .collect()
     }
 
-    /// Like [`check_node`], and checks that a deployer's labels may act on the slot's tasks there. An older node would not
-    /// check who owns a deployer's volumes.
+    /// Like [`check_node`], and checks that a deployer's labels may act on the slot's tasks there. An older node would
+    /// not check who owns a deployer's volumes.
     pub(super) fn check_node(&self, id: NodeId) -> Result<&'a Arc<Node>, String> {
         let node = check_node(self.tables, id)?;
         let is_confined = self.labels.is_some_and(|labels| labels.contains_key(CONFINED));
@@ -54,7 +60,8 @@ impl<'a> BackedUpSlot<'a> {
             ));
         }
         if is_confined {
-            // During a canary, the next task may have the earlier spec too.
+            // The tasks that the slots would get next are checked too, because during a canary they may have the
+            // earlier spec.
             for task in self.active_tasks_on(id).chain(&self.slots.next) {
                 let Some(service) = self.tables.service(task.service) else {
                     continue;
@@ -70,13 +77,14 @@ impl<'a> BackedUpSlot<'a> {
         tasks.filter(move |task| task.node == Some(node) && !task.status.state.is_terminal())
     }
 
-    /// Returns the tasks on a node in which a deployer's commands may run, or `None` if they are an administrator's.
+    /// Returns the tasks on a node in which the backup and snapshot commands of a deployer's service may run. Returns
+    /// `None` for an administrator's service, whose commands are not restricted.
     pub(super) fn tasks_for_commands(&self, node: NodeId) -> Option<Vec<TaskId>> {
         let service = self
             .service
             .filter(|service| service.spec.labels.contains_key(CONFINED))?;
-        let own = self.active_tasks_on(node).filter(|task| task.service == service.id);
-        let allowed = own.filter(|task| check_labels_reach(self.tables, service, task).is_ok());
+        let service_tasks = self.active_tasks_on(node).filter(|task| task.service == service.id);
+        let allowed = service_tasks.filter(|task| check_labels_reach(self.tables, service, task).is_ok());
         Some(allowed.map(|task| task.id).collect())
     }
 
@@ -129,7 +137,7 @@ enum Access {
 /// Returns whether the task mounts one of the trees with this access, as a volume or as a bind mount.
 fn mounts(tables: &Tables, task: &Task, trees: &[Tree], access: Access) -> bool {
     let Some(node) = task.node else { return false };
-    let counts = |is_writable: bool| is_writable || access == Access::Any;
+    let has_access = |is_writable: bool| is_writable || access == Access::Any;
     let binds_a_tree = |mount: &Mount| {
         let MountKind::Bind { source, .. } = &mount.kind else {
             return false;
@@ -138,9 +146,9 @@ fn mounts(tables: &Tables, task: &Task, trees: &[Tree], access: Access) -> bool 
         has_path(trees.iter(), &source)
     };
     let has_volume = local_mounts(&task.spec)
-        .any(|mount| counts(mount.is_writable) && has_tree(trees, &mount.name_on(tables, task, node)));
+        .any(|mount| has_access(mount.is_writable) && has_tree(trees, &mount.name_on(tables, task, node)));
     let mut mounts = task.spec.container.mounts.iter();
-    has_volume || mounts.any(|mount| counts(!mount.read_only) && binds_a_tree(mount))
+    has_volume || mounts.any(|mount| has_access(!mount.read_only) && binds_a_tree(mount))
 }
 
 /// Returns whether a task must not be sent to its node yet, because the node has to rename its data first.

@@ -1,7 +1,11 @@
-//! Chooses the node of a slot's standby copy, and decides when it gets a snapshot.
+//! Chooses the node of a slot's standby copy, and decides when the copy gets a snapshot.
 //!
-//! Invariant: a complete copy is deleted only when its successor has the same data, or the home has just confirmed that it
-//! has. Any other copy that is no longer wanted becomes a volume.
+//! The *home* is the node that has the slot's current data. A *successor* is a new copy that becomes the standby once
+//! it has its first snapshot. A snapshot records the *identity* of each tree (a volume or a host directory), which
+//! tells its data from other data with the same name.
+//!
+//! Invariant: a complete copy is deleted only when its successor has the same data, or the home has just confirmed that
+//! it has that data. Any other copy that is no longer wanted is *released*: it becomes ordinary volumes.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +42,7 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
     };
     let Ok(home) = draft.snapshot_node() else { return };
     let is_starting = |task: &Task| is_live(task) && task.node == Some(home) && task.status.state < TaskState::Running;
-    // The task may have yet to create its volumes.
+    // A starting task may have yet to create its volumes, so a first snapshot of them waits until it runs.
     let has_started = !draft.slot.tasks.iter().any(|task| is_starting(task));
     let is_due = match &draft.record.standby {
         Some(Standby { point, .. }) => {
@@ -73,6 +77,7 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
         .outcomes
         .get(&Activity::Standby)
         .is_some_and(|last| last.failures % 2 == 1);
+    // The standby comes first in the list, and its successor last.
     let to = if is_standbys_turn {
         reachable.first()
     } else {
@@ -156,7 +161,7 @@ fn is_of_other_data(draft: &Draft<'_>, point: &RecoveryPoint) -> bool {
 
 /// Handles the home's answer to whether it has the data of an unwanted copy.
 pub(super) fn on_confirmation(draft: &mut Draft<'_>, copy: StagedCopy, is_confirmed: bool) {
-    // The label may be back, or the home may be down.
+    // The copy may be wanted again by now, because the label is back or the home is down.
     if !is_unwanted(draft, copy) {
         return;
     }
@@ -170,13 +175,13 @@ pub(super) fn on_confirmation(draft: &mut Draft<'_>, copy: StagedCopy, is_confir
 /// Begins a new copy if there is none, its node no longer suits, or another node is in a more distant failure domain.
 fn choose_successor(draft: &mut Draft<'_>, home: NodeId) {
     let Ok(best) = best_node(&draft.slot, home) else { return };
-    let good = draft.record.copies().find(|copy| can_stay(draft, *copy, home, best));
+    let suitable_copy = draft.record.copies().find(|copy| can_stay(draft, *copy, home, best));
     if let Some(next) = draft.record.next_standby
-        && good != Some(next)
+        && suitable_copy != Some(next)
     {
         draft.discard(next);
     }
-    if good.is_none() && draft.record.jobs.len() < DATA_JOBS_MAX {
+    if suitable_copy.is_none() && draft.record.jobs.len() < DATA_JOBS_MAX {
         draft.record.next_standby = Some(draft.new_copy(best.id));
     }
 }
@@ -233,16 +238,20 @@ pub(super) fn check_fit(slot: &BackedUpSlot<'_>, node: &Node) -> Result<(), Stri
     check_room(slot.tables, &slot.slots.next, node)
 }
 
-/// Returns, for each kind of failure domain, whether the node may be in the same one as `home`.
+/// Returns, for each kind of failure domain, whether the node may be in the same one as `home`. The widest kind comes
+/// first, so of two results the smaller one belongs to the more distant node.
 fn shared_domains(slot: &BackedUpSlot<'_>, home: NodeId, node: &Node) -> Vec<bool> {
     let preferences = slot
         .next()
         .into_iter()
         .flat_map(|next| &next.spec.placement.preferences);
     let is_shared = |label: &str| {
-        let own = slot.tables.node(home).and_then(|home| label_value(label, home));
-        own.zip(label_value(label, node))
-            .is_none_or(|(own, other)| own == other)
+        let home_value = slot.tables.node(home).and_then(|home| label_value(label, home));
+        match (home_value, label_value(label, node)) {
+            (Some(home_value), Some(node_value)) => home_value == node_value,
+            // Without both labels, the nodes are not known to be apart.
+            _ => true,
+        }
     };
     preferences
         .map(|preference| preference.spread.as_str())
@@ -258,7 +267,8 @@ pub(super) fn on_sync(draft: &mut Draft<'_>, job: DataJob, to: StagedCopy, mut d
     }
     let point = draft.recovery_point(job, &mut details);
     if let Some(earlier) = draft.record.standby.clone().filter(|earlier| earlier.copy != to) {
-        // The sender has compared the identities, unless an earlier release took one of the two snapshots.
+        // The earlier copy may be deleted only if the sender has checked that the new one is of the same data. That
+        // takes identities, which the snapshots of an earlier release lack.
         if earlier.point.identities.is_empty() || point.identities.is_empty() {
             draft.release_standby();
         } else {

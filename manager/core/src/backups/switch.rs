@@ -1,7 +1,11 @@
 //! Switches a slot, or its whole group, to another copy of its data, for a restore or a failover.
 //!
-//! Invariants: the commit waits until no task of the slot can be running. It moves the volume records and the home, and
-//! creates the jobs that publish the copy and set the old data aside. Until those are done, their nodes get no task that uses it.
+//! A switch goes through the stages of [`SwitchStage`]. Its *commit* is the step that makes the copy's node the *home*,
+//! the node with the current data. The commit moves the volume records, and creates the jobs that *publish* the copy
+//! under the volumes' names and set the old data aside. A *tree* is a volume or a host directory that is copied.
+//!
+//! Invariants: the commit waits until no task of the slot can be running. Until the jobs of the commit are done, their
+//! nodes get no task that uses the data.
 
 use std::sync::Arc;
 
@@ -31,11 +35,12 @@ use crate::volumes::records::home_name;
 use crate::volumes::slot_set::{is_wanted, member_tasks};
 use crate::volumes::{records, upgrade};
 
-/// Returns why the managers cannot prove that an unreachable home has stopped writing.
+/// Returns why the managers cannot prove that an unreachable home has stopped writing. Returns `None` if the home is
+/// reachable, or if all of its writers stop when their lease expires.
 pub(super) fn fence_reason(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Option<String> {
     let home = unreachable_home(slot.tables, record)?;
     let task = if slot.is_leased() {
-        // The other writers stop when the lease expires.
+        // Only a writer without a lease can go on writing.
         let unleased = slot
             .writers_on(record, home)
             .into_iter()
@@ -159,7 +164,7 @@ pub(super) fn check_can_commit(slot: &BackedUpSlot<'_>, record: &BackupRecord, s
         check_fit(slot, target)?;
         slot.check_names_free(target, trees)?;
     }
-    // A backup may lack trees of a group.
+    // A restore must still fit the mounts. A group may mount more trees than its backup has.
     let mounted = slot.trees();
     let is_mounted = if slot.slots.is_group() {
         trees.iter().all(|tree| mounted.contains(tree))
@@ -188,6 +193,7 @@ fn check_can_leave_home(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: 
     if needs_last_writes && let Err(reason) = check_last_sync(slot, record) {
         return Err(format!("{reason}: use --force to fail over without the last writes"));
     }
+    // The last snapshot has arrived after the tasks had stopped, so the state of the home no longer matters.
     if switch.is_lossless {
         return Ok(());
     }
@@ -336,7 +342,7 @@ fn is_stopped(draft: &Draft<'_>) -> bool {
     !awaits_lease && slot_tasks(draft).iter().all(|task| has_stopped(task))
 }
 
-/// Stops the tasks that are assigned, and creates their replacements.
+/// Stops the tasks that are assigned to a node, and creates a replacement for the newest task of each numbered slot.
 fn stop_tasks(draft: &mut Draft<'_>, mut tasks: Vec<&Arc<Task>>) {
     tasks.retain(|task| is_wanted(task) && task.node.is_some());
     for task in &tasks {
@@ -349,7 +355,8 @@ fn stop_tasks(draft: &mut Draft<'_>, mut tasks: Vec<&Arc<Task>>) {
         let newest = in_slot
             .into_iter()
             .rfind(|other| is_live(other) && other.job_iteration == task.job_iteration);
-        if task.slot > 0 && newest.is_some_and(|newest| newest.id == task.id) {
+        let has_numbered_slot = task.slot > 0;
+        if has_numbered_slot && newest.is_some_and(|newest| newest.id == task.id) {
             draft.steps.extend(successor(draft.tables, task));
         }
     }
@@ -370,7 +377,7 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
     }
     release_from_moves(draft);
     queue_renames(draft, &switch, source);
-    // Publishing leaves only the manifest of the copy.
+    // Publishing moves the data out of the copy, and this deletes the manifest that remains.
     draft.discard(switch.to);
     leave_old_data(draft, &switch);
     for record in draft.slot.other_records(&draft.record) {
@@ -436,7 +443,8 @@ fn queue_renames(draft: &mut Draft<'_>, switch: &Switch, source: Option<NodeId>)
 
 /// Retires a record's copies and jobs, which are of data that is no longer current.
 fn leave_old_data(draft: &mut Draft<'_>, switch: &Switch) {
-    // The copy is newer than a backup, and the old data may have been lost unnoticed.
+    // Keep the standby copy as volumes. It is newer than a restored backup, and may be the last copy of the old data,
+    // whose loss may have gone unnoticed.
     draft.release_standby();
     for copy in draft.record.copies().collect::<Vec<_>>() {
         draft.discard(copy);
@@ -446,7 +454,7 @@ fn leave_old_data(draft: &mut Draft<'_>, switch: &Switch) {
         draft.fail(Activity::Backup, format!("a {} interrupted it", switch.activity()));
     }
     if let Some(backup) = &mut draft.record.backup {
-        // The target's directories are new.
+        // The target's directories get new identities, which the next backup must not compare with the old ones.
         backup.identities.clear();
     }
     draft.set_home(Some(switch.to.node));
@@ -457,6 +465,7 @@ fn move_records(draft: &mut Draft<'_>, trees: &[Tree], target: NodeId) {
     let tables = draft.tables;
     let slots = &draft.slot.slots;
     for name in trees.iter().map(Tree::name) {
+        // The slots' next tasks that have no record for this volume yet. Each that mounts it gets one below.
         let mut unrecorded: Vec<&Task> = slots.next.iter().collect();
         for volume in tables.named_volume_records(name) {
             let is_own = slots.has_user(volume);
@@ -539,10 +548,10 @@ fn left_on_source(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
     let users = shared
         .filter_map(|volume| volume.user.as_ref())
         .filter(|user| user.slot > 0);
-    let own = users.flat_map(|user| tables.slot_volume_records(&user.service_name, user.slot));
+    let volumes_of_users = users.flat_map(|user| tables.slot_volume_records(&user.service_name, user.slot));
     let is_left =
         |volume: &VolumeRecord| volume.node == source && volume.is_written && records::is_in_use(tables, volume);
-    let left: Vec<_> = own.filter(|volume| is_left(volume)).cloned().collect();
+    let left: Vec<_> = volumes_of_users.filter(|volume| is_left(volume)).cloned().collect();
     if left.is_empty() {
         return None;
     }

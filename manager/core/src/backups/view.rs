@@ -1,4 +1,7 @@
-//! Describes a slot's work in progress and its problems.
+//! Describes the backups and the standby copy of a slot for users: the work in progress, and what is late or has
+//! failed.
+//!
+//! A *switch* is a restore or a failover, and the *home* is the node that has the slot's current data.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +41,9 @@ pub(super) fn view(tables: &Tables, reports: &DataJobReports, record: &BackupRec
     }
     let slot = BackedUpSlot::new(tables, record);
     let mut problems = problems(tables, record, now);
-    problems.extend(obstacle.map(|text| (Activity::Standby, text)));
+    if let Some(text) = obstacle {
+        problems.push((Activity::Standby, text));
+    }
     BackupView {
         object: record.clone(),
         now,
@@ -83,9 +88,14 @@ fn stage(tables: &Tables, switch: &Switch) -> String {
 #[must_use]
 pub fn problems(tables: &Tables, record: &BackupRecord, now: Timestamp) -> Vec<(Activity, String)> {
     let slot = BackedUpSlot::new(tables, record);
-    let backup = backup_problem(&slot, record, now).map(|text| (Activity::Backup, text));
-    let standby = standby_problem(&slot, record, now).map(|text| (Activity::Standby, text));
-    backup.into_iter().chain(standby).collect()
+    let mut problems = Vec::new();
+    if let Some(text) = backup_problem(&slot, record, now) {
+        problems.push((Activity::Backup, text));
+    }
+    if let Some(text) = standby_problem(&slot, record, now) {
+        problems.push((Activity::Standby, text));
+    }
+    problems
 }
 
 fn failure(record: &BackupRecord, activity: Activity, what: &str) -> Option<String> {
@@ -98,6 +108,7 @@ fn warning(record: &BackupRecord, activity: Activity) -> Option<String> {
     (!text.is_empty()).then(|| text.clone())
 }
 
+/// Returns the most serious problem of the slot's backups.
 fn backup_problem(slot: &BackedUpSlot<'_>, record: &BackupRecord, now: Timestamp) -> Option<String> {
     let settings = slot.settings.backup.as_ref()?;
     let home = record.home?;
@@ -128,7 +139,8 @@ fn late_backup(settings: &BackupSettings, record: &BackupRecord, now: Timestamp)
     let due = schedule.after(record.scheduled_until)?;
     let is_running = record.job(Activity::Backup).is_some_and(|job| job.issued_at.is_some());
     let deadline = if is_running { schedule.after(due)? } else { due };
-    let is_late = record.scheduled_until != Timestamp::default() && now > deadline + BACKUP_SLACK;
+    let has_schedule_started = record.scheduled_until != Timestamp::default();
+    let is_late = has_schedule_started && now > deadline + BACKUP_SLACK;
     is_late.then(|| format!("the backup that was due at {} is late", utc(due)))
 }
 
@@ -150,9 +162,11 @@ fn check_can_sync(
     slot.check_intact(record)
 }
 
+/// Returns the most serious problem of the slot's standby copy.
 fn standby_problem(slot: &BackedUpSlot<'_>, record: &BackupRecord, now: Timestamp) -> Option<String> {
     let home = record.home?;
     let Some(settings) = slot.settings.standby else {
+        // Without the label, there is a problem only if a copy remains because the home is unusable.
         let age = age(now, record.standby.as_ref()?.point.at);
         let reason = check_node(slot.tables, home).err()?;
         return Some(format!(

@@ -52,8 +52,8 @@ pub(super) fn no_schedule(settings: &BackupSettings) -> Option<String> {
     })
 }
 
-/// Returns one warning with everything that an update ends or weakens. A deploy or a rollback replaces all labels, so the
-/// user may not have meant to.
+/// Returns one warning with everything that an update ends or weakens. A deploy or a rollback replaces all labels, so
+/// the user may not have meant to.
 #[must_use]
 pub fn of_change(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
     let old = Settings::from_labels(&before.labels).unwrap_or_default();
@@ -71,7 +71,8 @@ pub fn of_change(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
         let dropped = old.binds.iter().filter(|path| !new.binds.contains(path));
         losses.extend(dropped.map(|path| format!("leaves {path} out of its snapshots")));
     }
-    if has_written_volumes(after) && own_wait_setting(after, &new) < own_wait_setting(before, &old) {
+    let waits_less = own_wait_setting(after, &new) < own_wait_setting(before, &old);
+    if has_written_volumes(after) && waits_less {
         losses.push(format!(
             "may let its tasks start without their data (see the label {WAIT_FOR_VOLUMES})"
         ));
@@ -107,7 +108,8 @@ fn weaker_backups(old: &BackupSettings, new: Option<&BackupSettings>) -> Vec<Str
     losses
 }
 
-/// Returns whether the new rules of retention may remove a backup that the old ones keep. No rules keep everything.
+/// Returns whether the new rules of retention may remove a backup that the old ones keep. An empty list of rules keeps
+/// every backup.
 fn keeps_fewer(old: &[String], new: &[String]) -> bool {
     if new.is_empty() {
         return false;
@@ -155,13 +157,15 @@ fn has_written_volumes(spec: &ServiceSpec) -> bool {
     local_mounts(&spec.task).any(|mount| mount.is_writable)
 }
 
-/// Like `wait_policy`, without the swarm's default.
+/// Returns whether the service's tasks wait for their volumes, going by its spec alone. This is
+/// `volumes::waiting::wait_policy` without the swarm's default.
 fn own_wait_setting(spec: &ServiceSpec, settings: &Settings) -> WaitForVolumes {
     match WaitForVolumes::from_labels(&spec.labels).unwrap_or_default() {
         Some(WaitForVolumes::No) => WaitForVolumes::No,
         Some(_) | None if has_copies(settings) => WaitForVolumes::Always,
         None if spec.has_home() => WaitForVolumes::Always,
-        own => own.unwrap_or(WaitForVolumes::No),
+        Some(setting) => setting,
+        None => WaitForVolumes::No,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Gives up a home.
+//! Handles the request to forget a *home*: the node that is recorded for a group of services because it has their data.
 
 use shoal_proto::model::{ControlError, ControlErrorKind, ControlReply, Home, NodeId};
 
@@ -27,17 +27,18 @@ pub(super) fn forget(
         return Err(not_found(format!("service {service} has no home: check its name")));
     };
     // A node that has been removed can still be named by its last hostname or its ID.
-    let member = find_node_strictly(tables, reference).ok().map(|node| node.id);
-    let is_named =
-        |node: NodeId| Some(node) == member || reference == host_name(tables, node) || reference == node.to_string();
-    if home.paths_elsewhere.iter().any(|(node, _)| is_named(*node)) {
+    let current_node = find_node_strictly(tables, reference).ok().map(|node| node.id);
+    let is_referenced = |node: NodeId| {
+        Some(node) == current_node || reference == host_name(tables, node) || reference == node.to_string()
+    };
+    if home.paths_elsewhere.iter().any(|(node, _)| is_referenced(*node)) {
         let mut kept = Home::clone(home);
-        kept.paths_elsewhere.retain(|(node, _)| !is_named(*node));
+        kept.paths_elsewhere.retain(|(node, _)| !is_referenced(*node));
         execute_all(pending, random, vec![Step::SetHome(Box::new(kept))]);
         return Ok(ControlReply::VolumeForgotten { notes: Vec::new() });
     }
     let host = host_name(tables, home.node);
-    if !is_named(home.node) {
+    if !is_referenced(home.node) {
         return Err(not_found(format!("the home of {service} is {host}, not {reference}")));
     }
     let mut steps = vec![Step::DeleteHome { id: home.id }];
@@ -60,7 +61,8 @@ pub(super) fn forget(
 fn leave_volumes(tables: &Tables, group: &Group<'_>, home: NodeId) -> Result<Vec<Step>, ControlError> {
     let records = group.records_on(home);
     let Some(node) = tables.node(home) else {
-        // If the host joins again, the group takes over the copies on the new node.
+        // The node has been removed, so its records are dropped. If the host joins again as a new node, the group takes
+        // over the copies there.
         return Ok(records
             .into_iter()
             .flat_map(|record| changes::for_removal(tables, record))
@@ -69,7 +71,8 @@ fn leave_volumes(tables: &Tables, group: &Group<'_>, home: NodeId) -> Result<Vec
     if records.iter().any(|record| is_being_moved(tables, record)) {
         return Err(refusal("a move of its volumes has not finished: see shoal move ls"));
     }
-    // The group could be given the same node again.
+    // Refuse while the group runs there and the node can still host it, because the group could get the same home
+    // again.
     let runs_there = group.services().any(|member| tables.active_on(member.id, home) > 0);
     if runs_there && can_host(group, node) {
         let host = host_name(tables, home);

@@ -178,8 +178,9 @@ impl Reader<'_> {
             ControlRequest::ListAlerts => alerts::requests::list(tables, self.now),
             ControlRequest::ListMoves => ControlReply::Moves(moves::requests::list(tables, self.moves)),
             ControlRequest::GetMove { reference } => moves::requests::get(tables, self.moves, reference)?,
-            write => {
-                assert!(is_read(write), "Reader received a write request");
+            // The leader answers `ListProblems` and `GetFloating` from its own memory. No write may get here.
+            other => {
+                assert!(is_read(other), "Reader received a write request");
                 ControlReply::Done
             }
         })
@@ -244,8 +245,10 @@ impl Reader<'_> {
     }
 }
 
-/// Clients wait until as many tasks are up to date as there are replicas. They must wait for the verdict on a canary, but
-/// only for the start of a blue-green release, which their user decides.
+/// Returns whether the task counts as up to date. Clients wait until as many tasks count as there are replicas.
+///
+/// No task counts during a canary, so that clients wait for the verdict. The exception is a blue-green release, whose
+/// canary gets no traffic: its new tasks count, because the user makes that decision.
 fn is_up_to_date(tables: &Tables, service: &Service, task: &Task) -> bool {
     let counts = service
         .canary
@@ -254,11 +257,13 @@ fn is_up_to_date(tables: &Tables, service: &Service, task: &Task) -> bool {
     counts && is_current(tables, service, task)
 }
 
-/// Returns a task as clients see it. A global service keeps its running task on a down node in case the node returns, but
-/// clients must not count that task as running.
+/// Returns a task as clients see it. A global service keeps its running task on a down node in case the node returns,
+/// but clients must not count that task as running.
 fn as_shown(tables: &Tables, task: &Arc<Task>) -> Arc<Task> {
-    let is_kept = task.slot == 0 && task.desired == TaskState::Running && task.status.state == TaskState::Running;
-    if !is_kept {
+    // The tasks of global services have slot 0.
+    let is_global = task.slot == 0;
+    let is_running = task.desired == TaskState::Running && task.status.state == TaskState::Running;
+    if !is_global || !is_running {
         return Arc::clone(task);
     }
     let node = task.node.and_then(|node| tables.node(node));

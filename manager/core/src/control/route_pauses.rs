@@ -56,6 +56,7 @@ fn check(tables: &Tables, host: &str, paused: &PausedHost) -> Result<(), String>
         .paused_hosts()
         .iter()
         .filter(|(name, other)| *name != host && other.stack == paused.stack);
+    // The stack is at its limit if it already has `PAUSED_HOSTS_MAX` other paused hosts.
     if let Some((name, _)) = others.nth(PAUSED_HOSTS_MAX - 1) {
         return Err(format!(
             "a stack can have {PAUSED_HOSTS_MAX} paused hosts: resume one, such as {name}"

@@ -1,4 +1,5 @@
-//! Lists and forgets volume records.
+//! Lists and forgets volume records. A *copy* is a named local volume on one node, and it has a record for each slot
+//! that uses it. The record is *current* if the copy has that slot's latest data.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,6 +41,7 @@ fn view(tables: &Tables, record: &VolumeRecord) -> VolumeRecordView {
             .named_volume_records(&record.name)
             .all(|other| other.node == record.node)
     };
+    // A copy without a user is shown as current only if no other node has a volume of that name.
     let is_current = record.is_current && (record.user.is_some() || is_only_copy());
     let (safe_until, at_risk) = match risk::recovery(tables, record, &BTreeSet::from([record.node])) {
         _ if !record.is_current || !record.is_written => (None, String::new()),
@@ -71,8 +73,8 @@ fn always_waits(tables: &Tables, record: &VolumeRecord) -> bool {
     service.is_some_and(|service| wait_policy(tables, service, &service.spec.task) == WaitForVolumes::Always)
 }
 
-/// Drops the records of one copy, and replaces the tasks that use it. If other data has replaced the copy, the records stay
-/// and accept that. The volume itself is not touched.
+/// Drops the records of one copy, and replaces the tasks that use it. If the node has reported other data under the
+/// volume's name, the records stay and accept that data instead. The volume itself is not touched.
 pub(super) fn forget(
     pending_state: &mut PendingState,
     random: &mut Random,
@@ -131,7 +133,7 @@ fn plan_forget(tables: &Tables, record: &VolumeRecord) -> Result<Vec<Step>, Stri
         node.is_some_and(|node| node.status.state == NodeState::Ready && node.spec.availability != Availability::Drain);
     let tasks = records::tasks_on_copy(tables, record).filter(|task| is_live(task) && records::is_user(record, task));
     for task in tasks {
-        // The replacement could be assigned to the same node, which would record the copy again.
+        // Refuse if the replacement could be assigned to the same node, which would record the copy again.
         if is_serving && !has_fault && changes::earlier_copy(tables, record).is_none() {
             return Err(format!(
                 "task {} uses it: scale the service down, or drain the node",
@@ -143,6 +145,7 @@ fn plan_forget(tables: &Tables, record: &VolumeRecord) -> Result<Vec<Step>, Stri
     Ok(steps)
 }
 
+/// Returns whether the record is current, and its node is ready and has reported other data under the volume's name.
 fn is_replaced(tables: &Tables, record: &VolumeRecord) -> bool {
     let is_up = tables
         .node(record.node)
@@ -183,15 +186,15 @@ fn next_copy_note(tables: &Tables, dropped: &VolumeRecord) -> Option<String> {
 
 /// Resolves the node of a copy. It may have been removed, so records are matched by host name and ID first.
 fn find_copy(tables: &Tables, name: &str, reference: &str) -> Result<NodeId, ControlError> {
-    let member = find_node_strictly(tables, reference).ok().map(|node| node.id);
-    let is_named = |record: &&Arc<VolumeRecord>| {
-        Some(record.node) == member
+    let current_node = find_node_strictly(tables, reference).ok().map(|node| node.id);
+    let is_referenced = |record: &&Arc<VolumeRecord>| {
+        Some(record.node) == current_node
             || record.node.to_string() == reference
             || records::host_name(tables, record) == reference
     };
     let nodes: BTreeSet<NodeId> = tables
         .named_volume_records(name)
-        .filter(is_named)
+        .filter(is_referenced)
         .map(|other| other.node)
         .collect();
     let error = |kind, text: String| Err(ControlError::new(kind, truncate_middle(text)));

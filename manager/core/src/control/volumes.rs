@@ -44,6 +44,8 @@ pub(super) fn remove(
     let volume = find_volume(pending_state.tables(), reference)?;
     check_volume_removal(pending_state.tables(), volume)?;
     let id = volume.id;
+    // The plugin has nothing to delete if it refused to create the volume. Otherwise the volume stays in the store,
+    // marked as removed, until the plugin has deleted it.
     let was_rejected = !volume.may_exist && !volume.error.is_empty();
     if force || was_rejected {
         pending_state.remove(ObjectKey::Volume(id));
@@ -81,6 +83,7 @@ pub(super) fn report(pending_state: &mut PendingState, id: VolumeId, outcome: Vo
         VolumeOutcome::Rejected(reason) if volume.may_exist || !volume.removed => {
             volume.error = truncate_middle(reason)
         }
+        // A rejection gets here only for a removed volume that the plugin never created.
         VolumeOutcome::Deleted | VolumeOutcome::Rejected(_) => return pending_state.remove(ObjectKey::Volume(id)),
     }
     pending_state.put(volume);

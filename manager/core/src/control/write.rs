@@ -109,7 +109,8 @@ fn apply(
             one_off,
         } => {
             let parent = find_service(pending_state.tables(), &reference)?.clone();
-            one_off::create_waiting(pending_state, random, parent.stable_spec().0, &suffix, &one_off)
+            let (spec, _version) = parent.stable_spec();
+            one_off::create_waiting(pending_state, random, spec, &suffix, &one_off)
         }
         ControlRequest::RemoveRevisions { stack } => {
             history::trim(pending_state, &stack);
@@ -129,9 +130,14 @@ fn apply(
     }
 }
 
+/// Releases a one-off job that was created waiting. Any other service stays as it is.
 fn start_task(pending_state: &mut PendingState, reference: &str) -> Result<ControlReply, ControlError> {
     let job = find_service(pending_state.tables(), reference)?.id;
-    pending_state.change(job, |job| job.is_held &= !job.spec.is_one_off());
+    pending_state.change(job, |job| {
+        if job.spec.is_one_off() {
+            job.is_held = false;
+        }
+    });
     Ok(ControlReply::Done)
 }
 
@@ -202,7 +208,8 @@ fn update_node(
     let node = pending_state.tables().node(id).ok_or_else(|| not_found("node", id))?;
     let version_check = check_version(pending_state, ObjectKey::Node(id), version);
     if node.spec == spec {
-        // As for a service, this succeeds regardless of the version, and raises a current one.
+        // As for a service, an update that changes nothing succeeds with any version. If the version is current, the
+        // node is still written, so that its version increases.
         if version_check.is_ok() {
             let node = Node::clone(node);
             pending_state.rewrite(node);
@@ -218,7 +225,7 @@ fn update_node(
     Ok(ControlReply::Done)
 }
 
-/// The version check keeps a former leader from overwriting its successor's order.
+/// Stores a certificate. The version check keeps a former leader from overwriting its successor's ACME order.
 fn put_certificate(
     pending_state: &mut PendingState,
     random: &mut Random,
@@ -232,10 +239,10 @@ fn put_certificate(
             "the certificate has changed: read it again",
         ));
     }
-    certificate.id = stored.map_or_else(
-        || unused_id(random, |id| tables.certificate(*id).is_none()),
-        |stored| stored.id,
-    );
+    certificate.id = match stored {
+        Some(stored) => stored.id,
+        None => unused_id(random, |id| tables.certificate(*id).is_none()),
+    };
     pending_state.rewrite(certificate);
     Ok(ControlReply::Done)
 }

@@ -46,6 +46,7 @@ impl ControlPlane {
         if !defaults.is_empty() {
             pending_state.change_cluster(|cluster| {
                 cluster.routes.defaults = defaults;
+                // Route defaults are part of format version 16, so older nodes must not become managers.
                 cluster.format_version = FormatVersion::V16;
             });
         }
@@ -105,12 +106,13 @@ impl ControlPlane {
         });
         pending_state.put(node);
         let (address, prefix) = INGRESS_SUBNET;
-        let mesh = ingress_subnet(pending_state.tables()).unwrap_or(Cidr {
+        let mesh_subnet = ingress_subnet(pending_state.tables()).unwrap_or(Cidr {
             address: IpAddr::V4(address),
             prefix,
         });
+        // The predefined networks. Only the ingress network has a subnet.
         let networks = [
-            ("ingress", NetworkDriver::Overlay, Some(mesh)),
+            ("ingress", NetworkDriver::Overlay, Some(mesh_subnet)),
             ("host", NetworkDriver::Host, None),
             ("bridge", NetworkDriver::Bridge, None),
         ];

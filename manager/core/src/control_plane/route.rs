@@ -9,6 +9,8 @@ use crate::{CloseReason, Input, Output, RequestId, SessionId};
 impl ControlPlane {
     pub(super) fn route_input(&mut self, input: Input) {
         if self.halted.is_some() {
+            // A halted manager has no leader state, so this rejects requests, closes sessions and drops all other
+            // inputs.
             return match request_id(&input) {
                 Some(id) => self.reject_without_leader(id),
                 None => self.route_session_input(input),
@@ -82,6 +84,7 @@ impl ControlPlane {
         }
     }
 
+    /// Passes a request to the leader. On any other manager, this rejects the request.
     fn route_request(&mut self, input: Input) {
         let members = self.members();
         let Some(leader_state) = &mut self.leader else {
@@ -116,6 +119,7 @@ impl ControlPlane {
         self.outputs.extend(output);
     }
 
+    /// Passes an input from a worker's session to the leader. On any other manager, this closes the session.
     fn route_session_input(&mut self, input: Input) {
         let Some(leader_state) = &mut self.leader else {
             let Some((node, session)) = session_of(&input) else {

@@ -53,7 +53,7 @@ impl Expression {
             hours: HOUR.parse(hours)?,
             days: DAY.parse(days)?,
             months: MONTH.parse(months)?,
-            // Sunday is both 0 and 7.
+            // Sunday is both 0 and 7, so bit 7 is copied to bit 0.
             weekdays: week | week >> 7,
             either_day: !is_wildcard(days) && !is_wildcard(weekdays),
         })
@@ -81,23 +81,24 @@ impl Expression {
     }
 
     fn has_day(&self, date: Date) -> bool {
-        let day = has(self.days, date.day());
-        let weekday = has(self.weekdays, date.weekday().to_sunday_zero_offset());
+        let day = has_member(self.days, date.day());
+        let weekday = has_member(self.weekdays, date.weekday().to_sunday_zero_offset());
         let fits = if self.either_day {
             day || weekday
         } else {
             day && weekday
         };
-        fits && has(self.months, date.month())
+        fits && has_member(self.months, date.month())
     }
 
+    /// Returns the first matching hour and minute of a day, at or after the given ones.
     fn time_from(&self, (hour, minute): (i8, i8)) -> Option<(i8, i8)> {
-        if has(self.hours, hour)
-            && let Some(minute) = first(self.minutes, minute)
+        if has_member(self.hours, hour)
+            && let Some(minute) = first_member(self.minutes, minute)
         {
             return Some((hour, minute));
         }
-        Some((first(self.hours, hour + 1)?, first(self.minutes, 0)?))
+        Some((first_member(self.hours, hour + 1)?, first_member(self.minutes, 0)?))
     }
 }
 
@@ -111,7 +112,7 @@ struct CronField {
 
 impl CronField {
     fn all(&self) -> u64 {
-        range(self.min, self.max, 1)
+        bit_set(self.min, self.max, 1)
     }
 
     fn parse(&self, text: &str) -> Result<u64, String> {
@@ -128,13 +129,15 @@ impl CronField {
             _ if span == "*" => (self.min, self.max),
             Some((from, to)) => (self.number(from)?, self.number(to)?),
             // A single value with a step runs from that value to the maximum.
-            None => (
-                self.number(span)?,
-                if step.is_some() { self.max } else { self.number(span)? },
-            ),
+            None if step.is_some() => (self.number(span)?, self.max),
+            None => {
+                let value = self.number(span)?;
+                (value, value)
+            }
         };
         // In a range such as `fri-sun`, Sunday is 7.
-        let to = if to == 0 && from > 0 && self.max == WEEKDAY.max {
+        let is_weekday_field = self.max == WEEKDAY.max;
+        let to = if is_weekday_field && to == 0 && from > 0 {
             self.max
         } else {
             to
@@ -155,19 +158,17 @@ impl CronField {
                     )
                 })?,
         };
-        Ok(range(from, to, step))
+        Ok(bit_set(from, to, step))
     }
 
+    /// Parses one value of the field, given as a number or as a name such as `jan`.
     fn number(&self, text: &str) -> Result<u8, String> {
-        let named = self.names.iter().position(|name| text.eq_ignore_ascii_case(name));
-        let named = named
-            .and_then(|index| u8::try_from(index).ok())
-            .map(|index| index + self.min);
+        let name_index = self.names.iter().position(|name| text.eq_ignore_ascii_case(name));
         let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
-        let number = if named.is_none() && is_number {
-            text.parse().ok()
-        } else {
-            named
+        let number: Option<u8> = match name_index {
+            Some(index) => u8::try_from(index).ok().map(|index| index + self.min),
+            None if is_number => text.parse().ok(),
+            None => None,
         };
         number
             .filter(|number| (self.min..=self.max).contains(number))
@@ -184,18 +185,19 @@ impl CronField {
     }
 }
 
-fn range(from: u8, to: u8, step: u8) -> u64 {
+/// Returns a set with the bits from `from` to `to` in steps of `step`.
+fn bit_set(from: u8, to: u8, step: u8) -> u64 {
     (from..=to)
         .step_by(usize::from(step))
         .fold(0, |set, number| set | 1 << number)
 }
 
-fn has(set: u64, number: i8) -> bool {
-    first(set, number) == Some(number)
+fn has_member(set: u64, number: i8) -> bool {
+    first_member(set, number) == Some(number)
 }
 
 /// Returns the first member of the set that is at least `from`.
-fn first(set: u64, from: i8) -> Option<i8> {
+fn first_member(set: u64, from: i8) -> Option<i8> {
     let rest = set.checked_shr(u32::try_from(from).ok()?).filter(|rest| *rest > 0)?;
     i8::try_from(rest.trailing_zeros()).ok().map(|ahead| from + ahead)
 }

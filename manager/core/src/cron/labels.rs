@@ -15,23 +15,33 @@ use crate::limits::{RUN_IN_TIME, RUNS_KEPT, RUNS_KEPT_MAX};
 impl Schedule {
     /// Parses a job's schedule labels. Returns `None` if there are none, and an error for each invalid label.
     pub(crate) fn from_labels(labels: &Labels) -> Result<Option<Self>, Vec<LabelError>> {
-        let mut problems = Vec::from_iter(label::check_known(labels, "shoal.schedule.").err());
-        problems.extend(
-            label::SCHEDULE_LABELS
-                .iter()
-                .find_map(|row| row.check_needs(labels).err()),
-        );
+        let mut problems = Vec::new();
+        if let Err(problem) = label::check_known(labels, "shoal.schedule.") {
+            problems.push(problem);
+        }
+        if let Some(problem) = label::SCHEDULE_LABELS
+            .iter()
+            .find_map(|row| row.check_needs(labels).err())
+        {
+            problems.push(problem);
+        }
         let Some(text) = labels.get(SCHEDULE) else {
             return if problems.is_empty() { Ok(None) } else { Err(problems) };
         };
         let mut schedule = Self::never();
-        problems.extend(schedule.read_expression(SCHEDULE, text).err());
-        problems.extend(schedule.read_zone(labels, SCHEDULE_TIMEZONE).err());
-        let concurrency = collect(label::trimmed(labels, SCHEDULE_CONCURRENCY, concurrency), &mut problems);
+        if let Err(problem) = schedule.read_expression(SCHEDULE, text) {
+            problems.push(problem);
+        }
+        if let Err(problem) = schedule.read_zone(labels, SCHEDULE_TIMEZONE) {
+            problems.push(problem);
+        }
+        let concurrency = value_or_report(label::trimmed(labels, SCHEDULE_CONCURRENCY, concurrency), &mut problems);
         schedule.concurrency = concurrency.unwrap_or_default();
-        schedule.start_deadline = collect(label::trimmed(labels, SCHEDULE_MISSED, deadline), &mut problems).flatten();
+        schedule.start_deadline =
+            value_or_report(label::trimmed(labels, SCHEDULE_MISSED, deadline), &mut problems).flatten();
         let count = |text: &str| text.parse().ok().filter(|count| (1..=RUNS_KEPT_MAX).contains(count));
-        schedule.history = collect(label::trimmed(labels, SCHEDULE_HISTORY, count), &mut problems).unwrap_or(RUNS_KEPT);
+        schedule.history =
+            value_or_report(label::trimmed(labels, SCHEDULE_HISTORY, count), &mut problems).unwrap_or(RUNS_KEPT);
         if problems.is_empty() {
             Ok(Some(schedule))
         } else {
@@ -48,6 +58,7 @@ impl Schedule {
         Ok(Some(schedule))
     }
 
+    /// Returns a schedule with the default settings that is never due. The parsers fill it in.
     fn never() -> Self {
         Self {
             expression: Expression::NEVER,
@@ -84,8 +95,14 @@ impl Schedule {
 }
 
 /// Returns a label's value, or adds its error to `problems`.
-fn collect<T>(value: Result<Option<T>, LabelError>, problems: &mut Vec<LabelError>) -> Option<T> {
-    value.map_err(|error| problems.push(error)).ok().flatten()
+fn value_or_report<T>(value: Result<Option<T>, LabelError>, problems: &mut Vec<LabelError>) -> Option<T> {
+    match value {
+        Ok(value) => value,
+        Err(error) => {
+            problems.push(error);
+            None
+        }
+    }
 }
 
 fn concurrency(text: &str) -> Option<Concurrency> {
@@ -97,7 +114,8 @@ fn concurrency(text: &str) -> Option<Concurrency> {
     }
 }
 
-/// Parses [`Schedule::start_deadline`].
+/// Parses [`Schedule::start_deadline`]. Returns `None` for an invalid text, and `Some(None)` for `run`, which lets a
+/// missed run start however late it is.
 fn deadline(text: &str) -> Option<Option<Duration>> {
     match text {
         "run" => Some(None),

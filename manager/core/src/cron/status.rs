@@ -9,21 +9,26 @@ use super::Schedule;
 /// Returns the schedule status of a service, or `None` if it has no schedule.
 pub(crate) fn schedule_status(service: &Service) -> Option<CronStatus> {
     let state = service.cron_state.as_ref()?;
-    let schedule = Schedule::from_labels(&service.spec.labels).ok().flatten()?;
-    let is_known = state.processed_until > Timestamp::default();
-    let next = if is_known {
+    let Ok(Some(schedule)) = Schedule::from_labels(&service.spec.labels) else {
+        return None;
+    };
+    let has_been_reconciled = state.processed_until > Timestamp::default();
+    let next = if has_been_reconciled {
         schedule.after(state.processed_until)
     } else {
         None
     };
-    let mut parts = vec![next.map_or_else(
-        || "no next run".to_owned(),
-        |at| format!("next run {}", schedule.format_local(at)),
-    )];
-    let last = state.runs.last();
-    parts.extend(last.map(|run| describe_run(&schedule, run)));
+    let next_text = match next {
+        Some(at) => format!("next run {}", schedule.format_local(at)),
+        None => "no next run".to_owned(),
+    };
+    let mut parts = vec![next_text];
+    let last_run = state.runs.last();
+    if let Some(run) = last_run {
+        parts.push(describe_run(&schedule, run));
+    }
     if let Some(skipped) = &state.last_skipped
-        && last.is_none_or(|last| last.due < skipped.due)
+        && last_run.is_none_or(|run| run.due < skipped.due)
     {
         let due = schedule.format_local(skipped.due);
         parts.push(format!("run of {due} skipped: {}", skipped.reason));

@@ -37,6 +37,7 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
             .log_driver
             .get_or_insert_with(|| driver.clone());
     }
+    // A cluster mount may name a group of volumes, so the worker gets the ID of the volume that was chosen.
     for volume in tables.task_volumes(task) {
         let mounts = Arc::make_mut(&mut sent.spec).container.mounts.iter_mut().enumerate();
         for (_, mount) in mounts.filter(|(index, _)| volume.users[&task.id].mounts.contains(index)) {
@@ -49,6 +50,7 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
         .service(task.service)
         .and_then(|service| service.previous_spec.as_ref());
     let rollback_image = previous_spec.map(|spec| spec.task.container.image.clone());
+    // The first image of a spec is the container's own, and the others are those of its mounts.
     let rollback_mount_images = previous_spec
         .iter()
         .flat_map(|spec| spec.task.container.images().skip(1).cloned());
@@ -72,6 +74,7 @@ pub(super) fn reports_cpu(tables: &Tables, task: &Task) -> bool {
         .is_some_and(|service| needs_task_samples(service))
 }
 
+/// Returns whether the service's autoscaling needs the CPU usage of its tasks.
 pub(super) fn needs_task_samples(service: &Service) -> bool {
     service
         .autoscale()
@@ -118,20 +121,7 @@ fn local_network(tables: &Tables, task: &Task, per_host: &[HostAttachment]) -> L
         .spec
         .networks
         .iter()
-        .find_map(|attachment| match attachment.target.as_str() {
-            "none" => Some(LocalNetwork::None),
-            "host" => Some(LocalNetwork::Host),
-            target => match tables
-                .resolve_network(target)
-                .filter(|network| network.spec.per_host.is_none())?
-                .spec
-                .driver
-            {
-                NetworkDriver::Host => Some(LocalNetwork::Host),
-                NetworkDriver::Bridge => Some(LocalNetwork::Bridge),
-                NetworkDriver::Overlay => None,
-            },
-        });
+        .find_map(|attachment| predefined_network(tables, &attachment.target));
     let mut overlays = overlays(tables, &task.spec)
         .map(|(network, _)| network.spec.internal)
         .peekable();
@@ -144,6 +134,24 @@ fn local_network(tables: &Tables, task: &Task, per_host: &[HostAttachment]) -> L
     })
 }
 
+/// Returns the local network that `target` selects, or `None` unless it is `host`, `bridge` or `none`.
+fn predefined_network(tables: &Tables, target: &str) -> Option<LocalNetwork> {
+    match target {
+        "none" => return Some(LocalNetwork::None),
+        "host" => return Some(LocalNetwork::Host),
+        _ => {}
+    }
+    let spec = &tables.resolve_network(target)?.spec;
+    if spec.per_host.is_some() {
+        return None;
+    }
+    match spec.driver {
+        NetworkDriver::Host => Some(LocalNetwork::Host),
+        NetworkDriver::Bridge => Some(LocalNetwork::Bridge),
+        NetworkDriver::Overlay => None,
+    }
+}
+
 pub(super) fn is_assigned(task: &Task, node: NodeId) -> bool {
     let state = task.status.state;
     task.node == Some(node) && state >= TaskState::Assigned && state != TaskState::Orphaned
@@ -154,13 +162,16 @@ pub(super) fn is_backend(task: &Task) -> bool {
     can_serve(task) && task.desired == TaskState::Running && !is_leaving(task)
 }
 
-/// Returns whether the task's worker is about to stop it. A task that starts again after a reboot has the same mark.
+/// Returns whether the task's worker is about to stop it. A task that starts again after a reboot is also marked as
+/// draining, but is not leaving.
 pub(super) fn is_leaving(task: &Task) -> bool {
     task.status.draining && !task.status.is_restarting()
 }
 
-/// Returns whether the task is a backend only because Compose would send it connections, and a ready task of its slot
-/// takes those instead. A start-first update then loses none.
+/// Returns whether the task gets no connections because its slot has a ready task.
+///
+/// With Compose's life cycle, a task is a backend before it is ready. Preferring the ready task keeps a start-first
+/// update from losing connections.
 fn yields_to_ready_task(tables: &Tables, task: &Task) -> bool {
     let is_ready = |other: &&Arc<Task>| is_backend(other) && !other.status.runs_unready() && !is_lost(tables, other);
     task.status.runs_unready() && tables.slot_tasks((task.service, Slot::of(task))).iter().any(is_ready)
@@ -169,12 +180,12 @@ fn yields_to_ready_task(tables: &Tables, task: &Task) -> bool {
 /// Returns whether the task's own names resolve although it is not a backend yet, so that replicas can find each other
 /// before they are healthy. A hostname from the spec may be known to its peers, so it resolves from assignment on.
 pub(super) fn is_starting(task: &Task) -> bool {
-    let first = if task.spec.container.hostname.is_some() {
+    let resolves_from = if task.spec.container.hostname.is_some() {
         TaskState::Assigned
     } else {
         TaskState::Starting
     };
-    task.desired == TaskState::Running && (first..TaskState::Running).contains(&task.status.effective_state())
+    task.desired == TaskState::Running && (resolves_from..TaskState::Running).contains(&task.status.effective_state())
 }
 
 /// Returns the backends of one version of a service. Lost stable tasks are included only if there are no others,
@@ -184,9 +195,9 @@ pub(super) fn backends(tables: &Tables, service: ServiceId, side: Side) -> impl 
     let is_on_side =
         move |task: &Task| stored.is_some_and(|service| service.is_canary_slot(task.slot)) == (side == Side::Canary);
     let is_chosen = move |task: &Task| is_backend(task) && is_on_side(task) && !yields_to_ready_task(tables, task);
-    let all = move || tables.service_tasks(service).filter(move |task| is_chosen(task));
-    let are_all_lost = side == Side::Stable && all().all(|task| is_lost(tables, task));
-    all().filter(move |task| are_all_lost || !is_lost(tables, task))
+    let candidates = move || tables.service_tasks(service).filter(move |task| is_chosen(task));
+    let are_all_lost = side == Side::Stable && candidates().all(|task| is_lost(tables, task));
+    candidates().filter(move |task| are_all_lost || !is_lost(tables, task))
 }
 
 /// Returns whether the task could serve connections if it were sent any.
@@ -248,6 +259,8 @@ pub(super) fn networks_of(tables: &Tables, service: &Service) -> BTreeSet<Networ
         .collect()
 }
 
+/// Returns a service's ingress ports and their backends, or `None` if it publishes none. `suspects` are the nodes that
+/// their peers cannot reach.
 pub(super) fn service_endpoints(
     tables: &Tables,
     suspects: &BTreeSet<NodeId>,
@@ -284,6 +297,7 @@ pub(super) fn service_endpoints(
     })
 }
 
+/// Returns what DNS and the load balancer need to know of a service on a network, or `None` if it is not attached.
 pub(super) fn network_service(
     tables: &Tables,
     suspects: &BTreeSet<NodeId>,
@@ -351,27 +365,35 @@ pub(super) fn exclude_suspects<T>(backends: &mut BTreeMap<TaskId, T>, is_suspect
     }
 }
 
+/// Returns what other nodes need to reach a node's addresses on a network, or `None` if it has no address there.
 pub(super) fn peer_endpoints(tables: &Tables, network: NetworkId, node: NodeId) -> Option<PeerEndpoints> {
     let stored = tables.node(node)?;
     let host = stored.data_path_address.parse().ok()?;
     let is_ingress = tables.ingress().is_some_and(|ingress| ingress.id == network);
-    let own = if is_ingress {
+    let ingress_node_address = if is_ingress {
         stored.ingress_address.map(|address| address.address)
     } else {
         None
     };
-    let held = tables.node_tasks(node).flat_map(|task| task_addresses(task));
-    let tasks = held.filter(|(held, ..)| *held == network).map(|(.., address)| address);
+    let tasks = tables
+        .node_tasks(node)
+        .flat_map(|task| task_addresses(task))
+        .filter(|(attached, ..)| *attached == network)
+        .map(|(.., address)| address);
     let standalone = stored
         .attachment_addresses()
-        .filter(|(held, _)| *held == network)
-        .map(|(_, held)| held.address);
-    let mut addresses: Vec<IpAddr> = own.into_iter().chain(tasks).chain(standalone).collect();
+        .filter(|(attached, _)| *attached == network)
+        .map(|(_, allocated)| allocated.address);
+    let mut addresses: Vec<IpAddr> = ingress_node_address
+        .into_iter()
+        .chain(tasks)
+        .chain(standalone)
+        .collect();
     addresses.sort_unstable();
-    let tunnels = tables
+    let uses_wireguard = tables
         .network(network)
         .is_some_and(|network| is_encrypted(&network.spec));
-    let tunnel_keys = if tunnels {
+    let tunnel_keys = if uses_wireguard {
         stored.description.tunnel_keys.clone()
     } else {
         Vec::new()
@@ -379,20 +401,22 @@ pub(super) fn peer_endpoints(tables: &Tables, network: NetworkId, node: NodeId) 
     (!addresses.is_empty()).then_some(PeerEndpoints {
         host,
         addresses,
-        node_address: own,
+        node_address: ingress_node_address,
         tunnel_keys,
-        keeps_tunnel: tunnels && keeps_tunnel(stored),
+        keeps_tunnel: uses_wireguard && keeps_tunnel(stored),
         standalone_names: standalone_names(stored, network),
     })
 }
 
 /// Returns the DNS names of the node's standalone containers. A down node has none, so that they get no traffic.
 fn standalone_names(node: &Node, network: NetworkId) -> BTreeMap<IpAddr, Vec<String>> {
+    if node.status.state == NodeState::Down {
+        return BTreeMap::new();
+    }
     let attached = node
         .attachments
         .values()
         .filter(|attachment| attachment.spec.network == network);
-    let attached = attached.filter(|_| node.status.state != NodeState::Down);
     attached
         .filter_map(|attachment| Some((attachment.address()?.address, attachment.spec.names.clone())))
         .collect()

@@ -48,7 +48,8 @@ struct NetworkRecords {
 #[derive(Debug, Default)]
 pub(super) struct DiscoveryChanges {
     services: BTreeMap<ServiceId, Option<Arc<ServiceEndpoints>>>,
-    /// Copies without ports of the `services` whose ports are unchanged. A port range has thousands.
+    /// For each of the `services` whose ports are unchanged, a copy of its record without the ports. Sending this copy
+    /// saves space, because a port range has thousands of entries.
     without_ports: BTreeMap<ServiceId, Arc<ServiceEndpoints>>,
     peers: BTreeMap<(NetworkId, NodeId), Option<Arc<PeerEndpoints>>>,
     names: BTreeMap<(NetworkId, ServiceId), Option<Arc<NetworkService>>>,
@@ -61,18 +62,21 @@ impl DiscoveryChanges {
         !self.networks && self.services.is_empty() && self.peers.is_empty() && self.names.is_empty()
     }
 
-    /// Adds the changes to the diff of a worker that was up to date. `has` selects the networks that it had and still
-    /// has.
+    /// Adds the changes to the diff of a worker that was up to date. `keeps_network` selects the networks that it had
+    /// and still has.
     pub(super) fn add_to_diff(
         &self,
         node: NodeId,
         format_version: FormatVersion,
-        has: impl Fn(&NetworkId) -> bool,
+        keeps_network: impl Fn(&NetworkId) -> bool,
         diff: &mut AssignmentDiff,
     ) {
         diff.services
             .extend(self.services.iter().map(|(id, record)| (*id, record.clone())));
-        if format_version >= FormatVersion::V3 && diff.base != Revision(0) {
+        // A record without ports means that the worker keeps those that it has. That takes format version 3, and a
+        // worker that has had its first diff.
+        let can_omit_ports = format_version >= FormatVersion::V3 && diff.base != Revision(0);
+        if can_omit_ports {
             diff.services.extend(
                 self.without_ports
                     .iter()
@@ -82,9 +86,9 @@ impl DiscoveryChanges {
         let peers = self
             .peers
             .iter()
-            .filter(|((network, peer), _)| *peer != node && has(network));
+            .filter(|((network, peer), _)| *peer != node && keeps_network(network));
         diff.peers.extend(peers.map(|(key, record)| (*key, record.clone())));
-        let names = self.names.iter().filter(|((network, _), _)| has(network));
+        let names = self.names.iter().filter(|((network, _), _)| keeps_network(network));
         diff.discovery.extend(names.map(|(key, record)| (*key, record.clone())));
     }
 }
@@ -127,15 +131,17 @@ impl Discovery {
         for (network, node) in stale.peers {
             if let Some(records) = self.networks.get_mut(&network) {
                 let record = assignments::peer_endpoints(tables, network, node);
-                let changed = replace(&mut records.peers, node, record);
-                changes.peers.extend(changed.map(|record| ((network, node), record)));
+                if let Some(record) = replace(&mut records.peers, node, record) {
+                    changes.peers.insert((network, node), record);
+                }
             }
         }
         for (network, service) in stale.names {
             if let Some(records) = self.networks.get_mut(&network) {
                 let record = assignments::network_service(tables, suspects, network, service);
-                let changed = replace(&mut records.names, service, record);
-                changes.names.extend(changed.map(|record| ((network, service), record)));
+                if let Some(record) = replace(&mut records.names, service, record) {
+                    changes.names.insert((network, service), record);
+                }
             }
         }
         changes
@@ -202,19 +208,18 @@ impl Discovery {
         changes: &DiscoveryChanges,
         diff: &mut AssignmentDiff,
     ) {
-        let records = self.networks.get(&network);
-        let peers = records
-            .into_iter()
-            .flat_map(|records| records.peers.keys().map(|peer| (network, *peer)));
-        let names = records
-            .into_iter()
-            .flat_map(|records| records.names.keys().map(|service| (network, *service)));
-        // The changes include the records that were just removed.
-        let peers = peers.chain(changes.peers.keys().copied().filter(|(id, _)| *id == network));
-        let names = names.chain(changes.names.keys().copied().filter(|(id, _)| *id == network));
-        diff.peers
-            .extend(peers.filter(|(_, peer)| *peer != node).map(|key| (key, None)));
-        diff.discovery.extend(names.map(|key| (key, None)));
+        // The worker may still have records that have just been removed, and that only `changes` lists.
+        let mut peers: Vec<(NetworkId, NodeId)> =
+            changes.peers.keys().copied().filter(|(id, _)| *id == network).collect();
+        let mut names: Vec<(NetworkId, ServiceId)> =
+            changes.names.keys().copied().filter(|(id, _)| *id == network).collect();
+        if let Some(records) = self.networks.get(&network) {
+            peers.extend(records.peers.keys().map(|peer| (network, *peer)));
+            names.extend(records.names.keys().map(|service| (network, *service)));
+        }
+        peers.retain(|(_, peer)| *peer != node);
+        diff.peers.extend(peers.into_iter().map(|key| (key, None)));
+        diff.discovery.extend(names.into_iter().map(|key| (key, None)));
     }
 
     /// Returns the digest of the endpoints sent to a worker that has these networks.
@@ -256,7 +261,8 @@ impl NetworkRecords {
     }
 }
 
-/// Sets or removes an entry, and returns the change if there was one.
+/// Sets an entry, or removes it if `record` is `None`. Returns `None` if that changed nothing, and otherwise the value
+/// for a diff: the new record, or `None` for a removal.
 fn replace<K: Ord, V: PartialEq>(map: &mut BTreeMap<K, Arc<V>>, key: K, record: Option<V>) -> Option<Option<Arc<V>>> {
     if map.get(&key).map(|known| &**known) == record.as_ref() {
         return None;

@@ -2,7 +2,8 @@
 //!
 //! A task leaves its service's endpoints when it is told to stop, or when its worker reports that it is draining. The
 //! worker sends the stop signal only after every reachable node has confirmed the change in its kernel, or its own
-//! deadline has passed. If a node's proxy still has requests open to the task, the worker is told to extend that deadline.
+//! deadline has passed. If a node's proxy still has requests open to the task, the worker is told to extend that
+//! deadline.
 //! This state is derived from the store and from acknowledgements, so a new leader asks every node again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,9 +63,11 @@ impl Drains {
         if let Some(after) = after
             && is_draining(after)
         {
-            if before.is_some_and(is_backend) {
-                self.tasks
-                    .extend(DrainingTask::new(after, index, Progress::Decided).map(|drain| (after.id, drain)));
+            // A drain begins at the moment when the task stops being a backend.
+            if before.is_some_and(is_backend)
+                && let Some(drain) = DrainingTask::new(after, index, Progress::Decided)
+            {
+                self.tasks.insert(after.id, drain);
             }
             return None;
         }

@@ -48,10 +48,8 @@ impl Dispatcher {
     }
 
     fn endpoint_state(&self, task: &Task, tables: &Tables) -> EndpointState {
-        EndpointState::for_task(
-            task,
-            tables.service(task.service).map(AsRef::as_ref),
-            !is_lost(tables, task) && !task.node.is_some_and(|node| self.is_suspect(node)),
-        )
+        let service = tables.service(task.service).map(AsRef::as_ref);
+        let is_reachable = !is_lost(tables, task) && !task.node.is_some_and(|node| self.is_suspect(node));
+        EndpointState::for_task(task, service, is_reachable)
     }
 }

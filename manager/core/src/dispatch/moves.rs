@@ -25,19 +25,23 @@ fn move_assignment(tables: &Tables, object: &Move, node: NodeId) -> MoveAssignme
         phase,
         ..
     } = *object;
+    // While the target receives the data, it also gets the assignments of the tasks that will move to it, so that it
+    // can fetch their images: the newest task of the moved slot, and one task of each other member of its group.
     let is_receiving = node == target && phase == MovePhase::Copying;
     let slot = if is_receiving { object.subject.slot() } else { None };
     let task = slot.and_then(|(service, slot)| tables.slot_tasks((service, Slot::Number(slot))).pop());
     let mut other_tasks = Vec::new();
-    if let Some((named, _)) = slot {
+    if let Some((moved_service, _)) = slot {
         let members = object
             .subject
             .members()
             .iter()
             .filter_map(|name| tables.service_named(name));
-        for member in members.filter(|member| member.id != named) {
+        for member in members.filter(|member| member.id != moved_service) {
             let mut tasks = tables.service_tasks(member.id);
-            other_tasks.extend(tasks.find(|task| is_wanted(task)).map(|task| assignment(tables, task)));
+            if let Some(task) = tasks.find(|task| is_wanted(task)) {
+                other_tasks.push(assignment(tables, task));
+            }
         }
     }
     MoveAssignment {

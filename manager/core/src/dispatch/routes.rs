@@ -1,4 +1,6 @@
-//! The route table. It is built once, and sent only to the nodes that serve routes, because it holds private keys.
+//! Builds the route table for the proxies: their settings, and a record for each routed service and each host.
+//!
+//! All sessions share one table. It is sent only to the nodes that serve routes, because it holds private keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +21,8 @@ use crate::routes::{
 };
 use crate::store::{Change, Tables};
 
-/// The records of hosts are acknowledged as if they belonged to this service.
+/// Returns a service ID that no service has. Sessions track acknowledgements by service, and use this ID for the route
+/// records that belong to none, such as those of hosts.
 pub(crate) fn hosts_key() -> ServiceId {
     ServiceId::from_random(0)
 }
@@ -38,10 +41,11 @@ pub(super) struct Routes {
 }
 
 impl Routes {
+    /// Marks the records that a committed change makes stale.
     pub(super) fn on_change(&mut self, change: &Change) {
         if let Change::Certificate(certificate) = change
             && let Some(CertificateSubject::Host(host)) = certificate.id(|certificate| certificate.subject.clone())
-            // Other hosts may share a wildcard.
+            // Other hosts may share a wildcard certificate, so that takes the next branch, which rebuilds everything.
             && !host.starts_with('*')
         {
             self.stale_hosts.insert(host);
@@ -59,6 +63,7 @@ impl Routes {
         }
     }
 
+    /// Rebuilds the stale records, and collects in `changes` those that differ.
     pub(super) fn update(
         &mut self,
         tables: &Tables,
@@ -90,6 +95,7 @@ impl Routes {
                 _ => None,
             };
             let versions = [before, after.as_ref()];
+            // If the service's routes have changed, the records of its old and its new hosts are stale.
             let [old, new] = versions.map(|record| record.map(|record| (&record.spec, &record.overrides)));
             if old != new {
                 let routes = versions.into_iter().flatten().flat_map(|record| &record.spec.routes);
@@ -127,7 +133,8 @@ impl Routes {
         }
     }
 
-    /// `has_table` says whether the node has the table from before `changes`, and is updated.
+    /// Returns the changes to send to a node. On entry, `has_table` says whether the node has the table as it was
+    /// before `changes`. On return, it says whether the node has the table after this diff.
     pub(super) fn diff_for(&self, tables: &Tables, node: NodeId, has_table: &mut bool) -> RouteDiff {
         let serves = self
             .table
@@ -171,7 +178,8 @@ pub fn route_backends(tables: &Tables, service: ServiceId, side: Side) -> BTreeM
         .collect()
 }
 
-/// Keeps a task on its original port until it is known to listen on a route's new one.
+/// Maps the port of each route to the port that the route had when the task was created, for as long as the task
+/// listens only on the latter. The proxy then keeps using the port that works.
 fn original_ports(tables: &Tables, task: &Task) -> BTreeMap<u16, u16> {
     let ports = &task.status.ports;
     let routes = tables
@@ -185,6 +193,7 @@ fn original_ports(tables: &Tables, task: &Task) -> BTreeMap<u16, u16> {
             .find(|known| known.host == route.host && known.path == route.path)?;
         ports.is_open(known.port).then_some((route.port, known.port))
     };
+    // An older worker does not report which routed ports are open, so its tasks get no mapping.
     routes
         .filter(|route| !ports.routed.is_empty() && !ports.is_open(route.port))
         .filter_map(original)
@@ -209,7 +218,9 @@ fn options_record(tables: &Tables, service: &ServiceSpec, routes: &ServiceRoutes
         .any(|route| tables.host_pause(&route.host).is_some());
     let mut record = routes.record(is_paused);
     if !record.overrides.is_empty() {
-        // A trusted address can state the one client that an older proxy allows, so that also needs a user, and has none.
+        // An older proxy ignores the overrides, and must refuse all requests instead. Its allow-list of clients is not
+        // enough, because a trusted address can claim to be the one allowed client. So it also gets basic
+        // authentication without any user.
         Arc::make_mut(&mut record.spec).basic_auth = Some(String::new());
     }
     for (content, name) in named_contents(routes) {
@@ -218,7 +229,7 @@ fn options_record(tables: &Tables, service: &ServiceSpec, routes: &ServiceRoutes
         };
         let data = object.spec.data.reveal();
         match content {
-            // The host's record has it.
+            // The certificate is sent in the host's record.
             Content::Certificate => {}
             Content::Users if record.overrides.is_empty() => {
                 record.users = text::decode_lossy(data).into_bytes().into()
@@ -227,7 +238,7 @@ fn options_record(tables: &Tables, service: &ServiceSpec, routes: &ServiceRoutes
                 let users = text::decode_lossy(data).into_bytes();
                 record.secrets.insert(name.to_owned(), users.into());
             }
-            // Admission has not seen a config that took over the name later.
+            // An object that took over the name later has not passed admission, so it is left out if it is too large.
             Content::ErrorPage | Content::Roots if data.len() > ROUTE_SECRET_BYTES => {}
             Content::ErrorPage => {
                 record.configs.insert(name.to_owned(), text::decode_lossy(data));
@@ -274,6 +285,7 @@ fn service_record(tables: &Tables, suspects: &BTreeSet<NodeId>, id: ServiceId) -
     })
 }
 
+/// Returns a host's certificate, and what the proxy needs to answer an ACME challenge for it.
 fn host_record(tables: &Tables, host: &str) -> Option<HostRecord> {
     let source = certificate_source(tables, host)?;
     let stored = tables.certificate_of(&CertificateSubject::Host(host.to_owned()));
@@ -281,7 +293,8 @@ fn host_record(tables: &Tables, host: &str) -> Option<HostRecord> {
     let mut supplied = None;
     if let CertificateSource::Secret(secret) = source {
         let secret: &SecretOrConfig = secret?;
-        // Admission refuses a certificate for other hosts, but an earlier release stored any.
+        // Admission refuses a certificate that does not cover the host, but an earlier release stored any. Such a
+        // certificate is served only if there is no issued one.
         supplied = fitting_version(tables, secret, host);
         if supplied.is_none() && issued.is_none() {
             supplied = Some(secret);

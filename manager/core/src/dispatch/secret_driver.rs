@@ -51,6 +51,7 @@ impl DriverRequests {
     pub(super) fn begin(&mut self, node: NodeId, task: TaskId, secret: &SecretOrConfig) {
         let Some(driver) = &secret.spec.driver else { return };
         let id = secret.id.for_task(task);
+        // The first attempt is due at once.
         let due = Timestamp::default();
         let request = PendingRequest {
             node,

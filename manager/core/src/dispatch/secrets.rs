@@ -86,12 +86,12 @@ impl SessionSecrets {
                 .into_iter()
                 .partition(|id| self.users.contains_key(id));
         self.driver_responses.retain(|id, _| !removed.contains(id));
-        diff.secrets_and_configs.extend(
-            removed
-                .into_iter()
-                .filter(|id| self.sent.remove(id))
-                .map(|id| (id, None)),
-        );
+        for id in removed {
+            let was_sent = self.sent.remove(&id);
+            if was_sent {
+                diff.secrets_and_configs.insert(id, None);
+            }
+        }
         let mut bytes = 0;
         for id in added {
             if bytes >= SECRET_BYTES_PER_DIFF {

@@ -1,4 +1,7 @@
-//! One worker's session: what it has been sent, and which parts of that are stale.
+//! Tracks one worker's session: the assignments that it has been sent, and which of them are stale.
+//!
+//! Each diff raises the session's revision by one. Revision 0 means that nothing has been sent or applied, so revision
+//! 1 is the first full set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -36,7 +39,9 @@ pub(super) struct Session {
     /// The version that the worker reported for this session. The committed node record may still hold an older one.
     format_version: FormatVersion,
     pub(super) stale: StaleAssignments,
+    /// The last revision that the worker has acknowledged.
     applied: Revision,
+    /// The last revision that was sent.
     revision: Revision,
     /// The services whose endpoints were sent but not acknowledged, each with the revision that carried them.
     unacknowledged: BTreeMap<ServiceId, Revision>,
@@ -168,8 +173,9 @@ impl Session {
         }
     }
 
-    /// Returns the worker's pending changes; the first flush sends everything. Only large secrets and configs need more
-    /// than one diff, and tasks wait for theirs.
+    /// Returns the worker's pending changes; the first flush sends everything. There is more than one diff only if the
+    /// secrets and configs are too large for one. The worker starts no task before its secrets and configs have
+    /// arrived.
     pub(super) fn flush(&mut self, flush: &mut FlushContext<'_>, node: NodeId) -> Vec<Output> {
         let tables = flush.tables;
         let mut diff = self.next_diff(tables);
@@ -190,20 +196,7 @@ impl Session {
             withhold_unreadable(&mut diff, self.format_version);
             if !diff.is_empty() {
                 self.revision = diff.result;
-                let sent = diff
-                    .services
-                    .keys()
-                    .copied()
-                    .chain(diff.discovery.keys().map(|(_, service)| *service));
-                let routed = diff.routes.keys().map(|key| {
-                    if let RouteKey::Service(id) = key {
-                        *id
-                    } else {
-                        hosts_key()
-                    }
-                });
-                self.unacknowledged
-                    .extend(sent.chain(routed).map(|service| (service, diff.result)));
+                self.await_acknowledgement(&diff);
                 let next = self.next_diff(tables);
                 let diff = std::mem::replace(&mut diff, next);
                 outputs.push(Output::Assign {
@@ -218,6 +211,22 @@ impl Session {
         }
     }
 
+    /// Records the services whose endpoints or routes the diff changes, until the worker acknowledges it.
+    fn await_acknowledgement(&mut self, diff: &AssignmentDiff) {
+        let published = diff.services.keys().copied();
+        let on_networks = diff.discovery.keys().map(|(_, service)| *service);
+        let routed = diff.routes.keys().map(|key| {
+            if let RouteKey::Service(id) = key {
+                *id
+            } else {
+                hosts_key()
+            }
+        });
+        for service in published.chain(on_networks).chain(routed) {
+            self.unacknowledged.insert(service, diff.result);
+        }
+    }
+
     fn next_diff(&self, tables: &Tables) -> AssignmentDiff {
         AssignmentDiff {
             base: self.revision,
@@ -228,6 +237,8 @@ impl Session {
         }
     }
 
+    /// Rebuilds the stale assignments, and adds those that have changed to the diff. Each kind of assignment is sent
+    /// only if the worker's format version has it.
     fn add_stale(&mut self, flush: &mut FlushContext<'_>, node: NodeId, diff: &mut AssignmentDiff) {
         let stale = std::mem::take(&mut self.stale);
         if stale.networks || flush.changes.networks {
@@ -264,17 +275,17 @@ impl Session {
             self.add_task(flush, node, id, diff);
         }
         for id in stale.drained {
-            let now = if self.tasks.contains_key(&id) {
+            let current = if self.tasks.contains_key(&id) {
                 flush.drains.drained(id)
             } else {
                 None
             };
-            if self.drained.get(&id) != now.as_ref() {
-                match now {
+            if self.drained.get(&id) != current.as_ref() {
+                match current {
                     Some(drained) => self.drained.insert(id, drained),
                     None => self.drained.remove(&id),
                 };
-                diff.drained.insert(id, now);
+                diff.drained.insert(id, current);
             }
         }
     }
@@ -307,11 +318,11 @@ impl Session {
         let tables = flush.tables;
         let needed = assignments::networks_needed(tables, node);
         let stored = tables.node(node);
-        let now: BTreeMap<NetworkId, NetworkAssignment> = needed
+        let current: BTreeMap<NetworkId, NetworkAssignment> = needed
             .into_iter()
             .filter_map(|id| Some((id, assignments::network(tables, id, stored?)?)))
             .collect();
-        let before = std::mem::replace(&mut self.networks, now);
+        let before = std::mem::replace(&mut self.networks, current);
         let stays = |id: &NetworkId| before.contains_key(id) && self.networks.contains_key(id);
         flush.changes.add_to_diff(node, self.format_version, stays, diff);
         for id in before.keys().filter(|id| !self.networks.contains_key(id)) {
@@ -332,6 +343,7 @@ impl Session {
     }
 }
 
+/// Returns the diff between two maps, in which `None` marks a removed key.
 fn changes<K: Ord + Clone, V: PartialEq + Clone>(was: &BTreeMap<K, V>, is: &BTreeMap<K, V>) -> BTreeMap<K, Option<V>> {
     let removed = was
         .keys()

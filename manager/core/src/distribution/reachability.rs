@@ -50,7 +50,10 @@ impl Reachability {
     /// Returns whether so many workers are unreachable that the untried ones probably are too.
     pub(super) fn is_blocked(&self, is_manager: impl Fn(NodeId) -> bool) -> bool {
         let failures = self.unreachable.keys().filter(|node| !is_manager(**node)).count();
-        failures >= UNREACHABLE_PEERS_BLOCKED
-            && self.reached.iter().filter(|node| !is_manager(**node)).count() < failures
+        if failures < UNREACHABLE_PEERS_BLOCKED {
+            return false;
+        }
+        let successes = self.reached.iter().filter(|node| !is_manager(**node)).count();
+        successes < failures
     }
 }

@@ -1,4 +1,8 @@
-//! What the leader knows about each node's images and about each image's nodes. The two views are kept consistent.
+//! Holds what the leader knows about each node's images and about each image's nodes, and keeps the two views
+//! consistent.
+//!
+//! A *holder* is a node that has an image, a *requester* is one that asks for it, and a *keeper* is one that is told
+//! not to delete it. A *grant* allows a requester to download the image from a holder.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -139,7 +143,8 @@ impl Image {
         })
     }
 
-    /// Returns the requests of the nodes that may have the image.
+    /// Returns the requests of the nodes that are entitled to the image, because they have a task with it or must keep
+    /// it.
     pub(super) fn requests<'a>(
         &'a self,
         digest: ImageDigest,
@@ -211,7 +216,8 @@ impl Image {
                 Some(_) | None => node.keep.remove(&digest),
             };
         }
-        // Either the image has its copies or every candidate has failed, so all candidates start afresh.
+        // Forget the failures once every keeper has the image. Also forget them if a node that has failed was chosen
+        // again, which means that no other candidate is left.
         if keepers.is_subset(&self.holders) || !keepers.is_disjoint(&self.failed_keepers) {
             self.failed_keepers.clear();
         }

@@ -56,6 +56,7 @@ struct Chooser<'a> {
     away: Vec<NodeId>,
     downloads: BTreeMap<&'a Platform, RegistryDownloads>,
     is_in_registry: bool,
+    /// So many workers are unreachable for their peers that a firewall probably blocks all of them.
     is_blocked: bool,
 }
 
@@ -99,6 +100,7 @@ impl<'a> Chooser<'a> {
         }
     }
 
+    /// Chooses the source for one request, or returns `None` if the request must wait.
     fn choose(&mut self, id: NodeId, node: &'a NodeImages, request: &TrackedRequest) -> Option<ImageSource> {
         let SourceContext {
             digest,
@@ -121,11 +123,15 @@ impl<'a> Chooser<'a> {
                 holder != id && !failed.contains_key(&holder) && copy.is_some_and(|copy| copy.serves(&node.platform))
             };
             let untried = || self.online.iter().copied().filter(|(_, holder)| is_untried(*holder));
-            let promising = untried().find(|(_, holder)| !self.is_probably_unreachable(*holder));
-            let last_resort = || if needs_peer { untried().next() } else { None };
-            if let Some((uploads, holder)) = promising.or_else(last_resort) {
+            let mut chosen = untried().find(|(_, holder)| !self.is_probably_unreachable(*holder));
+            // If the registry is no alternative, try even a holder that is probably unreachable.
+            if chosen.is_none() && needs_peer {
+                chosen = untried().next();
+            }
+            if let Some((uploads, holder)) = chosen {
                 return self.use_peer(uploads, holder);
             }
+            // Wait for a holder without a session to come back.
             if needs_peer && self.away.iter().any(|holder| is_untried(*holder)) {
                 return None;
             }
@@ -133,8 +139,9 @@ impl<'a> Chooser<'a> {
         if !is_settled {
             None
         } else if may_use_registry {
-            // Waiting for another node's download is pointless if it could not be fetched from there.
-            self.use_registry(node, has_tried_enough || self.is_blocked)
+            // Waiting for another node's download is pointless if this node could not fetch the image from that one.
+            let is_unlimited = has_tried_enough || self.is_blocked;
+            self.use_registry(node, is_unlimited)
         } else {
             Some(ImageSource::Nowhere)
         }
@@ -160,9 +167,11 @@ impl<'a> Chooser<'a> {
         Some(ImageSource::Peer(peer))
     }
 
-    /// Allows one download, and a second if one stalls. From the second failure on, each doubles the limit, so that a
-    /// registry that is down does not make many nodes time out one after another. The download of a node that does not
-    /// listen for its peers does not count, because waiting for it would help no other node.
+    /// Sends the node to the registry, or returns `None` if enough nodes of its platform are downloading from there.
+    ///
+    /// The limit is one download, and a second if one stalls. From the second failure on, each failure doubles the
+    /// limit, so that a registry that is down does not make many nodes time out one after another. The download of a
+    /// node that does not listen for its peers does not count, because waiting for it would help no other node.
     fn use_registry(&mut self, node: &'a NodeImages, is_unlimited: bool) -> Option<ImageSource> {
         let downloads = self.downloads.entry(&node.platform).or_default();
         let limit = 2_usize.saturating_pow(self.context.image.registry_failures.saturating_sub(1));

@@ -43,7 +43,7 @@ pub(super) fn choose(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: 
             .keepers
             .extend(standbys.filter(|id| nodes.get(id).is_some_and(|node| node.has_reported)));
     }
-    // Nor must the request that wakes a service.
+    // The request that wakes a sleeping service must not wait for a download either, so every holder keeps the image.
     if can_sleep {
         let holders = image
             .copies(digest, nodes)
@@ -53,26 +53,35 @@ pub(super) fn choose(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: 
     choice
 }
 
+/// Returns whether the node keeps the image already, or may keep one more.
 fn has_room(image: &Image, id: NodeId, node: &NodeImages) -> bool {
     image.keepers.contains(&id) || node.keep.len() < KEPT_IMAGES_MAX
 }
 
+/// How well a node suits as a keeper. The fields are compared in order, and the smallest rank is the best.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    has_failed: bool,
+    is_new_keeper: bool,
+    is_not_fetching: bool,
+    is_worker: bool,
+    kept_images: usize,
+    node: NodeId,
+}
+
+/// Chooses the nodes that keep the spare copies of an image that is in use and in no registry.
 fn choose_spares(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tables) -> Choice {
     if image.services.is_empty() || image.holders.is_empty() || image.is_in_registry(digest, nodes) {
         return Choice::default();
     }
 
-    let rank = |(id, node): (NodeId, &NodeImages)| {
-        let is_keeper = image.keepers.contains(&id);
-        let is_fetching = image.requesters.contains(&id);
-        (
-            image.failed_keepers.contains(&id),
-            !is_keeper,
-            !is_fetching,
-            !is_manager(tables, id),
-            node.keep.len(),
-            id,
-        )
+    let rank = |(id, node): (NodeId, &NodeImages)| Rank {
+        has_failed: image.failed_keepers.contains(&id),
+        is_new_keeper: !image.keepers.contains(&id),
+        is_not_fetching: !image.requesters.contains(&id),
+        is_worker: !is_manager(tables, id),
+        kept_images: node.keep.len(),
+        node: id,
     };
     let holders = image
         .copies(digest, nodes)
@@ -99,7 +108,7 @@ fn choose_spares(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tab
         others.sort();
         ranked.extend(others);
     }
-    let keepers = ranked.into_iter().take(IMAGE_COPIES).map(|(.., id)| id).collect();
+    let keepers = ranked.into_iter().take(IMAGE_COPIES).map(|rank| rank.node).collect();
     Choice {
         keepers,
         is_short,

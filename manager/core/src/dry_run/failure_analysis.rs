@@ -62,9 +62,10 @@ impl FailureAnalysis {
     /// node is its own domain.
     pub(crate) fn new(sandbox: Sandbox, by: &str) -> Result<Self, ControlError> {
         let is_label = ["node.labels.", "engine.labels."].iter().any(|prefix| {
-            by.get(..prefix.len())
-                .is_some_and(|head| head.eq_ignore_ascii_case(prefix))
-                && by.len() > prefix.len()
+            let has_prefix = by
+                .get(..prefix.len())
+                .is_some_and(|head| head.eq_ignore_ascii_case(prefix));
+            has_prefix && by.len() > prefix.len()
         });
         if !by.is_empty() && !is_label {
             let text = format!("invalid failure domain label '{by}': use node.labels.NAME or engine.labels.NAME");
@@ -111,6 +112,7 @@ impl FailureAnalysis {
         }
     }
 
+    /// Simulates the loss of one domain, and describes the tasks and the data that would be missing.
     fn lose(
         &mut self,
         domain: FailureDomain,
@@ -126,7 +128,8 @@ impl FailureAnalysis {
             .filter(|task| is_live(task) && occupies(task))
             .map(|task| task.service)
             .collect();
-        let before: BTreeMap<ServiceId, u64> = affected.iter().map(|id| (*id, expected(tables, *id, &lost))).collect();
+        let expected_tasks: BTreeMap<ServiceId, u64> =
+            affected.iter().map(|id| (*id, expected(tables, *id, &lost))).collect();
         let volumes = local_volumes_on(tables, &lost);
         let recoverable = recoverable_volumes(tables, &lost);
         for node in lost.iter() {
@@ -134,7 +137,7 @@ impl FailureAnalysis {
         }
         // Only placement matters, so there is no need to simulate until the tasks run.
         self.sandbox.replace_lost(cache, budget);
-        let mut losses: Vec<ServiceLoss> = before
+        let mut losses: Vec<ServiceLoss> = expected_tasks
             .into_iter()
             .filter_map(|(id, before)| self.loss(id, before))
             .collect();
@@ -194,15 +197,16 @@ fn expected(tables: &Tables, id: ServiceId, lost: &BTreeSet<NodeId>) -> u64 {
     };
     let is_lost = |task: &Task| task.node.is_some_and(|node| lost.contains(&node));
     let elsewhere = assigned_tasks(tables, id).filter(|task| !is_lost(task)).count() as u64;
-    // Include unreplaced tasks on nodes that are already down.
-    let count = elsewhere
-        + tables
-            .service_tasks(id)
-            .filter(|task| is_lost(task) && is_live(task) && occupies(task))
-            .count() as u64;
+    // Unlike `assigned_tasks`, this includes the unreplaced tasks on lost nodes that are already down.
+    let on_lost_nodes = tables
+        .service_tasks(id)
+        .filter(|task| is_lost(task) && is_live(task) && occupies(task))
+        .count() as u64;
+    let count = elsewhere + on_lost_nodes;
     match service.mode() {
         ServiceMode::Replicated { replicas } => {
-            count.min(replicas + service.canary.as_ref().map_or(0, |canary| canary.slots.len() as u64))
+            let canary_slots = service.canary.as_ref().map_or(0, |canary| canary.slots.len() as u64);
+            count.min(replicas + canary_slots)
         }
         ServiceMode::ReplicatedJob { max_concurrent, .. } => count.min(max_concurrent),
         ServiceMode::Global | ServiceMode::GlobalJob => elsewhere.max(1),
@@ -246,7 +250,7 @@ fn domains(tables: &Tables, by: &str) -> VecDeque<FailureDomain> {
             node: node.id,
             hostname: display_name(node),
         };
-        // A node without the label is its own domain.
+        // A node without the label is its own domain. Its key includes its ID, because host names need not be unique.
         let key = match label_value(by, node) {
             Some(value) => (value.to_owned(), None),
             None => (host.hostname.clone(), Some(node.id)),

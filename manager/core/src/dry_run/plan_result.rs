@@ -69,6 +69,8 @@ impl PlanRun {
     /// Continues the simulation. Returns true once it has finished.
     pub(crate) fn advance(&mut self, cache: &LeaderCache, budget: &mut Budget) -> bool {
         self.is_complete = self.sandbox.run(cache, budget);
+        // A canary waits for a verdict that the sandbox cannot give. If all of its tasks have a node, promote it and
+        // simulate the rest of the update.
         if self.is_complete
             && let Some(id) = self.canary.take()
             && !self.sandbox.tables().service_tasks(id).any(|task| is_unplaced(task))
@@ -93,7 +95,7 @@ impl PlanRun {
             .keys()
             .map(|id| ServiceSnapshot::capture(self.sandbox.tables(), *id, Some(now)))
             .collect();
-        let mut left = self.left_behind();
+        let mut left_volumes = self.left_behind();
         // One copy of the store serves for both ends: read the final state, then revert it to read the initial one.
         self.sandbox.undo();
         let before = touched
@@ -105,16 +107,17 @@ impl PlanRun {
         let mut services: Vec<ServiceForecast> = forecasts.collect();
         services.sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
         let tables = self.sandbox.tables();
-        left.retain(|record| tables.volume_record(record.id).is_none_or(|before| before.is_current));
-        if !left.is_empty() {
-            let volumes = volume_list(tables, &left).join(", ");
+        // Leave out the copies that had been left behind even before the change.
+        left_volumes.retain(|record| tables.volume_record(record.id).is_none_or(|before| before.is_current));
+        if !left_volumes.is_empty() {
+            let volumes = volume_list(tables, &left_volumes).join(", ");
             self.notes.push(format!(
                 "these volumes are left behind, and their tasks start without the data: {volumes}; to make a task wait \
                  instead, set the service label {WAIT_FOR_VOLUMES}=always"
             ));
         }
-        left.append(&mut self.evacuated);
-        let volumes = volume_list(tables, &left);
+        left_volumes.append(&mut self.evacuated);
+        let volumes = volume_list(tables, &left_volumes);
         Forecast {
             services,
             notes: self.notes,
@@ -297,6 +300,8 @@ fn apply_spec(sandbox: &mut Sandbox, spec: &ServiceSpec, members: &MembersView) 
             format!("service {name} is created"),
         ),
         Some(existing) => {
+            // A spec without pull credentials keeps those of the service, so that their absence does not count as a
+            // change.
             let credentials = &mut spec.task.container.pull_credentials;
             if credentials.is_none() {
                 credentials.clone_from(&existing.spec.task.container.pull_credentials);
@@ -358,13 +363,13 @@ fn changes(before: &ServiceSnapshot, after: &ServiceSnapshot) -> (Vec<TaskForeca
     let mut changed = Vec::new();
     let mut unchanged = 0;
     for slot in slots {
-        let was = before.slots.get(&slot);
-        let is = after.slots.get(&slot);
+        let old_task = before.slots.get(&slot);
+        let new_task = after.slots.get(&slot);
         let host = |slot_task: Option<&SlotTask>| slot_task.and_then(|slot_task| slot_task.host.clone());
-        let from = host(was);
-        let to = host(is);
-        let change = match (was, is, &from, &to) {
-            (Some(was), Some(is), ..) if was.task == is.task && from == to => {
+        let from = host(old_task);
+        let to = host(new_task);
+        let change = match (old_task, new_task, &from, &to) {
+            (Some(old_task), Some(new_task), ..) if old_task.task == new_task.task && from == to => {
                 unchanged += u64::from(to.is_some());
                 continue;
             }
@@ -374,7 +379,7 @@ fn changes(before: &ServiceSnapshot, after: &ServiceSnapshot) -> (Vec<TaskForeca
             (_, Some(_), Some(from), Some(to)) if from == to => TaskChange::Replaced,
             (_, Some(_), Some(_), Some(_)) => TaskChange::Moves,
         };
-        if let Some(slot_task) = is.or(was) {
+        if let Some(slot_task) = new_task.or(old_task) {
             changed.push(TaskForecast {
                 name: slot_task.name.clone(),
                 change,

@@ -19,14 +19,13 @@ pub(super) struct Quorum {
 impl Quorum {
     /// Counts the voters as if these nodes were lost.
     pub(super) fn without(tables: &Tables, members: &MembersView, lost: &BTreeSet<NodeId>) -> Self {
-        let is_lost = |raft_id: &u64| {
-            let holds = |node: &&NodeId| {
-                let manager = tables.node(**node).and_then(|node| node.manager.as_ref());
-                manager.is_some_and(|manager| manager.raft_id == *raft_id)
-            };
-            lost.iter().any(|node| holds(&node))
-        };
-        let (lost_voters, remaining): (Vec<_>, Vec<_>) = members.voters.iter().partition(|(id, _)| is_lost(id));
+        let lost_raft_ids: BTreeSet<u64> = lost
+            .iter()
+            .filter_map(|node| tables.node(*node)?.manager.as_ref())
+            .map(|manager| manager.raft_id)
+            .collect();
+        let (lost_voters, remaining): (Vec<_>, Vec<_>) =
+            members.voters.iter().partition(|(id, _)| lost_raft_ids.contains(*id));
         Self {
             voters: members.voters.len(),
             reachable: remaining.iter().filter(|(_, health)| health.reachable).count(),

@@ -1,4 +1,5 @@
-//! A copy of the leader's state that is reconciled to completion with ideal workers and no further requests.
+//! Simulates the swarm for a dry run. The real reconcilers run on a copy of the leader's state until nothing changes
+//! any more. Workers act instantly and never fail, and no further requests arrive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -182,6 +183,7 @@ impl Sandbox {
         self.dirty
             .services
             .extend(self.pending_state.tables().node_tasks(node).map(|task| task.service));
+        // Only a node that is actually up gets the message that marks its loss as assumed.
         let is_really_down = self
             .tables()
             .node(node)
@@ -330,7 +332,7 @@ impl Sandbox {
 
     /// Moves every task on a ready node to its desired state. Returns false if there was nothing to do.
     fn simulate_workers(&mut self) -> bool {
-        let mut any = false;
+        let mut has_acted = false;
         for id in std::mem::take(&mut self.unsettled) {
             let Some(state) = self
                 .tables()
@@ -347,9 +349,9 @@ impl Sandbox {
                 task.status.error.clear();
                 task.status.stored_reason = None;
             });
-            any = true;
+            has_acted = true;
         }
-        any
+        has_acted
     }
 }
 
