@@ -1,8 +1,11 @@
-//! Floating addresses: which node holds each. The administrator's command and the address records follow the same nodes.
+//! Decides which node holds each floating address, and tells the outside world where to send its traffic.
 //!
-//! `controller` chooses the holders, which are stored, so a new leader changes nothing without a reason of its own.
-//! `command` and `records` decide what the shell does, and `runs` when. What a node does without a leader is up to
-//! `worker/core`.
+//! A *serving* node is one that serves routes now, and the *holder* of an address is the serving node that answers on
+//! it. `controller` chooses the holders. They are stored, so an election alone moves no address.
+//!
+//! Two kinds of work publish the result: `command` prepares the administrator's shell command, and `records` the DNS
+//! address records of the published hosts. `runs` decides when each of them runs. What a node does without a leader is
+//! decided in `worker/core`.
 
 mod command;
 pub(crate) mod controller;
@@ -36,7 +39,8 @@ fn published_hosts(tables: &Tables) -> Vec<&str> {
         .unwrap_or_default()
 }
 
-/// Returns the label that a restored swarm needs, because the original may still hold the addresses and the records.
+/// Returns the label that pauses floating addresses and DNS updates in a swarm restored from a backup, if it uses them.
+/// The original swarm may still run, and the two must not compete for the addresses and the records.
 pub(crate) fn label_after_restore(tables: &Tables) -> Option<(String, String)> {
     let is_used = settings(tables).is_used() || !published_hosts(tables).is_empty();
     is_used.then(|| (FLOATING_PAUSED.to_owned(), true.to_string()))
@@ -54,7 +58,7 @@ pub(crate) fn advertised_address(node: &Node) -> Option<IpAddr> {
         .or_else(|| node.data_path_address.parse().ok())
 }
 
-/// Returns the floating addresses in a worker's assignments.
+/// Returns the addresses that the node holds or is handing over to a new holder, for its assignments.
 pub(crate) fn node_roles(tables: &Tables, node: NodeId) -> BTreeMap<IpAddr, FloatingRole> {
     let mut roles = BTreeMap::new();
     for record in tables.floating_addresses() {

@@ -62,8 +62,9 @@ pub(crate) struct LeaderState {
     term: u64,
     now: Timestamp,
     clock: SwarmClock,
-    /// How far the wall clock is ahead of this manager's clock, in nanoseconds.
+    /// How far the wall clock is ahead of the time that this manager passes with its inputs, in nanoseconds.
     clock_ahead: i64,
+    /// The committed store plus all writes that have not been committed yet.
     pending_state: PendingState,
     random: Random,
     /// Commands that are prepared but not yet proposed, with the log indexes that they will get.
@@ -77,11 +78,12 @@ pub(crate) struct LeaderState {
     verifications: Vec<PendingVerification>,
     dry_runs: DryRuns,
     conf_changes: VecDeque<PendingConfChange>,
+    /// The objects that the next reconcile round must visit.
     dirty: Dirty,
-    /// The position of the full resync.
+    /// The position of the full resync, which marks every object as dirty, a few on each tick.
     sweep: Sweep,
     sweep_due: bool,
-    /// The work done since this call's inputs were handled.
+    /// The work done in the current call into the core, which `ITERATION_WORK` limits.
     effort: usize,
     throttle: Throttle,
     cache: LeaderCache,
@@ -93,7 +95,9 @@ pub(crate) struct LeaderState {
     clock_offsets: ClockOffsets,
     /// When each service must next be reconciled even if nothing changes.
     timers: BTreeMap<ServiceId, Timestamp>,
+    /// When the next full resync begins.
     full_pass_at: Timestamp,
+    /// When the releases in progress are polled next.
     releases_due: Timestamp,
     /// The releases that advance before their next poll, because something that they wait for has changed.
     woken_releases: BTreeSet<RevisionId>,
@@ -155,17 +159,17 @@ impl LeaderState {
             random,
             now,
         } = init;
-        let mut ahead = tables.clone();
+        let mut latest = tables.clone();
         for entry in raft_node.unapplied() {
-            proposals::apply_entry(&mut ahead, &Committed::from_entry(entry))?;
+            proposals::apply_entry(&mut latest, &Committed::from_entry(entry))?;
         }
-        let written = ahead.written_at();
-        let clock = SwarmClock::new(now, written);
+        let last_written_at = latest.written_at();
+        let clock = SwarmClock::new(now, last_written_at);
         let now = clock.now();
         let mut heartbeats = Heartbeats::new(node);
-        let grace = heartbeat_timeout(ahead.cluster().map(AsRef::as_ref));
-        for node in ahead.nodes() {
-            heartbeats.expect(node.id, grace);
+        let timeout = heartbeat_timeout(latest.cluster().map(AsRef::as_ref));
+        for node in latest.nodes() {
+            heartbeats.expect(node.id, timeout);
         }
         let mut leader = Self {
             term,
@@ -182,12 +186,12 @@ impl LeaderState {
             distribution: Distribution::new(tables, now),
             leases: Leases::new(now),
             read_index: ReadIndex::default(),
-            traffic: crate::traffic::controller::Controller::new(&ahead, now),
+            traffic: crate::traffic::controller::Controller::new(&latest, now),
             floating: crate::floating::controller::Controller::new(node, now),
-            problems: crate::problems::controller::Controller::new(&ahead, now),
+            problems: crate::problems::controller::Controller::new(&latest, now),
             problems_due: false,
             survival: None,
-            pending_state: PendingState::new(ahead, raft_node.next_index(), now),
+            pending_state: PendingState::new(latest, raft_node.next_index(), now),
             random,
             prepared: VecDeque::new(),
             inflight: VecDeque::new(),
@@ -208,7 +212,7 @@ impl LeaderState {
             closed_sessions: Vec::new(),
             batching_since: None,
         };
-        leader.take_over_leases(written);
+        leader.take_over_leases(last_written_at);
         leader.begin_sweep();
         Ok(leader)
     }
@@ -237,6 +241,7 @@ impl LeaderState {
                 index,
             });
         let mut outputs: Vec<Output> = replies.collect();
+        // The changes behind barriers are already committed, so those requests succeed.
         outputs.extend(self.barriers.into_iter().map(|barrier| barrier.into_reply(index, None)));
         outputs.append(&mut self.closed_sessions);
         outputs.extend(self.dispatcher.close_all(CloseReason::NotLeader));
@@ -262,17 +267,19 @@ impl LeaderState {
         Ok(outputs)
     }
 
-    /// Advances time to `own`, a reading of this manager's clock.
+    /// Advances time to `own`, a reading of this manager's clock, and resets the work counter for a new call.
     pub(crate) fn set_now(&mut self, own: Timestamp) {
-        let before = std::mem::replace(&mut self.now, self.clock.set(own));
-        self.heartbeats.advance(self.now.since(before));
+        let previous_now = self.now;
+        self.now = self.clock.set(own);
+        self.heartbeats.advance(self.now.since(previous_now));
         self.pending_state.set_now(self.now);
         self.effort = 0;
     }
 
     /// Sets the wall clock's offset, and re-evaluates scheduled jobs because a run may now be due.
     pub(crate) fn wall_clock_set(&mut self, ahead: i64) {
-        if ahead != std::mem::replace(&mut self.clock_ahead, ahead) {
+        if ahead != self.clock_ahead {
+            self.clock_ahead = ahead;
             let scheduled = self
                 .pending_state
                 .tables()
@@ -282,13 +289,10 @@ impl LeaderState {
         }
     }
 
+    /// Converts the current swarm time (see `clock`) to wall-clock time, which schedules use.
     fn wall_clock(&self) -> Timestamp {
-        Timestamp(
-            self.now
-                .0
-                .saturating_sub(self.clock.ahead())
-                .saturating_add(self.clock_ahead),
-        )
+        let manager_time = self.now.0.saturating_sub(self.clock.ahead());
+        Timestamp(manager_time.saturating_add(self.clock_ahead))
     }
 
     /// Handles a tick by scheduling the periodic work, including the heartbeat check.

@@ -365,8 +365,8 @@ pub const NETWORK_NAME_LENGTH: usize = 63;
 /// bridge take one each.
 pub const OVERLAYS_MAX: usize = 60;
 
-/// How long a new task in an update may take to listen on its routes' ports, unless its spec has a start period. A request
-/// waits as long for a sleeping service.
+/// How long a new task in an update may take to listen on its routes' ports, unless its spec has a start period. It
+/// equals the time for which a request waits for a sleeping service to wake.
 pub const LISTEN_LIMIT: Duration = Duration::from_secs(60);
 
 /// How long a finished update waits for a lagging node. It then completes and names the node.
@@ -441,7 +441,8 @@ pub const LOSSES_MAX: usize = 20;
 /// The maximum task groups explained per service. Each comes with a line for every node.
 pub const EXPLANATIONS_MAX: usize = 20;
 
-/// How long the explanation of a service names a failed task that has been replaced. It covers last night.
+/// How long the explanation of a service names a failed task that has been replaced. A failure during the night is
+/// still shown in the morning.
 pub const FAILURE_NOTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// The maximum routes stored per node. It is as many as a correct worker reports.
@@ -509,6 +510,6 @@ pub const VOLUME_SECRET_BYTES: usize = 4096;
 /// The addresses that a task status lists for a port bound to an interface: one per address family.
 pub const ADDRESSES_PER_PORT: usize = 2;
 
-/// The number of nodes named in a message about format versions. The rest are counted, so that the message stays
-/// readable.
+/// The number of names listed in a message, such as the nodes that lack a format version. The rest are counted, so that
+/// the message stays readable.
 pub const OUTDATED_NODES_NAMED: usize = 10;

@@ -61,7 +61,8 @@ pub(crate) fn find_secret_or_config<'a>(
     }
 }
 
-/// Does not match ID prefixes: the name of a local volume must never resolve to an unrelated cluster volume.
+/// Finds a cluster volume by its ID or name. ID prefixes do not match, because the name of a local volume must never
+/// resolve to an unrelated cluster volume.
 pub(crate) fn find_volume<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Volume>, ControlError> {
     let exact = reference.parse().ok().and_then(|id| tables.volume(id));
     let named = || {
@@ -78,7 +79,8 @@ pub(crate) fn find_volume<'a>(tables: &'a Tables, reference: &str) -> Result<&'a
     exact.or_else(named).ok_or_else(unknown)
 }
 
-/// Like `find_node_strictly`, but a name also means the only node that has it and is not down, as after a rejoin.
+/// Like `find_node_strictly`, but if several nodes have the name and only one of them is not down, returns that one. A
+/// host that has rejoined the swarm leaves such a down node behind.
 pub(crate) fn find_node<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Node>, ControlError> {
     find_node_strictly(tables, reference).or_else(|error| {
         let mut live = tables
@@ -95,7 +97,7 @@ fn has_name(node: &Node, name: &str) -> bool {
     node.description.hostname == name || node.spec.name == name
 }
 
-/// Matches the hostname or the name in the spec. Node names need not be unique.
+/// Finds a node by its ID, its hostname, the name in its spec, or an ID prefix. Fails if several nodes have the name.
 pub(crate) fn find_node_strictly<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Node>, ControlError> {
     if let Some(node) = reference.parse().ok().and_then(|id| tables.node(id)) {
         return Ok(node);
@@ -128,29 +130,31 @@ pub(crate) fn find_task<'a>(tables: &'a Tables, reference: &str) -> Result<&'a A
 
 /// Like `find_task`, but also accepts `service.slot`. That selects the slot's live task, or else its newest one.
 pub(crate) fn find_task_in_slot<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Task>, ControlError> {
-    let found = find_task(tables, reference);
-    if found.is_ok() {
-        return found;
+    let direct_match = find_task(tables, reference);
+    if direct_match.is_ok() {
+        return direct_match;
     }
     let Some((service, slot)) = reference.rsplit_once('.') else {
-        return found;
+        return direct_match;
     };
     let Some(service) = tables.service_named(service) else {
-        return found;
+        return direct_match;
     };
     let is_in_slot = |task: &&Arc<Task>| match task.slot {
+        // A global service's task has slot number 0, and is named after its node instead.
         0 => task
             .node
             .is_some_and(|node| node.to_string() == slot || node_name(tables, node) == slot),
         _ => task.display_slot().to_string() == slot,
     };
     let tasks = tables.service_tasks(service.id).filter(is_in_slot);
-    tasks
-        .max_by_key(|task| (is_live(task), task.meta.created_at, task.id))
-        .map_or(found, Ok)
+    match tasks.max_by_key(|task| (is_live(task), task.meta.created_at, task.id)) {
+        Some(task) => Ok(task),
+        None => direct_match,
+    }
 }
 
-/// Also matches the name of a container, a service or a slot, and then selects its newest move.
+/// Finds the newest move of the container, service or slot with this name, or else a move by its ID prefix.
 pub(crate) fn find_move<'a>(tables: &'a Tables, reference: &str) -> Result<&'a Arc<Move>, ControlError> {
     let is_named = |object: &&Arc<Move>| match &object.subject {
         MoveSubject::Container { name, .. } => name == reference,
@@ -199,12 +203,13 @@ fn ambiguous(kind: &str, reference: &str, count: usize) -> ControlError {
     ControlError::new(ControlErrorKind::Ambiguous, truncate_middle(text))
 }
 
-/// Resolves a service with one slot, or a task, to its slot. Any slot of a service with a home stands for its group.
+/// Resolves a reference to a service and a slot number. The reference names a task, a slot, or a service with only one
+/// slot. A service with a home may have several, because any of them stands for its whole group.
 pub(crate) fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a Arc<Service>, u64), ControlError> {
     let service = match find_service(tables, reference) {
         Ok(service) => service,
-        Err(unknown) => {
-            // A slot that was scaled away has no task to find.
+        Err(service_error) => {
+            // A slot that was scaled away has no task, so look for it in the volume records first.
             let (name, slot) = reference.rsplit_once('.').unwrap_or_default();
             if let (Some(service), Ok(slot)) = (tables.service_named(name), slot.parse())
                 && tables.slot_volume_records(name, slot).next().is_some()
@@ -212,7 +217,8 @@ pub(crate) fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a 
                 return Ok((service, slot));
             }
             let task = find_task_in_slot(tables, reference);
-            let task = task.map_err(|error| if reference.contains('.') { error } else { unknown })?;
+            // A reference without a dot was probably meant as a service, so report that the service is unknown.
+            let task = task.map_err(|error| if reference.contains('.') { error } else { service_error })?;
             return Ok((find_service(tables, &task.service.to_string())?, task.slot));
         }
     };
@@ -220,16 +226,16 @@ pub(crate) fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a 
         .service_tasks(service.id)
         .filter(|task| is_live(task))
         .map(|task| task.slot);
-    let first = slots.next().unwrap_or(1);
+    let first_slot = slots.next().unwrap_or(1);
     if matches!(service.spec.mode, ServiceMode::Replicated { .. })
         && !service.spec.has_home()
-        && slots.any(|slot| slot != first)
+        && slots.any(|slot| slot != first_slot)
     {
         let name = &service.spec.name;
-        let text = format!("service {name} has several replicas: name one, such as {name}.{first}");
+        let text = format!("service {name} has several replicas: name one, such as {name}.{first_slot}");
         return Err(ControlError::new(ControlErrorKind::Invalid, text));
     }
-    Ok((service, first))
+    Ok((service, first_slot))
 }
 
 /// Splits `SERVICE[.SLOT]`.

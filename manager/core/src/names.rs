@@ -41,6 +41,7 @@ pub(crate) fn end_maintenance(node: &Node) -> String {
 /// Returns the name used in task lists: `service.slot`, or `service.node` for a global service.
 pub(crate) fn task_name(task: &Task) -> String {
     match (task.slot, task.node) {
+        // A global service's task has slot number 0.
         (0, Some(node)) => format!("{}.{node}", task.service_name),
         _ => format!("{}.{}", task.service_name, task.display_slot()),
     }
@@ -69,7 +70,8 @@ pub(crate) fn truncate_middle(text: String) -> String {
     format!("{}[...]{}", &text[..head], &text[tail..])
 }
 
-/// Checks the name of a user or a channel, or of a stack that one of them refers to.
+/// Checks the name of a user or a channel, or of a stack that one of them refers to. `signs` lists the characters that
+/// are allowed besides letters and digits, and `kind` is for the error.
 pub(crate) fn check_name(kind: &str, name: &str, signs: &str) -> Result<(), ControlError> {
     if name.len() <= USER_NAME_LENGTH
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())

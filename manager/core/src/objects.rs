@@ -36,6 +36,7 @@ pub(crate) fn unused_id<T: Id>(random: &mut Random, is_free: impl Fn(&T) -> bool
     }
 }
 
+/// Appends the list of conflicting fields from `conflict_diff` to the message of a version conflict.
 pub(crate) fn with_fields(error: ControlError, fields: &str) -> ControlError {
     ControlError {
         message: format!("{}{fields}", error.message),

@@ -158,7 +158,8 @@ pub enum Step {
     DeleteVolumeRecord {
         id: VolumeRecordId,
     },
-    /// Creates or replaces the home of the service that it names, whatever its ID.
+    /// Creates or replaces the home of the service that it names. The ID in it is ignored: the executor keeps the
+    /// stored ID, or chooses a new one.
     SetHome(Box<Home>),
     DeleteHome {
         id: HomeId,
@@ -199,7 +200,7 @@ pub enum Step {
     },
     /// Marks the swarm's volume records as complete.
     EnableVolumeRecords,
-    /// Marks the volumes that a node had from the start as recorded.
+    /// Notes that the volumes which a node had before the swarm kept records have now been recorded.
     SetVolumesRecorded {
         node: NodeId,
     },
@@ -208,9 +209,9 @@ pub enum Step {
 impl Plan {
     /// Runs `decide` on this plan and returns whether it assigned a task to a node.
     pub(crate) fn assigns_any(&mut self, decide: impl FnOnce(&mut Self)) -> bool {
-        let known = self.steps.len();
+        let earlier_steps = self.steps.len();
         decide(self);
-        self.steps[known..]
+        self.steps[earlier_steps..]
             .iter()
             .any(|step| matches!(step, Step::Assign { .. }))
     }

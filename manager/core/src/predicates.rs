@@ -40,7 +40,8 @@ pub(crate) fn has_run_for(task: &Task, period: Duration, now: Timestamp) -> bool
     task.status.state == TaskState::Running && now.since(task.status.timestamp) >= period
 }
 
-/// Returns whether the task joined another's namespaces and was shut down. Its worker does that when the other task stops.
+/// Returns whether the task shares the namespaces of another task, their owner, and was shut down. The worker shuts
+/// such a task down when the owner stops.
 pub(crate) fn stopped_with_owner(task: &Task) -> bool {
     task.status.state == TaskState::Shutdown && namespace_owners(&task.spec).next().is_some()
 }
@@ -82,8 +83,11 @@ pub(crate) fn keeps_tunnel(node: &Node) -> bool {
     node.description.format_version >= FormatVersion::V15
 }
 
-/// Returns whether a task is worth keeping while its daemon is away. The daemon renews leases and finishes starting
-/// tasks. On an older node, it also runs the tunnel.
+/// Returns whether a task is kept, instead of being replaced, while its node's daemon is away.
+///
+/// It is kept if it still works without the daemon, or if a replacement would do harm. A task with a lease is never
+/// kept, because only the daemon renews leases. A task that has not finished starting needs the daemon too, and so does
+/// one on an encrypted network if the node's tunnel stops with its daemon.
 fn gets_grace(tables: &Tables, task: &Task) -> bool {
     let has_tunnel = task
         .node
@@ -95,9 +99,10 @@ fn gets_grace(tables: &Tables, task: &Task) -> bool {
         .filter_map(|attachment| tables.network(attachment.network));
     let is_connected = has_tunnel || !networks.any(|network| is_encrypted(&network.spec));
     let works = task.status.effective_state() == TaskState::Running && is_connected;
-    // These may be running too, and a replacement would repeat their work or write to the same data.
+    // A job's task, or one with shared data, may be running even if that has not been reported. A replacement would
+    // repeat its work or write to the same data.
     let must_not_overlap = task.job_iteration.is_some() || may_share_data(&task.spec);
-    // A replacement on another node would not have its files.
+    // A Compose container that runs but is not ready has files that a replacement on another node would lack.
     let has_files = task.compose_container().is_some() && task.status.runs_unready();
     !task.is_leased() && (works || must_not_overlap || has_files)
 }
@@ -191,7 +196,8 @@ pub(crate) fn is_in_maintenance(node: &Node) -> bool {
     node.spec.labels.get(MAINTENANCE).is_some_and(|value| value == "true")
 }
 
-/// Returns whether tasks wait for their data on the node whatever their labels say. A drain takes precedence.
+/// Returns whether tasks wait for their data on this node, whatever their labels say, because it is in maintenance and
+/// will return. That does not apply if the node is also drained.
 pub(crate) fn is_awaited(node: &Node) -> bool {
     node.spec.availability != Availability::Drain && is_in_maintenance(node)
 }
@@ -226,7 +232,8 @@ pub(crate) fn is_current_by(
     service: &Service,
     task: &Task,
 ) -> bool {
-    // In a group, a task may have its lease from another member. `homes` replaces it when that ends.
+    // In a group, a task may run under a lease that another member's labels require. `reconcile::homes` replaces the
+    // task when that need ends, so it does not count as outdated here.
     let may_have_group_lease = || task.is_leased() && service.spec.has_home();
     let has_right_lease = task.is_leased() == service.spec.is_leased() || may_have_group_lease();
     if task.is_at_most_one() != service.spec.is_at_most_one() || !has_right_lease {
@@ -254,9 +261,15 @@ pub(crate) fn is_current_by(
     if matches_spec(&task.spec) {
         return true;
     }
+    differs_only_harmlessly(tables, task, desired_spec)
+}
+
+/// Returns whether the task's spec equals `desired_spec`, apart from differences that are no reason to replace it.
+fn differs_only_harmlessly(tables: &Tables, task: &Task, desired_spec: &TaskSpec) -> bool {
     let mut adjusted = (*task.spec).clone();
-    let up = (TaskState::Ready..=TaskState::Running).contains(&task.status.state);
-    if up && task.desired <= TaskState::Running {
+    // New registry credentials do not matter to a task that already has its image.
+    let has_image = (TaskState::Ready..=TaskState::Running).contains(&task.status.state);
+    if has_image && task.desired <= TaskState::Running {
         adjusted
             .container
             .pull_credentials
@@ -307,8 +320,9 @@ pub(crate) fn may_overlap(service: &Service, spec: &TaskSpec) -> bool {
     is_replicated && !service.spec.is_leased() && !has_shared_data(spec)
 }
 
-/// Returns whether a running task may be moved by starting its replacement first. A directory of the host may be a network
-/// share, so a task that writes to one moves like that only if its updates do.
+/// Returns whether a running task may be moved by starting its replacement first. A bind mount may be a network share
+/// that both tasks would write to, so a task with a writable bind mount qualifies only if its service's update order is
+/// start-first too.
 pub(crate) fn may_start_first(service: &Service, spec: &TaskSpec) -> bool {
     may_overlap(service, spec) && (service.spec.update.order == UpdateOrder::StartFirst || !writes_bind_mount(spec))
 }
@@ -348,7 +362,8 @@ pub(crate) fn update_state(service: &Service) -> Option<UpdateState> {
     service.update_status.as_ref().map(|status| status.state)
 }
 
-/// Returns the spec that a new canary would be compared with. That of a paused update has failed.
+/// Returns the spec that a new canary would be compared with, and its version. If an update is paused, the current spec
+/// has failed, so the previous one is used.
 pub(crate) fn baseline(service: &Service) -> (&ServiceSpec, Version) {
     let is_paused = update_state(service) == Some(UpdateState::Paused);
     match (&service.previous_spec, service.previous_spec_version) {

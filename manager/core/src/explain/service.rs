@@ -27,19 +27,19 @@ use crate::volumes::advice;
 pub fn service(tables: &Tables, service: &Service, now: Timestamp) -> ServiceExplanation {
     let counts = status(tables, service);
     let mut groups: BTreeMap<GroupKey<'_>, Vec<&Arc<Task>>> = BTreeMap::new();
-    let mut order = Vec::new();
+    let mut keys_in_slot_order = Vec::new();
     for (_, tasks) in tables.service_slots(service.id) {
         if let Some(candidate) = task_to_explain(tables, service, &tasks) {
             let key = GroupKey::for_task(candidate);
             let group = groups.entry(key).or_default();
             if group.is_empty() {
-                order.push(key);
+                keys_in_slot_order.push(key);
             }
             group.push(candidate);
         }
     }
-    let omitted = order.len().saturating_sub(EXPLANATIONS_MAX) as u64;
-    let explained = order.iter().take(EXPLANATIONS_MAX).filter_map(|key| {
+    let omitted = keys_in_slot_order.len().saturating_sub(EXPLANATIONS_MAX) as u64;
+    let explained = keys_in_slot_order.iter().take(EXPLANATIONS_MAX).filter_map(|key| {
         let group = groups.get(key)?;
         let mut explanation = task(tables, group.first()?, now);
         explanation.similar_count = group.len() as u64 - 1;
@@ -74,6 +74,7 @@ fn filter_results_without_task(tables: &Tables, service: &Service, now: Timestam
     }
 }
 
+/// Returns whether the service is global, has no live task, and no node could take one.
 fn has_no_node(tables: &Tables, service: &Service) -> bool {
     matches!(service.spec.mode, ServiceMode::Global | ServiceMode::GlobalJob)
         && !tables.service_tasks(service.id).any(|task| is_live(task))
@@ -104,8 +105,10 @@ impl<'a> GroupKey<'a> {
     }
 }
 
-/// Picks the task to explain for a slot: the live task if it is not running, or else the last one if it exited on its
-/// own. For a job, a task that was shut down early also counts.
+/// Picks the task to explain for a slot, or returns `None` if the slot needs no explanation.
+///
+/// The live task is explained if it does not run, or does not listen on the port of a route. If the slot has no live
+/// task, its newest task is explained if it exited on its own, or if it is a job's task that was shut down early.
 fn task_to_explain<'a>(tables: &Tables, service: &Service, tasks: &[&'a Arc<Task>]) -> Option<&'a Arc<Task>> {
     let runs = |task: &Task| {
         task.status.effective_state() == TaskState::Running
@@ -118,8 +121,9 @@ fn task_to_explain<'a>(tables: &Tables, service: &Service, tasks: &[&'a Arc<Task
         return None;
     }
     match tasks.iter().rev().find(|task| is_live(task)) {
-        Some(live) => (!runs(live) || has_closed_route(tables, live)).then_some(*live),
-        None => (exited_on_its_own(newest) || service.spec.mode.is_job()).then_some(*newest),
+        Some(live) if !runs(live) || has_closed_route(tables, live) => Some(*live),
+        None if exited_on_its_own(newest) || service.spec.mode.is_job() => Some(*newest),
+        Some(_) | None => None,
     }
 }
 
@@ -165,9 +169,13 @@ fn recent_failure_note(tables: &Tables, service: &Service, now: Timestamp) -> Op
     ))
 }
 
+/// Returns the remarks about the service as a whole, in the order in which they are shown. `completed` is the number of
+/// slots that have completed, if the service is a job.
 fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> Vec<String> {
     let mut notes = advice::problems_of(tables, service);
-    notes.extend(advice::home_note(tables, service));
+    if let Some(note) = advice::home_note(tables, service) {
+        notes.push(note);
+    }
     notes.extend(crate::backups::view::notes(tables, service, now));
     if service.spec.is_stopped() {
         notes.push(
@@ -176,46 +184,27 @@ fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> 
         return notes;
     }
     if service.is_held {
-        notes.push(match dependencies(tables, &service.spec) {
-            Readiness::Ready => "the deploy is waiting for the service's pre_start steps".to_owned(),
-            Readiness::Pending(detail) => format!("the deploy is {detail}"),
-            Readiness::Failed(failure) => {
-                format!(
-                    "the deploy is waiting for {}, which failed: {}",
-                    failure.service, failure.reason
-                )
-            }
-        });
+        notes.push(dependency_note(tables, service));
     }
-    notes.extend(crash_loop_note(tables, service, now));
-    if let (Some(_), Some(update)) = (&service.canary, &service.update_status) {
-        notes.push(update.text());
-    } else if let Some(update) = &service.update_status
-        && update.state != UpdateState::Completed
-        && update.state != UpdateState::RollbackCompleted
-    {
-        let live = tables.service_tasks(service.id).filter(|task| is_live(task));
-        let (current, all) = live.fold((0u64, 0u64), |(current, all), task| {
-            (current + u64::from(is_current(tables, service, task)), all + 1)
-        });
-        notes.push(format!(
-            "{}: {current} of {} up to date",
-            update.text(),
-            counted(all, "task")
-        ));
-    } else if let Some(update) = &service.update_status
-        && update.cause().is_some_and(|cause| cause.reason.is_rollback())
-    {
-        notes.push(update.text());
+    if let Some(note) = crash_loop_note(tables, service, now) {
+        notes.push(note);
+    }
+    if let Some(note) = update_note(tables, service) {
+        notes.push(note);
     }
     if is_stuck(tables, service) {
         notes.push(format!(
             "no more tasks are created while {BLOCKED_TASKS_MAX} are waiting for a node or an address"
         ));
     }
-    notes.extend(recent_failure_note(tables, service, now));
-    notes.extend(schedule_status(service).map(|cron_status| cron_status.message));
+    if let Some(note) = recent_failure_note(tables, service, now) {
+        notes.push(note);
+    }
+    if let Some(cron_status) = schedule_status(service) {
+        notes.push(cron_status.message);
+    }
     match service.spec.mode {
+        // No run is in progress, so there is no progress to report.
         ServiceMode::ReplicatedJob { .. } if service.active_iterations().next().is_none() => {}
         ServiceMode::ReplicatedJob {
             max_concurrent,
@@ -233,34 +222,82 @@ fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> 
     notes
 }
 
-/// Counts a service's tasks.
+/// Says what the deploy of a held service is waiting for.
+fn dependency_note(tables: &Tables, service: &Service) -> String {
+    match dependencies(tables, &service.spec) {
+        Readiness::Ready => "the deploy is waiting for the service's pre_start steps".to_owned(),
+        Readiness::Pending(detail) => format!("the deploy is {detail}"),
+        Readiness::Failed(failure) => {
+            format!(
+                "the deploy is waiting for {}, which failed: {}",
+                failure.service, failure.reason
+            )
+        }
+    }
+}
+
+/// Describes a canary, an unfinished update or rollback, or an automatic rollback that has completed.
+fn update_note(tables: &Tables, service: &Service) -> Option<String> {
+    let update = service.update_status.as_ref()?;
+    if service.canary.is_some() {
+        return Some(update.text());
+    }
+    if update.state == UpdateState::Completed || update.state == UpdateState::RollbackCompleted {
+        let was_rolled_back = update.cause().is_some_and(|cause| cause.reason.is_rollback());
+        return if was_rolled_back { Some(update.text()) } else { None };
+    }
+    let mut live_count = 0u64;
+    let mut current_count = 0u64;
+    for task in tables.service_tasks(service.id).filter(|task| is_live(task)) {
+        live_count += 1;
+        if is_current(tables, service, task) {
+            current_count += 1;
+        }
+    }
+    Some(format!(
+        "{}: {current_count} of {} up to date",
+        update.text(),
+        counted(live_count, "task")
+    ))
+}
+
+/// Counts the service's tasks for which `is_match` returns true.
+fn count_tasks(tables: &Tables, service: &Service, is_match: impl Fn(&Task) -> bool) -> u64 {
+    tables.service_tasks(service.id).filter(|task| is_match(task)).count() as u64
+}
+
+/// Counts a service's desired, running and completed tasks. A task on a lost node does not count as running, because
+/// its last reported state is stale.
 pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
-    let tasks = || tables.service_tasks(service.id);
-    let count = |wanted: &dyn Fn(&Task) -> bool| tasks().filter(|task| wanted(task)).count() as u64;
-    let current = |task: &Task| task.job_iteration == service.job_iteration;
-    // The last reported state of a lost task is stale, so the task is not counted.
-    let is_lost = |task: &Task| is_lost(tables, task);
+    let is_of_current_run = |task: &Task| task.job_iteration == service.job_iteration;
     let desired = match service.mode() {
         _ if service.spec.is_stopped() || service.skips_tasks() => 0,
         ServiceMode::Replicated { replicas } => replicas,
-        ServiceMode::Global => count(&|task| task.desired == TaskState::Running && !is_lost(task)),
+        ServiceMode::Global => count_tasks(tables, service, |task| {
+            task.desired == TaskState::Running && !is_lost(tables, task)
+        }),
         ServiceMode::ReplicatedJob { max_concurrent, .. } => {
             max_concurrent.saturating_mul(service.active_iterations().count() as u64)
         }
-        ServiceMode::GlobalJob => count(&|task| {
-            current(task) && task.desired == TaskState::Complete && task.status.state != TaskState::Complete
+        ServiceMode::GlobalJob => count_tasks(tables, service, |task| {
+            is_of_current_run(task) && task.desired == TaskState::Complete && task.status.state != TaskState::Complete
         }),
     };
     // If both a task on an unreachable node and its replacement completed, the slot counts once.
-    let is_done = |task: &&Arc<Task>| current(task) && task.status.state == TaskState::Complete;
-    let done: BTreeSet<Slot> = tasks()
-        .filter(|_| service.spec.mode.is_job())
-        .filter(is_done)
-        .map(|task| Slot::of(task))
-        .collect();
+    let mut completed_slots: BTreeSet<Slot> = BTreeSet::new();
+    if service.spec.mode.is_job() {
+        for task in tables.service_tasks(service.id) {
+            if is_of_current_run(task) && task.status.state == TaskState::Complete {
+                completed_slots.insert(Slot::of(task));
+            }
+        }
+    }
+    let running = count_tasks(tables, service, |task| {
+        task.status.effective_state() == TaskState::Running && !is_lost(tables, task)
+    });
     ServiceStatus {
-        running: count(&|task| task.status.effective_state() == TaskState::Running && !is_lost(task)),
+        running,
         desired,
-        completed: done.len() as u64,
+        completed: completed_slots.len() as u64,
     }
 }

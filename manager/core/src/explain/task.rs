@@ -1,10 +1,11 @@
-//! Explains the state of one task.
+//! Explains the state of one task. `diagnose` finds the stage that the task is in, and one function for each stage
+//! writes the reason and, if the user can do something, the remedy.
 
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    NodeFilterResult, NodeId, NodeState, RestartCondition, Stage, Task, TaskExplanation, TaskId, TaskState, TaskStatus,
-    Timestamp, UpdateState,
+    NodeFilterResult, NodeId, NodeState, RestartCondition, Service, Stage, Task, TaskExplanation, TaskId, TaskState,
+    TaskStatus, Timestamp, UpdateState,
 };
 use shoal_syntax::human::counted;
 
@@ -102,7 +103,7 @@ fn diagnose(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     }
 }
 
-/// Explains a task that its node keeps while the daemon is away.
+/// Explains a task whose node is disconnected: its daemon is away, and the node grace period has not ended yet.
 fn in_grace_period(tables: &Tables, task: &Task) -> Option<Diagnosis> {
     let node = task
         .node
@@ -115,7 +116,8 @@ fn in_grace_period(tables: &Tables, task: &Task) -> Option<Diagnosis> {
     };
     let diagnosis = Diagnosis::new(stage, format!("the daemon on {name} is away; the task {outlook}"))
         .with_remedy(format!("start the daemon on {name}"));
-    let until = is_live(task).then_some(tables.node(node)?.status.since + grace_period(tables));
+    let grace_ends_at = tables.node(node)?.status.since + grace_period(tables);
+    let until = if is_live(task) { Some(grace_ends_at) } else { None };
     Some(Diagnosis { until, ..diagnosis })
 }
 
@@ -149,24 +151,24 @@ fn awaiting_allocation(task: &Task) -> Diagnosis {
 }
 
 fn awaiting_placement(tables: &Tables, task: &Task) -> Diagnosis {
-    let found = evaluate_filters(tables, task);
-    if let Some(reason) = &found.rejection
+    let filtered = evaluate_filters(tables, task);
+    if let Some(reason) = &filtered.rejection
         && let Some((conflict, remedy)) = blocked_by_old_task(tables, task)
     {
         let diagnosis = Diagnosis::new(Stage::Placement, format!("{reason}; {conflict}")).with_remedy(remedy);
         return Diagnosis {
-            filter_results: found.nodes,
+            filter_results: filtered.nodes,
             ..diagnosis
         };
     }
-    let reason = match found.rejection {
+    let reason = match filtered.rejection {
         None => "a node fits; the task will be placed in the next reconcile pass".to_owned(),
         Some(reason) if tables.nodes().next().is_some() => reason,
         Some(_) => "there is no node".to_owned(),
     };
     Diagnosis {
-        filter_results: found.nodes,
-        ..Diagnosis::new(Stage::Placement, reason).with_remedy(found.remedy)
+        filter_results: filtered.nodes,
+        ..Diagnosis::new(Stage::Placement, reason).with_remedy(filtered.remedy)
     }
 }
 
@@ -188,6 +190,8 @@ fn blocked_by_old_task(tables: &Tables, task: &Task) -> Option<(String, String)>
     Some((conflict, remedy))
 }
 
+/// Explains a task that waits for its restart delay, or for earlier tasks of its slot to stop. Returns `None` if it
+/// waits for neither.
 fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
     if task.desired != TaskState::Ready {
         return None;
@@ -195,13 +199,13 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
     let service = tables.service(task.service)?;
     let hold = start_hold(tables, service, task, now)?;
     let is_backing_off = hold.stopping.is_empty() && task.spec.restart.delay.is_none() && task.failures > 1;
-    let before = tables
+    let previous = tables
         .slot_tasks((service.id, Slot::of(task)))
         .into_iter()
         .rev()
         .find(|other| other.id != task.id);
-    let has_not_run = before.is_some_and(|before| before.status.state == TaskState::Rejected);
-    let mut reason = if is_backing_off && has_not_run {
+    let previous_was_rejected = previous.is_some_and(|previous| previous.status.state == TaskState::Rejected);
+    let mut reason = if is_backing_off && previous_was_rejected {
         format!("backing off after {} failed attempts", task.failures)
     } else if is_backing_off {
         format!("backing off: the previous {} tasks exited too soon", task.failures)
@@ -211,11 +215,11 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
         let names: Vec<String> = hold.stopping.iter().map(|id| format!("task {id}")).collect();
         format!("waiting for earlier tasks in its slot to stop: {}", names.join(", "))
     };
-    let failed = match before {
-        Some(before) if hold.stopping.is_empty() => failure(before, ""),
+    let previous_failure = match previous {
+        Some(previous) if hold.stopping.is_empty() => failure(previous, ""),
         Some(_) | None => None,
     };
-    if let Some(failure) = &failed {
+    if let Some(failure) = &previous_failure {
         reason = format!("{reason}; the previous task {failure}");
     }
     // For a held at-most-one task, the error field only repeats what it is waiting for.
@@ -224,26 +228,26 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
         reason = format!("{reason}; meanwhile its preparation failed: {}", task.status.error);
     }
     let name = &service.spec.name;
-    let check = if has_not_run {
+    let first_step = if previous_was_rejected {
         FIX_START.to_owned()
     } else {
         format!("check why they exited (service logs {name})")
     };
-    let remedy = format!("{check}; to start at once: service update --force {name}");
-    let diagnosis = Diagnosis::new(Stage::Held, reason).with_remedy(if is_backing_off || failed.is_some() {
-        remedy
-    } else {
-        String::new()
-    });
+    let remedy = format!("{first_step}; to start at once: service update --force {name}");
+    let mut diagnosis = Diagnosis::new(Stage::Held, reason);
+    if is_backing_off || previous_failure.is_some() {
+        diagnosis = diagnosis.with_remedy(remedy);
+    }
     Some(Diagnosis {
         until: Some(hold.until),
         ..diagnosis
     })
 }
 
+/// Explains a task that has a node and may start, but does not run yet.
 fn starting(tables: &Tables, task: &Task) -> Diagnosis {
-    let node = task.node.map_or_else(String::new, |node| node_name(tables, node));
-    let is_ready = task
+    let node = assigned_node_name(tables, task);
+    let is_node_ready = task
         .node
         .and_then(|node| tables.node(node))
         .is_some_and(|node| node.status.state == NodeState::Ready);
@@ -281,7 +285,7 @@ fn starting(tables: &Tables, task: &Task) -> Diagnosis {
         _ if task.spec.container.health_check.is_some() => format!("was started on {node} and is not healthy yet"),
         _ => format!("was started on {node}, but its ports accept no connections yet"),
     };
-    if !is_ready {
+    if !is_node_ready {
         let remedy = format!("check that the daemon on {node} is running and can reach the managers");
         return Diagnosis::new(Stage::Start, format!("{reason}; {node} is unreachable")).with_remedy(remedy);
     }
@@ -298,8 +302,8 @@ fn starting(tables: &Tables, task: &Task) -> Diagnosis {
     }
 }
 
-/// Describes the exits before a running task that has only just started, if there were several in a row. `slot` has
-/// the slot's tasks, oldest first.
+/// Describes the crash loop that a task is part of: it has only just started, and several tasks before it exited soon
+/// after their start. Returns `None` if there is no such loop. `slot` has the slot's tasks, oldest first.
 pub(super) fn crash_loop(task: &Task, slot: &[&Arc<Task>], now: Timestamp) -> Option<String> {
     if task.status.state != TaskState::Running || now.since(task.status.timestamp) >= BACKOFF_RESET_AFTER {
         return None;
@@ -317,31 +321,39 @@ pub(super) fn crash_loop(task: &Task, slot: &[&Arc<Task>], now: Timestamp) -> Op
                 .ran_from
                 .is_none_or(|from| status.timestamp.since(from) < BACKOFF_RESET_AFTER)
     };
-    // The history is short, and `failures` omits the tasks that became healthy before they crashed.
+    // Either count may be too low, so take the higher one: the stored history is short, and `task.failures` omits the
+    // tasks that became healthy before they crashed.
     let exits = earlier().take_while(has_crashed).count().max(task.failures as usize);
     let last = failure(previous, "").unwrap_or_else(|| "completed".to_owned());
     (exits > 1).then(|| format!("the previous {exits} tasks exited too soon; the last one {last}"))
 }
 
+/// Explains a running task, and mentions anything that is wrong with it nevertheless.
 fn running(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
-    let node = task.node.map_or_else(String::new, |node| node_name(tables, node));
-    let service = tables.service(task.service);
-    let Some(service) = service.filter(|service| !is_current(tables, service, task)) else {
-        if has_closed_route(tables, task) {
-            let reason = format!("running on {node}, but {}", task.status.error);
-            return Diagnosis::new(Stage::Running, reason).with_remedy(OPEN_PORT);
-        }
-        let left = records::of_slot(tables, task)
-            .into_iter()
-            .filter(|record| record.is_left_behind());
-        let problems = left.map(|record| format!("; {}", advice::left_behind(tables, &record)));
-        let problems: String = problems.collect();
-        return match crash_loop(task, &tables.slot_tasks((task.service, Slot::of(task))), now) {
-            Some(exits) => Diagnosis::new(Stage::Running, format!("running on {node}, but {exits}{problems}"))
-                .with_remedy(format!("check why they exited (service logs {})", task.service_name)),
-            None => Diagnosis::new(Stage::Running, format!("running on {node}{problems}")),
-        };
-    };
+    let node = assigned_node_name(tables, task);
+    if let Some(service) = tables.service(task.service)
+        && !is_current(tables, service, task)
+    {
+        return running_outdated(service, &node);
+    }
+    if has_closed_route(tables, task) {
+        let reason = format!("running on {node}, but {}", task.status.error);
+        return Diagnosis::new(Stage::Running, reason).with_remedy(OPEN_PORT);
+    }
+    let problems: String = records::of_slot(tables, task)
+        .into_iter()
+        .filter(|record| record.is_left_behind())
+        .map(|record| format!("; {}", advice::left_behind(tables, &record)))
+        .collect();
+    match crash_loop(task, &tables.slot_tasks((task.service, Slot::of(task))), now) {
+        Some(exits) => Diagnosis::new(Stage::Running, format!("running on {node}, but {exits}{problems}"))
+            .with_remedy(format!("check why they exited (service logs {})", task.service_name)),
+        None => Diagnosis::new(Stage::Running, format!("running on {node}{problems}")),
+    }
+}
+
+/// Explains a task that runs on `node` with an earlier spec of its service.
+fn running_outdated(service: &Service, node: &str) -> Diagnosis {
     let update = service.update_status.as_ref();
     let text = format!("running on {node} with an earlier service spec");
     match update.map(|update| update.state) {
@@ -356,16 +368,18 @@ fn running(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     }
 }
 
+/// Explains a task whose node is down or removed, or whose daemon is away and which cannot work without it.
 fn lost(tables: &Tables, task: &Task, node: NodeId) -> Diagnosis {
     let name = node_name(tables, node);
-    let status_message = tables
-        .node(node)
-        .map(|node| node.status.message.clone())
-        .filter(|message| !message.is_empty());
-    let why = status_message.map_or_else(String::new, |message| format!(" ({message})"));
-    let next = replacement(tables, task).map_or_else(String::new, |id| format!("; task {id} replaces it"));
+    let why = match tables.node(node) {
+        Some(node) if !node.status.message.is_empty() => format!(" ({})", node.status.message),
+        Some(_) | None => String::new(),
+    };
+    let replaced_by = replacement_note(tables, task);
+    // In a dry run the node still works, so the remedy must not be to repair it.
     let is_assumed = tables.node(node).is_some_and(|node| is_assumed_lost(node));
-    let remedy = if !next.is_empty() {
+    let has_replacement = !replaced_by.is_empty();
+    let remedy = if has_replacement {
         String::new()
     } else if is_assumed {
         format!("add a node that can replace {name}")
@@ -379,26 +393,27 @@ fn lost(tables: &Tables, task: &Task, node: NodeId) -> Diagnosis {
     } else {
         format!("{name} is down{why}")
     };
-    Diagnosis::new(Stage::Lost, format!("{cause}{next}")).with_remedy(remedy)
+    Diagnosis::new(Stage::Lost, format!("{cause}{replaced_by}")).with_remedy(remedy)
 }
 
 fn stopping(tables: &Tables, task: &Task) -> Diagnosis {
     if task.status.state < TaskState::Assigned {
         return Diagnosis::new(Stage::Stopping, "shut down before it was assigned to a node");
     }
-    let node = task.node.map_or_else(String::new, |node| node_name(tables, node));
+    let node = assigned_node_name(tables, task);
     let drains = if task.status.draining {
         "; its connections are being drained first"
     } else {
         ""
     };
-    let next = replacement(tables, task).map_or_else(String::new, |id| format!("; task {id} replaces it"));
+    let replaced_by = replacement_note(tables, task);
     Diagnosis::new(
         Stage::Stopping,
-        format!("no longer needed: {node} is stopping it{drains}{next}"),
+        format!("no longer needed: {node} is stopping it{drains}{replaced_by}"),
     )
 }
 
+/// Explains how a task ended, and whether it has been or will be replaced.
 fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     let status = &task.status;
     let node = task
@@ -422,19 +437,19 @@ fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
         return Diagnosis::new(Stage::Ended, how);
     }
     if !is_finished(service, &tasks) {
-        let waits = if task.desired == TaskState::Ready {
+        let pending_hold = if task.desired == TaskState::Ready {
             start_hold(tables, service, task, now)
         } else {
             None
         };
-        let when = if waits.is_some() {
+        let when = if pending_hold.is_some() {
             "after the restart delay"
         } else {
             "in the next reconcile pass"
         };
         let diagnosis = Diagnosis::new(Stage::Ended, format!("{how}; a replacement will be created {when}"));
         return Diagnosis {
-            until: waits.map(|hold| hold.until),
+            until: pending_hold.map(|hold| hold.until),
             ..diagnosis
         };
     }
@@ -450,13 +465,13 @@ fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
         ),
     };
     let name = &service.spec.name;
-    let has_not_run = status.state == TaskState::Rejected;
-    let check = if has_not_run {
+    let was_rejected = status.state == TaskState::Rejected;
+    let first_step = if was_rejected {
         FIX_START.to_owned()
     } else {
         format!("check why it exited (service logs {name})")
     };
-    let remedy = format!("{check}, then: service update --force {name}");
+    let remedy = format!("{first_step}, then: service update --force {name}");
     let diagnosis = Diagnosis::new(Stage::Ended, format!("{how}; it will not be replaced: {why}")).with_remedy(remedy);
     Diagnosis {
         is_final: true,
@@ -464,6 +479,7 @@ fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     }
 }
 
+/// The advice for a task that does not listen on the port of one of its routes.
 const OPEN_PORT: &str =
     "make the program listen on that port, and not only on 127.0.0.1, or correct the label shoal.route";
 
@@ -485,6 +501,22 @@ pub(super) fn failure(task: &Task, node: &str) -> Option<String> {
 
 fn error_or_message<'a>(error: &'a str, message: &'a str) -> &'a str {
     if error.is_empty() { message } else { error }
+}
+
+/// Returns the name of the task's node, or an empty string if it has none.
+fn assigned_node_name(tables: &Tables, task: &Task) -> String {
+    match task.node {
+        Some(node) => node_name(tables, node),
+        None => String::new(),
+    }
+}
+
+/// Returns a clause that names the task's replacement, or an empty string if it has none.
+fn replacement_note(tables: &Tables, task: &Task) -> String {
+    match replacement(tables, task) {
+        Some(id) => format!("; task {id} replaces it"),
+        None => String::new(),
+    }
 }
 
 /// Returns the newer live task in the same slot, if any.

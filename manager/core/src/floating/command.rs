@@ -1,11 +1,11 @@
-//! Decides which facts the administrator's command gets.
+//! Builds the administrator's floating command, with environment variables that name the holders and the serving nodes.
 
-use shoal_proto::model::{FloatingNode, FloatingStatus, Sensitive};
+use shoal_proto::model::{FloatingStatus, Sensitive};
 
 use crate::FloatingCommand;
 
-/// Returns the command with its environment, or `None` if it must not run. It never gets an empty set of serving nodes,
-/// because stale DNS records may still work, but an empty set cannot.
+/// Returns the command with its environment, or `None` if it must not run. It does not run while no node serves: it
+/// might then delete all DNS records, whereas stale records may still work.
 pub(super) fn wanted(command: &str, status: &FloatingStatus) -> Option<FloatingCommand> {
     if status.is_paused || status.serving.is_empty() {
         return None;
@@ -19,8 +19,15 @@ pub(super) fn wanted(command: &str, status: &FloatingStatus) -> Option<FloatingC
 fn environment(status: &FloatingStatus) -> Vec<(&'static str, String)> {
     let mut holders = Vec::new();
     for view in &status.addresses {
-        let line = |node: &FloatingNode| format!("{} {} {} {}", view.address, word(&node.name), node.id, node.address);
-        holders.extend(view.holder.as_ref().map(line));
+        if let Some(node) = &view.holder {
+            holders.push(format!(
+                "{} {} {} {}",
+                view.address,
+                word(&node.name),
+                node.id,
+                node.address
+            ));
+        }
     }
     let names: Vec<String> = status.serving.iter().map(|node| word(&node.name)).collect();
     let addresses: Vec<String> = status.serving.iter().map(|node| node.address.to_string()).collect();

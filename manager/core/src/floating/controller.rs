@@ -1,7 +1,7 @@
-//! Chooses the holder of each floating address among the serving nodes.
+//! Chooses the holder of each floating address among the serving nodes, which are those that serve routes now.
 //!
-//! A holder keeps its address for as long as it serves, and also if no other node can take it. If it still runs when
-//! the address moves, it hands the address over.
+//! A holder keeps its address for as long as it serves, and also if no other node can take it. If its host still runs
+//! when the address moves, a *handover* follows: it is recorded as `previous` and finishes its open connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -37,9 +37,10 @@ pub(crate) struct Controller {
     leader: NodeId,
     /// Something that the decisions depend on has changed.
     pub(crate) is_due: bool,
-    /// The nodes that are handing an address over, or that have one which another node will take.
+    /// The nodes that are handing an address over, or that hold an address which is about to move. Their drain is not
+    /// reported as finished yet.
     pub(crate) leaving: BTreeSet<NodeId>,
-    /// An address waits for a node to become current, or for time to pass.
+    /// A move or a handover waits for a node to apply its assignments, or for time to pass, so each tick plans again.
     is_waiting: bool,
     /// The nodes whose proxy has failed. This and `errors` outlast a node's session, so that a restart of its daemon
     /// changes nothing.
@@ -48,7 +49,9 @@ pub(crate) struct Controller {
     errors: BTreeMap<NodeId, String>,
     /// When each node last reported such an error, for `FAILED_HOLDER_PAUSE`.
     failed_at: BTreeMap<NodeId, Timestamp>,
+    /// The runs of the administrator's command.
     pub(crate) command: Runs<FloatingCommand>,
+    /// The runs that update the address records in DNS.
     pub(crate) records: Runs<AddressRecords>,
 }
 
@@ -102,6 +105,7 @@ impl Controller {
     /// Plans the changes of holders, and the ends of handovers.
     pub(crate) fn plan(&mut self, tables: &Tables, contact: &dyn Contact, now: Timestamp) -> Vec<Step> {
         let mut settings = settings(tables);
+        // A manager before format version 15 cannot read the records of holders. As during a pause, no address is held.
         let has_old_manager = settings.is_used() && !can_store(tables, FormatVersion::V15);
         if settings.is_paused || has_old_manager {
             settings.addresses.clear();
@@ -127,15 +131,12 @@ impl Controller {
             .collect();
         for &address in &settings.addresses {
             let holder = holders.get(&address).copied();
-            let mut candidates = serving.clone();
-            // Without a command, nothing can route an address of a LAN to a node elsewhere.
-            let is_lan_only = settings.command.is_none() && tables.nodes().any(|node| is_on_link(node, address));
-            if is_lan_only || candidates.iter().any(|node| is_on_link(node, address)) {
-                candidates.retain(|node| is_on_link(node, address));
-            }
+            let candidates = candidates_for(tables, &serving, address, settings.command.is_some());
             let successors = self.successors(&candidates, holder);
-            if !successors.is_empty() {
-                self.leaving.extend(holder);
+            if !successors.is_empty()
+                && let Some(holder) = holder
+            {
+                self.leaving.insert(holder);
             }
             let has_holder_failed = holder.is_some_and(|node| self.errors.contains_key(&node));
             self.is_waiting |= !successors.is_empty() || has_holder_failed;
@@ -181,27 +182,29 @@ impl Controller {
         tables.nodes().map(AsRef::as_ref).filter(serves).collect()
     }
 
-    /// Returns the candidates that may take the address. There are none if the holder should keep it.
+    /// Returns the candidates that may take the address. There are none if the holder should keep it, which it does
+    /// while it is a candidate itself and reports no error.
     fn successors(&self, candidates: &[&Node], holder: Option<NodeId>) -> Vec<NodeId> {
-        let all: Vec<NodeId> = candidates.iter().map(|node| node.id).collect();
-        let mut sound = all.clone();
-        sound.retain(|node| !self.errors.contains_key(node) && !self.failed_at.contains_key(node));
+        let candidate_ids: Vec<NodeId> = candidates.iter().map(|node| node.id).collect();
+        let mut without_failures = candidate_ids.clone();
+        without_failures.retain(|node| !self.errors.contains_key(node) && !self.failed_at.contains_key(node));
         match holder {
-            Some(holder) if all.contains(&holder) => {
+            Some(holder) if candidate_ids.contains(&holder) => {
                 if self.errors.contains_key(&holder) {
-                    sound
+                    without_failures
                 } else {
                     Vec::new()
                 }
             }
             // Without a holder that serves, even a node that has failed is worth a try.
-            Some(_) | None if sound.is_empty() => all,
-            Some(_) | None => sound,
+            Some(_) | None if without_failures.is_empty() => candidate_ids,
+            Some(_) | None => without_failures,
         }
     }
 
-    /// Returns the step that ends the address's handover, if that is due. The handover counts from the success of the
-    /// command, because in a cloud, new connections go to the previous holder until then.
+    /// Returns the step that ends the address's handover, if that is due. Otherwise notes that the handover goes on.
+    /// Its time counts from the success of the command, because in a cloud, new connections go to the previous holder
+    /// until then.
     fn end_handover(
         &mut self,
         tables: &Tables,
@@ -223,8 +226,9 @@ impl Controller {
         None
     }
 
-    /// Gives the command and the address records the facts in `tables`, which hold once the log entry `index` is committed.
-    /// Returns the status without the serving nodes.
+    /// Updates what the command and the address records should publish, from `tables`. They wait until the log entry
+    /// `index` is committed, because `tables` may be ahead of the log. Returns the status for the rules of problems,
+    /// which do not need the list of serving nodes.
     pub(crate) fn review(
         &mut self,
         tables: &Tables,
@@ -304,6 +308,17 @@ impl Controller {
     }
 }
 
+/// Returns the serving nodes that traffic for the address can reach. Nodes in the address's LAN are preferred. If the
+/// LAN has nodes but none of them serves, nodes elsewhere qualify only if a command can route the address to them.
+fn candidates_for<'a>(tables: &Tables, serving: &[&'a Node], address: IpAddr, has_command: bool) -> Vec<&'a Node> {
+    let mut candidates = serving.to_vec();
+    let is_lan_only = !has_command && tables.nodes().any(|node| is_on_link(node, address));
+    if is_lan_only || candidates.iter().any(|node| is_on_link(node, address)) {
+        candidates.retain(|node| is_on_link(node, address));
+    }
+    candidates
+}
+
 fn describe(node: &Node) -> Option<FloatingNode> {
     Some(FloatingNode {
         id: node.id,
@@ -320,7 +335,8 @@ fn is_running(tables: &Tables, contact: &dyn Contact, id: NodeId) -> bool {
     is_up && !contact.is_suspect(id)
 }
 
-/// Returns whether the node is in the address's LAN. A route to the address alone says only that the node has held it.
+/// Returns whether the node has a direct route to a subnet that contains the address. A host route for the address does
+/// not count, because it only shows that the node has held the address.
 fn is_on_link(node: &Node, address: IpAddr) -> bool {
     let mut routes = node.description.routes.iter();
     routes.any(|route| route.is_direct && route.subnet.contains(address) && route.subnet != Cidr::host(address))

@@ -1,7 +1,7 @@
 //! Decides which addresses the published hosts have in DNS.
 //!
-//! An address family without any address is left as it is, because stale records may still work, but an empty set
-//! cannot.
+//! If no serving node has a public address of one family, the existing records of that family are left as they are.
+//! Stale records may still work, whereas a host without records cannot be reached at all.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -37,8 +37,8 @@ pub(super) fn wanted(tables: &Tables, hosts: &[&str], serving: &[FloatingNode]) 
     Some(AddressRecords { hosts, addresses })
 }
 
-/// Returns the addresses in the node's label, or else its own if that is public. In a cloud, nodes advertise private
-/// addresses, which would take a working site off the internet.
+/// Returns the addresses in the node's label `PUBLIC_ADDRESS`, or else its advertised address if that is public. In a
+/// cloud, nodes advertise private addresses, and publishing those would take a working site off the internet.
 fn public_addresses(tables: &Tables, node: &FloatingNode) -> Vec<IpAddr> {
     let stated = tables
         .node(node.id)

@@ -1,7 +1,7 @@
-//! Decides when the administrator's command or an update of DNS runs: one run at a time, until one with the newest facts
-//! has succeeded.
+//! Decides when the administrator's command or an update of DNS runs.
 //!
-//! Nothing about it is stored, so each new leader runs it once.
+//! The *facts* are the input of a run, such as the current holders. Runs happen one at a time, and are repeated until a
+//! run with the newest facts has succeeded. None of this is stored, so each new leader runs the work once more.
 
 use shoal_proto::model::{FloatingCommandStatus, Timestamp};
 
@@ -16,12 +16,19 @@ pub(crate) struct Runs<Work> {
     index: u64,
     /// When a run with those facts succeeded.
     succeeded_at: Option<Timestamp>,
-    /// The run in progress, and its start.
-    running: Option<(Timestamp, Work)>,
+    /// The run in progress.
+    running: Option<Run<Work>>,
     failures: u32,
     error: Option<String>,
     /// The end of the pause after an election or a failure.
     not_before: Timestamp,
+}
+
+/// One run, which its start time identifies.
+#[derive(Debug)]
+struct Run<Work> {
+    started: Timestamp,
+    work: Work,
 }
 
 impl<Work: Clone + PartialEq> Runs<Work> {
@@ -38,7 +45,7 @@ impl<Work: Clone + PartialEq> Runs<Work> {
         }
     }
 
-    /// Ends the current pause, because clients may be waiting.
+    /// Ends the pause after an election or a failure, so that the next run starts at once.
     pub(super) fn hurry(&mut self, now: Timestamp) {
         self.not_before = now;
     }
@@ -60,7 +67,7 @@ impl<Work: Clone + PartialEq> Runs<Work> {
         self.succeeded_at = None;
     }
 
-    /// Starts a run if one is due. `committed` is the index of the committed state.
+    /// Starts a run if one is due, and returns its work. `committed` is the log index of the committed store.
     pub(crate) fn poll(&mut self, committed: u64, now: Timestamp) -> Option<Work> {
         let is_needed = self.running.is_none() && self.succeeded_at.is_none();
         let may_start = now >= self.not_before && committed >= self.index;
@@ -68,18 +75,21 @@ impl<Work: Clone + PartialEq> Runs<Work> {
             return None;
         }
         let work = self.wanted.clone()?;
-        self.running = Some((now, work.clone()));
+        self.running = Some(Run {
+            started: now,
+            work: work.clone(),
+        });
         Some(work)
     }
 
     /// Notes the result of the run that began at `started`. A run with outdated facts is followed by another at once.
     pub(crate) fn on_end(&mut self, started: Timestamp, result: Result<(), String>, now: Timestamp) {
-        let Some((_, ran)) = self.running.take_if(|(at, _)| *at == started) else {
+        let Some(finished) = self.running.take_if(|run| run.started == started) else {
             return;
         };
         let Some(wanted) = &self.wanted else { return };
         self.error = result.err();
-        if ran != *wanted {
+        if finished.work != *wanted {
             return;
         }
         if self.error.is_none() {
@@ -95,7 +105,8 @@ impl<Work: Clone + PartialEq> Runs<Work> {
         self.wanted.is_some()
     }
 
-    /// Returns since when no run has been needed, or `None` if one is.
+    /// Returns when the newest facts were published, or `None` if a run has yet to succeed with them. If there is
+    /// nothing to publish, the result is the earliest possible time, so that nothing waits for a run.
     pub(super) fn idle_since(&self) -> Option<Timestamp> {
         if self.wanted.is_some() {
             self.succeeded_at

@@ -15,6 +15,7 @@ use crate::limits::{FREEZE_DEFAULT, STANDBY_SLACK};
 /// The value of `BACKUP_SCHEDULE` with which the user takes care of making backups.
 pub(crate) const MANUAL: &str = "manual";
 
+/// The settings for snapshots, backups and the standby copy of one service.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Settings {
     pub(crate) backup: Option<BackupSettings>,
@@ -24,12 +25,15 @@ pub(crate) struct Settings {
     /// See `SnapshotOptions::skipped`.
     pub(crate) skipped: Vec<String>,
     pub(crate) command: Option<String>,
+    /// The longest time for which a snapshot may freeze the task.
     pub(crate) max_freeze: Duration,
 }
 
 #[derive(Debug, Clone)]
 pub(crate) struct BackupSettings {
+    /// The location of the restic repository.
     pub(crate) to: String,
+    /// The name of the secret with the repository's credentials.
     pub(crate) secret: String,
     pub(crate) schedule: Option<Schedule>,
     /// The user has chosen to have no schedule.
@@ -44,10 +48,11 @@ pub(crate) struct BackupSettings {
 pub(crate) struct StandbySettings {
     pub(crate) interval: Duration,
     pub(crate) failover_after: Option<Duration>,
-    /// The most writes that an automatic failover may lose.
+    /// The age of the oldest copy that an automatic failover may use. It bounds the writes that are lost.
     pub(crate) max_age: Duration,
 }
 
+/// Returns whether the labels ask for backups or for a standby copy.
 pub(crate) fn is_requested(labels: &Labels) -> bool {
     labels.contains_key(BACKUP_TO) || labels.contains_key(STANDBY)
 }
@@ -87,7 +92,7 @@ fn standby(labels: &Labels) -> Result<Option<StandbySettings>, LabelError> {
         return Ok(None);
     };
     let failover_after = match labels.get(FAILOVER_AFTER).map(|text| text.trim()) {
-        // Managers of earlier releases read no other spelling of zero.
+        // Zero is accepted only in these two spellings, because managers of earlier releases read no other.
         Some("0" | "0s") => Some(Duration::ZERO),
         _ => label::duration(labels, FAILOVER_AFTER)?,
     };
@@ -125,7 +130,8 @@ fn backup(labels: &Labels) -> Result<Option<BackupSettings>, LabelError> {
     }))
 }
 
-/// The types `sftp` and `rclone` are missing because restic runs a command for them.
+/// Validates the location of a restic repository, and removes a `local:` prefix. The types `sftp` and `rclone` are
+/// refused, because restic runs an external command for them.
 fn location(text: &str) -> Result<String, LabelError> {
     let text = text.strip_prefix("local:").unwrap_or(text);
     if !text.starts_with('/') && !text.starts_with("sftp:") && text.contains('@') {
@@ -145,21 +151,34 @@ fn location(text: &str) -> Result<String, LabelError> {
     Ok(text.to_owned())
 }
 
-fn retention(labels: &Labels) -> Result<Vec<String>, LabelError> {
+/// Parses one entry of `BACKUP_KEEP` into a period and its value: `daily=7` gives `("daily", "7")`, `30d` gives
+/// `("within", "30d")`, and `7` gives `("last", "7")`.
+fn retention_rule(entry: &str) -> Option<(&str, String)> {
     let count = |text: &str| text.trim().parse::<u16>().ok().filter(|count| *count > 0);
+    match entry.split_once('=') {
+        Some((period @ ("last" | "hourly" | "daily" | "weekly" | "monthly" | "yearly"), number)) => {
+            Some((period, count(number)?.to_string()))
+        }
+        Some(_) => None,
+        None => match entry.strip_suffix(['h', 'd']) {
+            Some(number) => {
+                let unit = &entry[number.len()..];
+                Some(("within", format!("{}{unit}", count(number)?)))
+            }
+            None => Some(("last", count(entry)?.to_string())),
+        },
+    }
+}
+
+/// Returns the rules of `BACKUP_KEEP` as `PERIOD=VALUE`, sorted by period.
+fn retention(labels: &Labels) -> Result<Vec<String>, LabelError> {
     let mut rules = std::collections::BTreeMap::new();
     for part in label::entries(labels, BACKUP_KEEP) {
-        let rule = match part.split_once('=') {
-            Some((period @ ("last" | "hourly" | "daily" | "weekly" | "monthly" | "yearly"), number)) => {
-                count(number).map(|count| (period, count.to_string()))
-            }
-            Some(_) => None,
-            None => match part.strip_suffix(['h', 'd']) {
-                Some(number) => count(number).map(|count| ("within", format!("{count}{}", &part[number.len()..]))),
-                None => count(part).map(|count| ("last", count.to_string())),
-            },
+        let is_valid_and_new = match retention_rule(part) {
+            Some((period, value)) => rules.insert(period, value).is_none(),
+            None => false,
         };
-        if rule.is_none_or(|(period, value)| rules.insert(period, value).is_some()) {
+        if !is_valid_and_new {
             let fix = "give each rule once: a number of backups such as 7, an age such as 30d, or a list such as \
                        daily=7,weekly=4,monthly=12";
             return Err(LabelError::invalid(BACKUP_KEEP, part, fix));
@@ -171,7 +190,7 @@ fn retention(labels: &Labels) -> Result<Vec<String>, LabelError> {
         .collect())
 }
 
-/// Returns the source of a bind mount, if `listed` is that or its target.
+/// Returns the host path of a bind mount, if the path `listed` equals the mount's source or its target.
 pub(crate) fn bind_source<'a>(mount: &'a Mount, listed: &str) -> Option<&'a String> {
     let MountKind::Bind { source, .. } = &mount.kind else {
         return None;

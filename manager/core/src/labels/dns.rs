@@ -14,8 +14,10 @@ use super::variables;
 
 pub(crate) const DNS_PREFIX: &str = "shoal.dns.";
 
+/// The variables that a provider's secret may set, separated by spaces.
 const VARIABLES: &str = "CF_DNS_API_TOKEN CF_BASE_URL HTTPREQ_ENDPOINT HTTPREQ_USERNAME HTTPREQ_PASSWORD \
     RFC2136_NAMESERVER RFC2136_TSIG_KEY RFC2136_TSIG_SECRET RFC2136_TSIG_ALGORITHM DNS_RESOLVER";
+/// The advice for a secret that does not select exactly one provider.
 const CHOICE: &str = "set one of CF_DNS_API_TOKEN, RFC2136_NAMESERVER and HTTPREQ_ENDPOINT, with its own options";
 const CLOUDFLARE: &str = "https://api.cloudflare.com/client/v4";
 
@@ -23,7 +25,8 @@ const CLOUDFLARE: &str = "https://api.cloudflare.com/client/v4";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Provider {
     pub api: ProviderApi,
-    /// Replaces the host's resolvers, which give other answers than the CA's if DNS is split.
+    /// The DNS server to query instead of the host's resolvers. With split DNS, those give other answers than the
+    /// certificate authority sees.
     pub resolver: Option<SocketAddr>,
 }
 
@@ -80,39 +83,39 @@ pub(crate) fn published_hosts(labels: &Labels) -> Vec<&str> {
 }
 
 impl Provider {
-    /// Parses a secret. The variables that it sets choose the provider, and any that the provider would ignore is an
-    /// error.
+    /// Parses a secret. The variables that it sets select the provider. A variable that this provider would ignore is
+    /// an error.
     pub(crate) fn parse(data: &[u8]) -> Result<Self, String> {
-        let mut rest = Variables(variables::parse(data, VARIABLES, CHOICE)?);
-        let api = if let Some(server) = rest.take("RFC2136_NAMESERVER") {
-            ProviderApi::Rfc2136(update_server(&server, &mut rest)?)
-        } else if let Some(token) = rest.take("CF_DNS_API_TOKEN") {
+        let mut unused = Variables(variables::parse(data, VARIABLES, CHOICE)?);
+        let api = if let Some(server) = unused.take("RFC2136_NAMESERVER") {
+            ProviderApi::Rfc2136(update_server(&server, &mut unused)?)
+        } else if let Some(token) = unused.take("CF_DNS_API_TOKEN") {
             if !is_word(&token) {
                 return Err("CF_DNS_API_TOKEN must be one word: give only the token".to_owned());
             }
-            let url = rest
+            let url = unused
                 .url("CF_BASE_URL")?
                 .unwrap_or_else(|| Sensitive(CLOUDFLARE.to_owned()));
             ProviderApi::Cloudflare(HttpApi {
                 url,
                 authorization: Some(Sensitive(format!("Bearer {token}"))),
             })
-        } else if let Some(url) = rest.url("HTTPREQ_ENDPOINT")? {
+        } else if let Some(url) = unused.url("HTTPREQ_ENDPOINT")? {
             let mut authorization = None;
-            if let Some(user) = rest.take("HTTPREQ_USERNAME") {
-                let login = format!("{user}:{}", rest.require("HTTPREQ_PASSWORD")?);
+            if let Some(user) = unused.take("HTTPREQ_USERNAME") {
+                let login = format!("{user}:{}", unused.require("HTTPREQ_PASSWORD")?);
                 authorization = Some(Sensitive(format!("Basic {}", STANDARD.encode(login))));
             }
             ProviderApi::Hook(HttpApi { url, authorization })
         } else {
             return Err(format!("it names no provider: {CHOICE}"));
         };
-        let resolver = rest
+        let resolver = unused
             .take("DNS_RESOLVER")
             .map(|text| with_port(&text).parse())
             .transpose();
         let resolver = resolver.map_err(|_| "DNS_RESOLVER must be an IP address, optionally with a port")?;
-        match rest.0.keys().next() {
+        match unused.0.keys().next() {
             Some(name) => Err(format!("{name} would have no effect: {CHOICE}")),
             None => Ok(Self { api, resolver }),
         }
@@ -123,6 +126,7 @@ impl Provider {
 struct Variables(BTreeMap<String, Sensitive>);
 
 impl Variables {
+    /// Removes a variable and returns its value. An empty value counts as not set.
     fn take(&mut self, name: &str) -> Option<String> {
         self.0
             .remove(name)
@@ -134,6 +138,7 @@ impl Variables {
         self.take(name).ok_or_else(|| format!("it must set {name}"))
     }
 
+    /// Removes a variable that must be an HTTP URL, and returns the URL without a final slash.
     fn url(&mut self, name: &str) -> Result<Option<Sensitive>, String> {
         let Some(url) = self.take(name) else { return Ok(None) };
         let rest = url
@@ -192,6 +197,7 @@ fn with_port(server: &str) -> String {
     }
 }
 
+/// Returns whether the text is non-empty printable ASCII without spaces.
 fn is_word(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }

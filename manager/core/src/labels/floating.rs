@@ -63,6 +63,7 @@ impl<'a> FloatingSettings<'a> {
     }
 }
 
+/// Returns whether clients on other hosts could reach a single node at this address.
 pub(crate) fn is_unicast(address: IpAddr) -> bool {
     let is_special = match address {
         IpAddr::V4(address) => address.octets()[0] == 0 || address.is_broadcast() || address.is_link_local(),

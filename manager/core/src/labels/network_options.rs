@@ -28,6 +28,7 @@ pub(crate) fn encrypts_by_default(swarm: &ClusterSpec) -> bool {
 /// Encrypts a new overlay network that does not say otherwise, if the swarm's label asks for that.
 pub(crate) fn apply_default_encryption(spec: &mut NetworkSpec, swarm: &ClusterSpec) {
     if encrypts_by_default(swarm) && spec.driver == NetworkDriver::Overlay && spec.per_host.is_none() {
+        // This inserts an empty value, which means true.
         spec.driver_options.entry(OPTION_ENCRYPTED.to_owned()).or_default();
     }
 }

@@ -39,7 +39,7 @@ pub(crate) fn parse(data: &[u8], allowed: &str, fix: &str) -> Result<BTreeMap<St
         let unquoted = ['"', '\'']
             .into_iter()
             .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
-        // The user must know exactly which password is used.
+        // Refuse a value that could be read in two ways, so that the user knows exactly which password is used.
         let has_comment_or_open_quote = value.contains(" #") || value.starts_with(['"', '\'']);
         if unquoted.is_none() && has_comment_or_open_quote {
             return Err(format!(

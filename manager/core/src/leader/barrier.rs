@@ -17,6 +17,7 @@ use crate::{Answer, Output, RequestId};
 #[derive(Debug)]
 pub(super) struct Barrier {
     id: RequestId,
+    /// The service whose change the nodes must acknowledge, or `hosts_key()` for a change of a routed host.
     service: ServiceId,
     change: AwaitedChange,
     deadline: Timestamp,
@@ -54,10 +55,14 @@ impl AwaitedChange {
                 if existing.spec.endpoint != next.endpoint {
                     return Some((*service, Self::Ports));
                 }
-                RouteSpec::labels(&existing.spec.labels)
-                    .ne(RouteSpec::labels(&next.labels))
-                    .then_some((*service, Self::Routes))
+                let routes_differ = RouteSpec::labels(&existing.spec.labels).ne(RouteSpec::labels(&next.labels));
+                if routes_differ {
+                    Some((*service, Self::Routes))
+                } else {
+                    None
+                }
             }
+            // Certificates and pauses belong to hosts, not to a service. Nodes acknowledge them under `hosts_key()`.
             ControlRequest::PutCertificate { certificate } if certificate.order.is_some() => {
                 Some((hosts_key(), Self::Routes))
             }
@@ -79,25 +84,25 @@ impl Barrier {
 
     /// Builds the reply. `lagging` names the nodes that did not acknowledge.
     pub(super) fn into_reply(self, index: u64, lagging: Option<String>) -> Output {
-        let warning = |done, risk| {
-            lagging
-                .as_ref()
-                .map(|names| format!("the service is {done}, but {names} did not confirm it yet: {risk}"))
-        };
-        let reply = match self.change {
-            AwaitedChange::Removal => {
-                let warning = warning("removed", "connections there may still be routed to its tasks");
-                ControlReply::ServiceRemoved {
-                    warnings: Vec::from_iter(warning),
-                }
-            }
-            AwaitedChange::Pause => lagging.map_or(ControlReply::Done, |names| ControlReply::Lagging {
+        let reply = match (self.change, lagging) {
+            (AwaitedChange::Removal, None) => ControlReply::ServiceRemoved { warnings: Vec::new() },
+            (AwaitedChange::Pause | AwaitedChange::Routes | AwaitedChange::Ports, None) => ControlReply::Done,
+            (AwaitedChange::Removal, Some(names)) => ControlReply::ServiceRemoved {
+                warnings: vec![lag_warning(
+                    "removed",
+                    &names,
+                    "connections there may still be routed to its tasks",
+                )],
+            },
+            (AwaitedChange::Pause, Some(names)) => ControlReply::Lagging {
                 warning: format!("{names} did not confirm the change yet, and may serve the host as before"),
-            }),
-            AwaitedChange::Routes => warning("updated", "the old routes may still be in effect there")
-                .map_or(ControlReply::Done, |warning| ControlReply::Lagging { warning }),
-            AwaitedChange::Ports => warning("updated", "the old ports may still be in effect there")
-                .map_or(ControlReply::Done, |warning| ControlReply::Lagging { warning }),
+            },
+            (AwaitedChange::Routes, Some(names)) => ControlReply::Lagging {
+                warning: lag_warning("updated", &names, "the old routes may still be in effect there"),
+            },
+            (AwaitedChange::Ports, Some(names)) => ControlReply::Lagging {
+                warning: lag_warning("updated", &names, "the old ports may still be in effect there"),
+            },
         };
         Output::Reply {
             id: self.id,
@@ -105,6 +110,10 @@ impl Barrier {
             index,
         }
     }
+}
+
+fn lag_warning(done: &str, node_names: &str, risk: &str) -> String {
+    format!("the service is {done}, but {node_names} did not confirm it yet: {risk}")
 }
 
 impl LeaderState {

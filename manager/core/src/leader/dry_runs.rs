@@ -24,6 +24,7 @@ struct DryRun {
     id: RequestId,
     deadline: Timestamp,
     kind: DryRunKind,
+    /// The client's rights, by which the result is filtered. `None` stands for an administrator.
     rights: Option<Rights>,
 }
 
@@ -45,7 +46,7 @@ impl DryRuns {
 
 impl LeaderState {
     /// Starts a dry run, whose reply comes from [`LeaderState::advance_dry_runs`]. Returns `None` if the request is not
-    /// a dry run.
+    /// a dry run, and `Some(Err(..))` if the dry run is refused.
     pub(super) fn start_dry_run(
         &mut self,
         id: RequestId,
@@ -64,17 +65,21 @@ impl LeaderState {
                 .map(DryRunKind::FailureAnalysis),
             _ => return None,
         };
-        Some(started.map(|kind| {
-            self.dry_runs.in_progress.push(DryRun {
-                id,
-                deadline: self.now + DRY_RUN_TIMEOUT,
-                kind,
-                rights: rights.cloned(),
-            });
-            self.dry_runs.are_due = true;
-        }))
+        let kind = match started {
+            Ok(kind) => kind,
+            Err(error) => return Some(Err(error)),
+        };
+        self.dry_runs.in_progress.push(DryRun {
+            id,
+            deadline: self.now + DRY_RUN_TIMEOUT,
+            kind,
+            rights: rights.cloned(),
+        });
+        self.dry_runs.are_due = true;
+        Some(Ok(()))
     }
 
+    /// Like [`Self::sandbox`], but fails if too many dry runs are in progress or the swarm is too large.
     fn new_sandbox(&self) -> Result<Sandbox, ControlError> {
         if self.dry_runs.len() >= DRY_RUNS_MAX {
             let text = format!("too many dry runs in progress (limit {DRY_RUNS_MAX}); retry shortly");
@@ -88,6 +93,7 @@ impl LeaderState {
         Ok(self.sandbox())
     }
 
+    /// Returns a copy of the pending state, in which changes can be simulated.
     pub(super) fn sandbox(&self) -> Sandbox {
         let tables = self.pending_state.tables();
         let random = self.random.clone();

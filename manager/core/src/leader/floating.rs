@@ -1,4 +1,5 @@
-//! Drives the controller of floating addresses with its command and its address records.
+//! Connects the controller of floating addresses to the leader. It stores the chosen holders, and asks the shell to run
+//! the administrator's command and to update the address records in DNS.
 
 use shoal_proto::model::{NodeId, Timestamp};
 
@@ -29,8 +30,13 @@ impl LeaderState {
             .floating
             .plan(self.pending_state.tables(), &self.dispatcher, self.now);
         execute_all(&mut self.pending_state, &mut self.random, steps);
-        // The facts hold once the entry being built is committed, or the one before it if nothing has changed.
-        let index = self.pending_state.index() - u64::from(self.pending_state.is_clean());
+        // Nothing may be published before the holders are committed. That takes the log entry being built, or the one
+        // before it if there are no pending writes.
+        let index = if self.pending_state.is_clean() {
+            self.pending_state.index() - 1
+        } else {
+            self.pending_state.index()
+        };
         let status = self
             .floating
             .review(self.pending_state.tables(), &self.dispatcher, index, self.now);

@@ -14,6 +14,7 @@ use crate::limits::{LISTENING_GAP_MAX, NEW_LEADER_GRACE, NEW_LEADER_GRACE_MAX};
 /// Each node's heartbeat deadline. Times are listening time since the start of this leader's term.
 #[derive(Debug, Default)]
 pub(super) struct Heartbeats {
+    /// The current listening time.
     listened: Duration,
     deadlines: BTreeMap<NodeId, Deadline>,
     /// The nodes that are still connecting to this leader. They are not overdue before `arriving_until`, which each
@@ -22,12 +23,13 @@ pub(super) struct Heartbeats {
     arriving_until: Duration,
     /// The nodes that have connected to this leader.
     connected: BTreeSet<NodeId>,
-    /// The nodes whose kernel has answered in place of their daemon since their last heartbeat. This outlasts the
-    /// peers' reports, because a restarted daemon answers probes before it has a session.
+    /// The nodes whose kernel has answered a peer's probe in place of their daemon since their last heartbeat. An entry
+    /// stays after the peers withdraw their reports, because a restarted daemon answers probes before it has a session.
     daemon_away: BTreeSet<NodeId>,
     /// Until when a daemon that has returned counts as still starting.
     starting_until: BTreeMap<NodeId, Duration>,
-    /// The leader's own node, until its worker has connected. The daemon is then too busy starting to serve others.
+    /// The leader's own node, until its worker has connected. Until then its daemon is still starting and may be too
+    /// busy to accept sessions, so the other nodes get the longest time to arrive.
     unconnected_leader: Option<NodeId>,
 }
 
@@ -67,7 +69,9 @@ impl Heartbeats {
     pub(super) fn on_connect(&mut self, node: NodeId, grace: Duration) {
         self.expect(node, grace);
         self.connected.insert(node);
-        self.unconnected_leader.take_if(|leader| *leader == node);
+        if self.unconnected_leader == Some(node) {
+            self.unconnected_leader = None;
+        }
         self.daemon_away.remove(&node);
         self.wait_for_others(grace);
     }
@@ -75,11 +79,11 @@ impl Heartbeats {
     /// Records a heartbeat. The longer of the old and new timeouts applies, because the node may have scheduled its
     /// next heartbeat before it learns the new period.
     pub(super) fn on_heartbeat(&mut self, node: NodeId, grace: Duration) {
-        let before = self.deadlines.get(&node).map_or(grace, |deadline| deadline.grace);
+        let previous_grace = self.deadlines.get(&node).map_or(grace, |deadline| deadline.grace);
         self.deadlines.insert(
             node,
             Deadline {
-                at: self.listened + grace.max(before),
+                at: self.listened + grace.max(previous_grace),
                 grace,
             },
         );
@@ -89,6 +93,8 @@ impl Heartbeats {
         }
     }
 
+    /// Gives the nodes that are still connecting one more heartbeat timeout, but no more than `NEW_LEADER_GRACE_MAX`
+    /// timeouts from the start of the term.
     fn wait_for_others(&mut self, grace: Duration) {
         self.arriving_until = (self.listened + grace).min(grace * NEW_LEADER_GRACE_MAX);
     }
@@ -107,7 +113,7 @@ impl Heartbeats {
         self.daemon_away.insert(node);
     }
 
-    /// Returns whether a peer has found that since the node's last heartbeat.
+    /// Returns whether, since the node's last heartbeat, a peer has found its kernel answering without its daemon.
     pub(super) fn was_daemon_away(&self, node: NodeId) -> bool {
         self.daemon_away.contains(&node)
     }
@@ -136,7 +142,8 @@ impl Heartbeats {
             Some(_) => deadline.grace * NEW_LEADER_GRACE_MAX,
             None => self.arriving_until,
         };
-        self.listened >= deadline.at && (self.listened >= arriving_until || !self.awaited.contains(&node))
+        let may_still_arrive = self.listened < arriving_until && self.awaited.contains(&node);
+        self.listened >= deadline.at && !may_still_arrive
     }
 }
 

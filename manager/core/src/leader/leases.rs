@@ -35,17 +35,19 @@ impl Leases {
 }
 
 impl LeaderState {
-    /// Extends the stored leases that had not expired at the previous leader's last write by a full lease period. That
-    /// leader's clock may have been behind this one's.
+    /// Extends the stored leases of down or disconnected nodes to a full lease period from now, if they had not expired
+    /// at `written`, the previous leader's last write. That leader's clock may have been behind this one's, so the
+    /// stored expiry could otherwise pass too early.
     pub(super) fn take_over_leases(&mut self, written: Timestamp) {
-        let lost = self
+        let absent_nodes = self
             .pending_state
             .tables()
             .nodes()
             .filter(|node| node.status.leased_until > written);
-        let lost = lost.filter(|node| matches!(node.status.state, NodeState::Down | NodeState::Disconnected));
-        let lost: Vec<NodeId> = lost.map(|node| node.id).collect();
-        for node in lost {
+        let absent_nodes =
+            absent_nodes.filter(|node| matches!(node.status.state, NodeState::Down | NodeState::Disconnected));
+        let absent_nodes: Vec<NodeId> = absent_nodes.map(|node| node.id).collect();
+        for node in absent_nodes {
             let until = self.leases.until(node);
             self.pending_state.change(node, |node| node.status.leased_until = until);
         }
@@ -63,19 +65,17 @@ impl LeaderState {
     /// Grants a renewal that a quorum has confirmed. Returns `None` if the session has ended in the meantime.
     pub(super) fn grant_renewal(&mut self, renewal: Renewal) -> Option<Output> {
         let Renewal { node, session, number } = renewal;
-        self.dispatcher.is_open(node, session).then(|| {
-            let until = self.now + LEASE_EXPIRY;
-            self.leases.until.insert(node, until);
-            // A leader of an older release would see only that this node is down, and rely on the stored time.
-            if self
-                .pending_state
-                .tables()
-                .node(node)
-                .is_some_and(|node| node.status.is_shutting_down())
-            {
-                self.pending_state.change(node, |node| node.status.leased_until = until);
-            }
-            Output::Renewed { node, session, number }
-        })
+        if !self.dispatcher.is_open(node, session) {
+            return None;
+        }
+        let until = self.now + LEASE_EXPIRY;
+        self.leases.until.insert(node, until);
+        // A node that is shutting down is already marked down, but still renews its lease. Store each renewal, because
+        // a next leader of an older release would see only that the node is down, and rely on the stored expiry.
+        let stored = self.pending_state.tables().node(node);
+        if stored.is_some_and(|node| node.status.is_shutting_down()) {
+            self.pending_state.change(node, |node| node.status.leased_until = until);
+        }
+        Some(Output::Renewed { node, session, number })
     }
 }

@@ -111,6 +111,8 @@ impl LeaderState {
         Ok(outputs)
     }
 
+    /// Adds a manager to Raft as a learner, or updates its address if it is a member already. The outer error ends the
+    /// leadership, and the inner one refuses only this request.
     fn grant_join(
         &mut self,
         raft_node: &mut RaftNode,
@@ -139,9 +141,9 @@ impl LeaderState {
             self.reply_when_committed(id, PendingReply::Joined { raft_id });
             // If the address is unchanged there is nothing to propose, so reply once the previous entry is applied.
             if self.pending_state.is_clean() {
-                let last = self.pending_state.index() - 1;
+                let previous_index = self.pending_state.index() - 1;
                 let replies = self.pending.remove(&self.pending_state.index()).unwrap_or_default();
-                self.pending.entry(last).or_default().extend(replies);
+                self.pending.entry(previous_index).or_default().extend(replies);
             }
             self.propose(raft_node)?;
             return Ok(Ok(()));
@@ -155,6 +157,8 @@ impl LeaderState {
         Ok(Ok(()))
     }
 
+    /// Removes a manager from Raft. It succeeds if the node is not a member. The outer error ends the leadership, and
+    /// the inner one refuses only this request.
     fn grant_leave(
         &mut self,
         raft_node: &mut RaftNode,
@@ -168,8 +172,8 @@ impl LeaderState {
             .node(node)
             .and_then(|node| node.manager.clone());
         let Some(manager) = manager else {
-            let last = self.pending_state.index() - 1;
-            self.reply_at(last, id, PendingReply::Ready(Answer::Left));
+            let previous_index = self.pending_state.index() - 1;
+            self.reply_at(previous_index, id, PendingReply::Ready(Answer::Left));
             return Ok(Ok(()));
         };
         if let Err(error) = members.can_remove(manager.raft_id) {
@@ -193,6 +197,7 @@ impl LeaderState {
         Ok(Ok(()))
     }
 
+    /// Takes the next step that makes the Raft membership match the nodes' desired roles.
     fn reconcile_roles(&mut self, raft_node: &mut RaftNode, members: &MembersView) -> Result<(), LeadershipLost> {
         match membership::decide(self.pending_state.tables(), members) {
             None => Ok(()),
@@ -211,6 +216,8 @@ impl LeaderState {
         }
     }
 
+    /// Proposes the removal of a member, and returns the index of that entry. `node` is `None` if the member's node has
+    /// been removed from the store.
     fn remove_member(
         &mut self,
         raft_node: &mut RaftNode,

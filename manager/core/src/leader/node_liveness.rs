@@ -24,7 +24,9 @@ impl LeaderState {
             .tables()
             .node(id)
             .and_then(|node| node.status.departure);
-        if rejection.is_some() || announced == Some(departure) || announced == Some(Departure::Shutdown) {
+        // A repeated announcement changes nothing, and a restart does not replace a shutdown.
+        let is_already_known = announced == Some(departure) || announced == Some(Departure::Shutdown);
+        if rejection.is_some() || is_already_known {
             return rejection;
         }
         let now = self.now;
@@ -42,8 +44,10 @@ impl LeaderState {
         None
     }
 
-    /// Handles a new session, before the node's status changes. A daemon that has just started is often too busy to send
-    /// its first heartbeats in time, and so keeps its claim to the grace period for a while.
+    /// Notes that a daemon is back after a restart. Call it for a new session, before the node's status changes.
+    ///
+    /// A daemon that has just started is often too busy to send its first heartbeats in time. For a while, missed
+    /// heartbeats therefore count as a daemon that is away, not as a lost host.
     pub(super) fn note_return(&mut self, id: NodeId) {
         let Some(status) = self.pending_state.tables().node(id).map(|node| &node.status) else {
             return;
@@ -73,6 +77,7 @@ impl LeaderState {
         liveness::decide(self.pending_state.tables(), |node| self.contact(node), self.now)
     }
 
+    /// Sums up what the node's heartbeats and its peers' probes say about it.
     fn contact(&self, node: NodeId) -> Contact {
         if !self.heartbeats.is_overdue(node) {
             return if self.is_lost_manager(node) {
@@ -91,8 +96,9 @@ impl LeaderState {
     }
 
     /// Returns whether the node is a manager that this leader has not heard from for a whole heartbeat timeout, and
-    /// whose host is silent. It is typically the previous leader, and needs no extra time to find this one. If it has
-    /// announced a restart, a few lost probes are too little evidence.
+    /// whose host is silent. Such a node is typically the previous leader, so it is marked down without the extra time
+    /// that workers get to find a new leader. A manager that has announced a restart is exempt, because a few lost
+    /// probes are then too little evidence.
     fn is_lost_manager(&self, node: NodeId) -> bool {
         let tables = self.pending_state.tables();
         self.is_host_silent(node, Duration::ZERO)
@@ -104,7 +110,8 @@ impl LeaderState {
                 .is_unheard_for(node, heartbeat_timeout(tables.cluster().map(AsRef::as_ref)))
     }
 
-    /// Returns whether the node's peers agree that its kernel does not answer, and one has found so for `duration`.
+    /// Returns whether the node's peers agree that its kernel does not answer, and at least one of them has had no
+    /// answer for `duration`.
     fn is_host_silent(&self, node: NodeId, duration: Duration) -> bool {
         let since = || {
             self.fault_reports

@@ -53,11 +53,13 @@ impl LeaderState {
             return;
         }
         let tables = self.pending_state.tables();
-        if self.problems.survival_at.is_none_or(|at| self.now < at) {
+        let is_due = self.problems.survival_at.is_some_and(|at| self.now >= at);
+        if !is_due {
             return;
         }
         self.problems.survival_at = None;
-        // A lost node has its own problem, and its return or removal asks for another analysis.
+        // Skip the analysis while a node is missing. That is reported as a problem of its own, and the node's return or
+        // removal schedules another analysis.
         if tables.nodes().any(|node| is_missed(node)) {
             return;
         }
@@ -65,6 +67,7 @@ impl LeaderState {
         if has_one_node || tables.task_count() > SURVIVAL_TASKS_MAX {
             return self.problems.on_survival(None);
         }
+        // Without a label to group the nodes by, each node is lost on its own.
         let analysis = FailureAnalysis::new(self.sandbox(), "").ok();
         self.survival = analysis.map(|analysis| (analysis, self.now + DRY_RUN_TIMEOUT));
     }

@@ -1,4 +1,8 @@
 //! Proposes the leader's changes to the Raft log, and handles their commit.
+//!
+//! Writes collect in the pending state's *open* command. *Preparing* closes that command and fixes the log index that
+//! it will get. *Proposing* hands the prepared commands to Raft. If Raft assigns another index, the pending state no
+//! longer matches the log, and the leader state is dropped.
 
 use shoal_proto::codec;
 
@@ -44,8 +48,9 @@ impl LeaderState {
 
     pub(super) fn prepare_command(&mut self) {
         let index = self.pending_state.index();
-        self.prepared
-            .extend(self.pending_state.prepare().map(|prepared| (index, prepared)));
+        if let Some(prepared) = self.pending_state.prepare() {
+            self.prepared.push_back((index, prepared));
+        }
     }
 
     /// Proposes all pending writes.
@@ -53,8 +58,8 @@ impl LeaderState {
         self.prepare_command();
         while let Some((index, prepared)) = self.prepared.pop_front() {
             let bytes = self.encode(&prepared)?;
-            let found = raft_node.propose(bytes).ok_or(LeadershipLost)?;
-            if found != index {
+            let assigned_index = raft_node.propose(bytes).ok_or(LeadershipLost)?;
+            if assigned_index != index {
                 return Err(LeadershipLost);
             }
             self.inflight.push_back(inflight(index, Some(prepared)));
@@ -75,8 +80,8 @@ impl LeaderState {
             Some(prepared) => self.encode(prepared)?,
             None => Vec::new(),
         };
-        let found = raft_node.propose_membership(change, command).ok_or(LeadershipLost)?;
-        if found != index {
+        let assigned_index = raft_node.propose_membership(change, command).ok_or(LeadershipLost)?;
+        if assigned_index != index {
             return Err(LeadershipLost);
         }
         if prepared.is_none() {
@@ -99,7 +104,7 @@ impl LeaderState {
                     .map_err(|_| LeadershipLost)?;
             }
         }
-        // The entry stays in memory until the next snapshot. The copy has none of the encoder's spare capacity.
+        // The entry stays in memory until the next snapshot, so copy it to drop the encoder's spare capacity.
         Ok(codec::encode(&prepared.command)
             .map_err(|_| LeadershipLost)?
             .as_slice()
@@ -108,8 +113,12 @@ impl LeaderState {
 
     /// Returns the changes of a committed entry if this leader proposed it in this term.
     pub(crate) fn committed(&mut self, index: u64, term: u64) -> Option<ChangeSet> {
-        let own = term == self.term && self.inflight.front().is_some_and(|first| first.index == index);
-        if own { self.inflight.pop_front() } else { None }
+        let is_own_proposal = term == self.term && self.inflight.front().is_some_and(|first| first.index == index);
+        if is_own_proposal {
+            self.inflight.pop_front()
+        } else {
+            None
+        }
     }
 
     /// Queues a reply until the current pending writes are committed.

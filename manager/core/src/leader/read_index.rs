@@ -20,6 +20,7 @@ use crate::{Answer, Output, RequestId, SessionId, access};
 pub(super) struct ReadIndex {
     waiting: Waiting,
     in_flight: Option<QuorumCheck>,
+    /// The number of the latest quorum check. Raft returns it with the confirmation.
     last_number: u64,
 }
 
@@ -34,6 +35,7 @@ struct Waiting {
 pub(super) enum PendingRead {
     /// A read to evaluate once leadership is confirmed.
     Read(ControlRequest, Option<Actor>),
+    /// The answer to a write that changed nothing.
     Ready(Answer),
 }
 
@@ -81,7 +83,8 @@ impl ReadIndex {
 
     /// Starts one quorum check for all waiting requests, unless one is in flight.
     pub(super) fn start_check(&mut self, raft_node: &mut RaftNode) {
-        if self.in_flight.is_none() && !(self.waiting.replies.is_empty() && self.waiting.renewals.is_empty()) {
+        let has_waiting = !self.waiting.replies.is_empty() || !self.waiting.renewals.is_empty();
+        if self.in_flight.is_none() && has_waiting {
             self.last_number += 1;
             let waiting = std::mem::take(&mut self.waiting);
             self.in_flight = Some(QuorumCheck {
@@ -122,6 +125,7 @@ impl LeaderState {
         };
         let answer = |(id, pending)| {
             let outcome = match pending {
+                // Problems and floating addresses are answered by their controllers, which `Reader` cannot see.
                 PendingRead::Read(ControlRequest::ListProblems { since }, actor) => self
                     .problems
                     .list(tables, actor.as_ref(), since, self.now)
@@ -132,7 +136,10 @@ impl LeaderState {
                         .map(|_| Answer::Control(ControlReply::Floating(status)))
                 }
                 PendingRead::Read(mut request, actor) => access::authorize(tables, actor.as_ref(), &mut request)
-                    .and_then(|rights| Ok(Answer::Control(access::filter(tables, rights, reader.read(&request)?)))),
+                    .and_then(|rights| {
+                        let reply = reader.read(&request)?;
+                        Ok(Answer::Control(access::filter(tables, rights, reply)))
+                    }),
                 PendingRead::Ready(answer) => Ok(answer),
             };
             Output::Reply {

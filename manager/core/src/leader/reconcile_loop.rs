@@ -45,10 +45,15 @@ impl ReconcileTarget for ReconcileCtx<'_> {
 
     fn lagging(&self, service: ServiceId) -> Vec<NodeId> {
         let tables = self.tables();
-        // Reconciliation runs ahead of the log, but workers are sent only committed state.
-        let is_ahead = |task: &Task| task.meta.version.0 > self.raft.applied();
-        let leaves = |task: &Task| task.status.state == TaskState::Running && task.desired > TaskState::Running;
-        if tables.service_tasks(service).any(|task| leaves(task) && is_ahead(task)) {
+        // Reconciliation runs ahead of the log, but workers are sent only committed state. While the decision to stop a
+        // running task is uncommitted, no node can have applied it, so all of them count as lagging.
+        let is_uncommitted = |task: &Task| task.meta.version.0 > self.raft.applied();
+        let is_told_to_stop =
+            |task: &Task| task.status.state == TaskState::Running && task.desired > TaskState::Running;
+        if tables
+            .service_tasks(service)
+            .any(|task| is_told_to_stop(task) && is_uncommitted(task))
+        {
             return Dispatcher::all_lagging(tables);
         }
         self.leader.dispatcher.lagging(service, tables).collect()
@@ -73,7 +78,7 @@ impl ReconcileTarget for ReconcileCtx<'_> {
         reconcile: ReconcileFn<Self>,
     ) -> Result<bool, LeadershipLost> {
         let now = self.leader.now;
-        let before = self.leader.effort;
+        let effort_before = self.leader.effort;
         if let Some(end) = self.leader.throttle.paused_until(service, now) {
             self.set_timer(service, Some(end));
             return Ok(true);
@@ -83,7 +88,7 @@ impl ReconcileTarget for ReconcileCtx<'_> {
         self.leader.effort += slots;
         self.leader
             .throttle
-            .record_work(service, self.leader.effort - before, now);
+            .record_work(service, self.leader.effort - effort_before, now);
         Ok(is_complete)
     }
 
@@ -123,18 +128,7 @@ impl LeaderState {
             }
             let mut dirty = std::mem::take(&mut self.dirty);
             if std::mem::take(&mut dirty.liveness) {
-                let plan = self.decide_liveness();
-                self.perform(raft_node, plan)?;
-                let plan = node_status::decide(
-                    self.pending_state.tables(),
-                    &self.fault_reports,
-                    &self.clock_offsets,
-                    &self.floating.leaving,
-                    self.now,
-                );
-                self.perform(raft_node, plan)?;
-                let plan = ca_rotation::decide(self.pending_state.tables());
-                self.perform(raft_node, plan)?;
+                self.reconcile_nodes(raft_node)?;
             }
             run_round(
                 &mut ReconcileCtx {
@@ -152,6 +146,23 @@ impl LeaderState {
         Ok(())
     }
 
+    /// Updates the nodes' states and status messages, and completes a root CA rotation if all nodes are ready for it.
+    fn reconcile_nodes(&mut self, raft_node: &mut RaftNode) -> Result<(), LeadershipLost> {
+        let plan = self.decide_liveness();
+        self.perform(raft_node, plan)?;
+        let plan = node_status::decide(
+            self.pending_state.tables(),
+            &self.fault_reports,
+            &self.clock_offsets,
+            &self.floating.leaving,
+            self.now,
+        );
+        self.perform(raft_node, plan)?;
+        let plan = ca_rotation::decide(self.pending_state.tables());
+        self.perform(raft_node, plan)
+    }
+
+    /// Polls all releases in progress if that is due. The release with the shortest pause sets the next poll.
     fn advance_releases(&mut self) {
         if self.now < self.releases_due {
             return;
@@ -171,6 +182,7 @@ impl LeaderState {
         self.releases_due = self.now + pauses.into_iter().min().unwrap_or_default();
     }
 
+    /// Advances the releases that a change has woken, without waiting for their next poll.
     fn advance_woken_releases(&mut self) {
         while let Some(revision) = self.woken_releases.pop_first() {
             self.prepare_command();
@@ -242,10 +254,23 @@ impl LeaderState {
         }
     }
 
+    /// Closes the node's session, forgets its reports, and stores the latest time at which its lease can expire.
+    fn on_heartbeat_timeout(&mut self, node: NodeId) {
+        self.closed_sessions
+            .extend(self.dispatcher.close(node, CloseReason::HeartbeatTimeout));
+        self.fault_reports.remove(node);
+        self.clock_offsets.remove(node);
+        self.problems.on_report(node, None);
+        self.update_suspects();
+        let until = self.leases.until(node);
+        self.pending_state.change(node, |node| node.status.leased_until = until);
+    }
+
     /// Executes a plan, splitting it into log entries of bounded size.
     pub(super) fn perform(&mut self, raft_node: &mut RaftNode, plan: Plan) -> Result<(), LeadershipLost> {
         self.effort += plan.steps.len() * STEP_WORK;
         for step in plan.steps {
+            // Only the liveness reconciler plans this step, for a node that has stopped sending heartbeats.
             let timed_out = if let Step::SetNodeState { node, .. } = &step {
                 Some(*node)
             } else {
@@ -253,14 +278,7 @@ impl LeaderState {
             };
             execute(&mut self.pending_state, &mut self.random, step);
             if let Some(node) = timed_out {
-                self.closed_sessions
-                    .extend(self.dispatcher.close(node, CloseReason::HeartbeatTimeout));
-                self.fault_reports.remove(node);
-                self.clock_offsets.remove(node);
-                self.problems.on_report(node, None);
-                self.update_suspects();
-                let until = self.leases.until(node);
-                self.pending_state.change(node, |node| node.status.leased_until = until);
+                self.on_heartbeat_timeout(node);
             }
             if self.pending_state.weight() >= BATCH_WEIGHT {
                 self.propose(raft_node)?;

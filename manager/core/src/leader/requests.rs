@@ -14,7 +14,8 @@ use crate::store::{Author, Tables, new_node};
 use crate::{Answer, Output, RequestId, access};
 
 impl LeaderState {
-    /// Handles a control API request. `tables` is the committed state.
+    /// Handles a control API request. `tables` is the committed state. Returns the reply if it can be sent at once.
+    /// Otherwise the reply follows after a commit, a quorum check, a dry run or a verification.
     pub(crate) fn request(
         &mut self,
         id: RequestId,
@@ -32,22 +33,16 @@ impl LeaderState {
             self.read_index.queue_reply(id, PendingRead::Read(request, actor));
             return None;
         }
+        // The rights are `None` if nothing restricts the caller, as for an administrator.
         let rights = match access::authorize(self.pending_state.tables(), actor.as_ref(), &mut request) {
             Ok(rights) => rights.cloned(),
-            Err(error) => {
-                return Some(Output::Reply {
-                    id,
-                    outcome: Err(error),
-                    index,
-                });
-            }
+            Err(error) => return Some(error_reply(id, error, index)),
         };
         if let Some(started) = self.start_dry_run(id, &request, rights.as_ref(), members) {
-            return started.err().map(|rejection| Output::Reply {
-                id,
-                outcome: Err(rejection),
-                index,
-            });
+            return match started {
+                Ok(()) => None,
+                Err(error) => Some(error_reply(id, error, index)),
+            };
         }
         match &request {
             // A service's spec must not change twice in one log entry, because its version is the entry's index.
@@ -68,13 +63,7 @@ impl LeaderState {
                     self.verify(id, Some(service.id));
                     return None;
                 }
-                Err(error) => {
-                    return Some(Output::Reply {
-                        id,
-                        outcome: Err(error),
-                        index,
-                    });
-                }
+                Err(error) => return Some(error_reply(id, error, index)),
             },
             _ => {}
         }
@@ -101,11 +90,7 @@ impl LeaderState {
                 self.reply(id, Answer::Control(reply), index);
                 None
             }
-            Err(error) => Some(Output::Reply {
-                id,
-                outcome: Err(error),
-                index,
-            }),
+            Err(error) => Some(error_reply(id, error, index)),
         }
     }
 
@@ -140,28 +125,37 @@ impl LeaderState {
     /// Replies once the pending writes are committed. If there are none, waits for a quorum to confirm leadership: see
     /// [`super::read_index`].
     fn reply(&mut self, id: RequestId, answer: Answer, index: u64) {
-        let at = if self.pending_state.is_clean() {
+        let last_write_index = if self.pending_state.is_clean() {
             self.pending_state.index() - 1
         } else {
             self.pending_state.index()
         };
-        // The pending state may also contain uncommitted entries from previous leaders.
-        if at <= index {
+        // `index` is that of the committed store. Even a clean pending state may be ahead of it, because of uncommitted
+        // entries from this leader or from previous ones.
+        if last_write_index <= index {
             self.read_index.queue_reply(id, PendingRead::Ready(answer));
         } else {
-            self.reply_at(at, id, PendingReply::Ready(answer));
+            self.reply_at(last_write_index, id, PendingReply::Ready(answer));
         }
     }
 
     pub(super) fn reject_if_overloaded(&self, id: RequestId, index: u64) -> Option<Output> {
-        let overloaded = self.pending_count() >= REQUESTS_PENDING;
-        overloaded.then(|| {
-            let text = "the leader has too many requests in progress: try again in a moment";
-            Output::Reply {
-                id,
-                outcome: Err(ControlError::new(ControlErrorKind::Unavailable, text)),
-                index,
-            }
-        })
+        if self.pending_count() < REQUESTS_PENDING {
+            return None;
+        }
+        let text = "the leader has too many requests in progress: try again in a moment";
+        Some(error_reply(
+            id,
+            ControlError::new(ControlErrorKind::Unavailable, text),
+            index,
+        ))
+    }
+}
+
+fn error_reply(id: RequestId, error: ControlError, index: u64) -> Output {
+    Output::Reply {
+        id,
+        outcome: Err(error),
+        index,
     }
 }

@@ -44,19 +44,20 @@ pub(super) fn bound_status(reported: &mut TaskStatus, task: &Task) {
         .into_iter()
         .take(ROUTED_PORTS_MAX)
         .collect();
-    let names = reported.ports.ports.iter_mut().map(|port| &mut port.name);
-    let texts = [&mut reported.message, &mut reported.error]
-        .into_iter()
-        .chain(&mut reported.container_id)
-        .chain(names);
-    for text in texts {
-        text.truncate(text.floor_char_boundary(STATUS_TEXT_BYTES));
+    truncate_text(&mut reported.message);
+    truncate_text(&mut reported.error);
+    if let Some(container_id) = &mut reported.container_id {
+        truncate_text(container_id);
+    }
+    for port in reported.ports.ports.iter_mut() {
+        truncate_text(&mut port.name);
     }
 }
 
 /// Drops faults about unknown nodes, and limits the list of ports.
 pub(super) fn faults(reported: PathFaults, tables: &Tables) -> PathFaults {
-    let known = |hosts: BTreeSet<NodeId>| hosts.into_iter().filter(|node| tables.node(*node).is_some()).collect();
+    let only_known_nodes =
+        |hosts: BTreeSet<NodeId>| hosts.into_iter().filter(|node| tables.node(*node).is_some()).collect();
     let PathFaults {
         unreachable,
         daemon_away,
@@ -74,30 +75,14 @@ pub(super) fn faults(reported: PathFaults, tables: &Tables) -> PathFaults {
         .filter(|port| port.len() <= STATUS_TEXT_BYTES)
         .take(TAKEN_PORTS_PER_NODE)
         .collect();
-    let [
-        unreachable,
-        low_mtu,
-        bad_checksum,
-        tcp_black_hole,
-        tunnel_unreachable,
-        on_fallback_port,
-    ] = [
-        unreachable,
-        low_mtu,
-        bad_checksum,
-        tcp_black_hole,
-        tunnel_unreachable,
-        on_fallback_port,
-    ]
-    .map(known);
     PathFaults {
-        unreachable,
-        daemon_away: known(daemon_away),
-        low_mtu,
-        bad_checksum,
-        tcp_black_hole,
-        tunnel_unreachable,
-        on_fallback_port,
+        unreachable: only_known_nodes(unreachable),
+        daemon_away: only_known_nodes(daemon_away),
+        low_mtu: only_known_nodes(low_mtu),
+        bad_checksum: only_known_nodes(bad_checksum),
+        tcp_black_hole: only_known_nodes(tcp_black_hole),
+        tunnel_unreachable: only_known_nodes(tunnel_unreachable),
+        on_fallback_port: only_known_nodes(on_fallback_port),
         software_checksums,
         tunnel_filtered,
         ports_in_use,
@@ -113,38 +98,35 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
     report.failing_routes.truncate(HEALTH_ENTRIES_MAX);
     for kills in report.out_of_memory.iter_mut() {
         kills.last_at = kills.last_at.min(now);
+        truncate_container_name(&mut kills.workload);
     }
-    let limited = report
-        .near_memory_limit
-        .iter_mut()
-        .chain(&mut report.throttled)
-        .map(|(workload, _)| workload);
-    let workloads = report
-        .out_of_memory
-        .iter_mut()
-        .map(|kills| &mut kills.workload)
-        .chain(limited);
-    let names = workloads.filter_map(|workload| {
-        if let Workload::Container(name) = workload {
-            Some(name)
-        } else {
-            None
-        }
-    });
-    let paths = report.filling_disks.iter_mut().map(|disk| &mut disk.path);
-    let routes = report
-        .failing_routes
-        .iter_mut()
-        .flat_map(|route| [&mut route.service, &mut route.url]);
-    for text in names
-        .chain(paths)
-        .chain(routes)
-        .chain(&mut report.proxy_error)
-        .chain(&mut report.floating_error)
-    {
-        text.truncate(text.floor_char_boundary(STATUS_TEXT_BYTES));
+    for (workload, _) in report.near_memory_limit.iter_mut().chain(&mut report.throttled) {
+        truncate_container_name(workload);
+    }
+    for disk in report.filling_disks.iter_mut() {
+        truncate_text(&mut disk.path);
+    }
+    for route in report.failing_routes.iter_mut() {
+        truncate_text(&mut route.service);
+        truncate_text(&mut route.url);
+    }
+    if let Some(error) = &mut report.proxy_error {
+        truncate_text(error);
+    }
+    if let Some(error) = &mut report.floating_error {
+        truncate_text(error);
     }
     report
+}
+
+fn truncate_container_name(workload: &mut Workload) {
+    if let Workload::Container(name) = workload {
+        truncate_text(name);
+    }
+}
+
+fn truncate_text(text: &mut String) {
+    text.truncate(text.floor_char_boundary(STATUS_TEXT_BYTES));
 }
 
 /// Limits a node's standalone attachments by count and by the total size of their names.
@@ -152,15 +134,17 @@ pub(super) fn attachments(
     reported: BTreeMap<AttachmentId, AttachmentSpec>,
 ) -> impl Iterator<Item = (AttachmentId, AttachmentSpec)> {
     let mut bytes_left = ATTACHMENT_BYTES_PER_NODE;
-    let named = reported.into_iter().map(|(id, mut request)| {
+    let truncated = reported.into_iter().map(|(id, mut request)| {
         request.names.truncate(ATTACHMENT_NAMES_MAX);
         (id, request)
     });
     let fits = move |(_, request): &(AttachmentId, AttachmentSpec)| {
         let bytes = request.container.len() + request.names.iter().map(String::len).sum::<usize>();
-        let left = bytes_left.checked_sub(bytes);
-        bytes_left = left.unwrap_or(bytes_left);
-        left.is_some()
+        if bytes > bytes_left {
+            return false;
+        }
+        bytes_left -= bytes;
+        true
     };
-    named.filter(fits).take(ATTACHMENTS_PER_NODE)
+    truncated.filter(fits).take(ATTACHMENTS_PER_NODE)
 }

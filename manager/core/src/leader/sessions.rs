@@ -1,4 +1,7 @@
 //! Handles worker sessions and the reports that arrive on them.
+//!
+//! Every report also counts as a heartbeat. Its handler returns `None` if it accepts the report, and the output that
+//! closes the session if that is not the node's current one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -148,10 +151,11 @@ impl LeaderState {
     pub(crate) fn load(&mut self, node: NodeId, session: SessionId, report: LoadReport) -> Option<Output> {
         let rejection = self.heartbeat(node, session);
         if rejection.is_none() {
-            for id in self
+            // These services are scaled to zero, and a request for them has arrived.
+            let woken_services = self
                 .traffic
-                .on_report(self.pending_state.tables(), node, report, self.now)
-            {
+                .on_report(self.pending_state.tables(), node, report, self.now);
+            for id in woken_services {
                 self.pending_state
                     .change(id, |service| scale::set(service, 1, "a request arrived"));
                 self.prepare_if_large();
@@ -236,6 +240,7 @@ impl LeaderState {
         }
     }
 
+    /// Stores the status that a worker reports for one of its tasks, if it is news.
     fn report(&mut self, node: NodeId, mut report: TaskReport) {
         let Some(task) = self.pending_state.tables().task(report.task) else {
             return;
@@ -244,10 +249,13 @@ impl LeaderState {
         if task.status.state == TaskState::Running && is_starting(report.status.state) {
             report.status = restarting(report.status);
         }
-        // The managers set all other reasons. The worker does not know why it was asked to stop the task.
-        if !(report.status.runs_unready() && task.has_compose_life_cycle()) {
+        // A worker may give a reason only for a Compose container that runs but is not ready. The managers set all
+        // other reasons.
+        let may_give_reason = report.status.runs_unready() && task.has_compose_life_cycle();
+        if !may_give_reason {
             report.status.stored_reason = None;
         }
+        // The worker does not know why it was asked to stop an evicted task, so keep the managers' explanation.
         if task.status.reason() == Some(TaskReason::Evicted) {
             report.status.error.clone_from(&task.status.error);
             report.status.stored_reason = task.status.stored_reason;
@@ -295,16 +303,18 @@ fn updated_attachment(known: Option<StandaloneAttachment>, request: AttachmentSp
     }
 }
 
+/// Returns whether a reported status advances the task's state, or changes details other than the timestamp within the
+/// same state. A task that has ended accepts no report.
 fn is_status_update(task: &Task, status: &TaskStatus) -> bool {
     let known = &task.status;
     if known.state.is_terminal() || status.state <= TaskState::Assigned {
         return false;
     }
-    let same = TaskStatus {
+    let has_same_details = TaskStatus {
         timestamp: known.timestamp,
         ..status.clone()
     } == *known;
-    status.state > known.state || (status.state == known.state && !same)
+    status.state > known.state || (status.state == known.state && !has_same_details)
 }
 
 fn is_starting(state: TaskState) -> bool {
@@ -315,7 +325,8 @@ fn is_starting(state: TaskState) -> bool {
 /// traffic until it runs.
 fn restarting(reported: TaskStatus) -> TaskStatus {
     let message = "starting again: its host has restarted".to_owned();
-    // The mark hides that the worker is about to stop the container, and the reason would bring it connections.
+    // If the worker itself reports `draining`, it is about to stop the container. The flag set below would hide that,
+    // and the reason (running but not ready) would still send connections to the task. So drop the reason.
     let stored_reason = if reported.draining {
         None
     } else {

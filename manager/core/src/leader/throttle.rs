@@ -21,7 +21,9 @@ pub(super) struct Throttle {
 
 #[derive(Debug, Default)]
 struct HeavyService {
+    /// The end of the pause that the service's last step has earned. It applies only while the service is throttled.
     paused_until: Timestamp,
+    /// Until when the latest API request throttles the service.
     throttled_until: Timestamp,
 }
 
@@ -36,7 +38,7 @@ impl Throttle {
         }
     }
 
-    /// Records that an API request has arrived.
+    /// Throttles all heavy services because an API request has arrived, and forgets those that have been cheap since.
     pub(super) fn on_request(&mut self, now: Timestamp) {
         self.heavy.retain(|_, heavy| now < heavy.paused_until + THROTTLE_WINDOW);
         for heavy in self.heavy.values_mut() {
@@ -47,7 +49,8 @@ impl Throttle {
     /// Returns until when the service must not be reconciled.
     pub(super) fn paused_until(&self, service: ServiceId, now: Timestamp) -> Option<Timestamp> {
         let heavy = self.heavy.get(&service)?;
-        Some(heavy.paused_until.min(heavy.throttled_until)).filter(|end| now < *end)
+        let end = heavy.paused_until.min(heavy.throttled_until);
+        if now < end { Some(end) } else { None }
     }
 
     /// Returns how many tasks one reconcile may create or remove. The limit grows with `slots`, because a step much

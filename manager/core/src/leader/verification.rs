@@ -22,10 +22,12 @@ use crate::{Answer, Output, RequestId, SessionId};
 #[derive(Debug)]
 pub(super) struct PendingVerification {
     pub(super) id: RequestId,
+    /// Identifies the request to the workers. Later requests have higher numbers.
     number: u64,
     deadline: Timestamp,
     /// The service whose endpoints were requested, or `None` to verify all nodes.
     service: Option<ServiceId>,
+    /// The result of each node that has answered.
     found: BTreeMap<NodeId, HostState>,
     traffic: BTreeMap<TaskId, TaskTraffic>,
 }
@@ -65,8 +67,9 @@ impl LeaderState {
                 waiting.found.insert(node, state.clone());
                 // A worker may report only its own tasks.
                 let is_requested = |task: &TaskId| {
-                    let task = tables.task(*task).filter(|task| task.node == Some(node));
-                    task.is_some_and(|task| Some(task.service) == waiting.service)
+                    tables
+                        .task(*task)
+                        .is_some_and(|task| task.node == Some(node) && Some(task.service) == waiting.service)
                 };
                 let counted = verification.traffic.iter().filter(|(task, _)| is_requested(task));
                 waiting.traffic.extend(counted.map(|(task, traffic)| (*task, *traffic)));
@@ -130,6 +133,7 @@ impl LeaderState {
 }
 
 impl PendingVerification {
+    /// Returns whether every node that was asked and is able to answer has done so.
     fn is_complete(&self, tables: &Tables) -> bool {
         let hosts = self.service.map(|service| hosts_of(tables, service));
         let is_selected = |node: &NodeId| hosts.as_ref().is_none_or(|hosts| hosts.contains(node));

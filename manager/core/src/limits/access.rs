@@ -8,5 +8,6 @@ pub(crate) const ACCESS_OBJECT_BYTES: usize = 64 << 10;
 
 pub(crate) const USER_NAME_LENGTH: usize = 64;
 
-/// The name of a longer service would lose its stack's prefix in the names of its one-off jobs.
+/// The longest service name that a deployer may choose. The names of one-off jobs are derived from it, and a longer
+/// name would lose its stack's prefix in them.
 pub(crate) const CONFINED_SERVICE_NAME_LENGTH: usize = 50;

@@ -4,22 +4,23 @@ use std::time::Duration;
 
 use shoal_backoff::Backoff;
 
-/// The replicas that have backups or a standby copy. The leader examines each once in a `BACKUP_POLL`.
+/// The maximum replicas that have backups or a standby copy. The leader examines each once per `BACKUP_POLL`.
 pub(crate) const BACKED_UP_SLOTS_MAX: u64 = 1000;
 
-/// How late a snapshot or an automatic failover may begin.
+/// The interval at which the leader examines those replicas. A snapshot or an automatic failover may begin this late.
 pub(crate) const BACKUP_POLL: Duration = Duration::from_secs(1);
 
-/// The volumes and directories of one snapshot. Each job lists them.
+/// The maximum volumes and directories in one snapshot. Each of its data jobs lists them all.
 pub(crate) const SNAPSHOT_TREES_MAX: usize = 32;
 
-/// The jobs of one slot at which no further copy is begun. Those for a node that is down wait until it returns.
+/// The number of a slot's unfinished data jobs at which no further copy is begun. Jobs can pile up, because those for a
+/// node that is down wait until it returns.
 pub(crate) const DATA_JOBS_MAX: usize = 32;
 
-/// The default limit of a freeze. Most clients of a database wait longer than this.
+/// How long a snapshot may freeze a task by default. Most clients of a database wait longer than this.
 pub(crate) const FREEZE_DEFAULT: Duration = Duration::from_secs(10);
 
-/// How long a standby's node may be down before another gets a full copy. It covers a reboot.
+/// How long the node with a standby copy may be down before another node gets a full copy. It covers a reboot.
 pub(crate) const STANDBY_PATIENCE: Duration = Duration::from_mins(2);
 
 /// A standby copy is late if it is older than two intervals and this time for the transfer.
@@ -46,5 +47,6 @@ pub(crate) const DATA_JOB_BACKOFF: Backoff = Backoff {
 /// The longest delay for a standby copy, whatever its interval: 16 doublings, or about 36 hours.
 pub(crate) const STANDBY_RETRY_MAX: Duration = DATA_JOB_RETRY.saturating_mul(1 << 16);
 
-/// The secret of a DNS provider or of a repository. The latter is part of each of its jobs.
+/// The maximum size of a secret with the credentials of a DNS provider or of a backup repository. A repository's secret
+/// is sent with each of its jobs.
 pub(crate) const CREDENTIALS_BYTES: usize = 16 << 10;

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-/// The orders for one name in an hour, however early the attempts come. Let's Encrypt allows five failed validations.
+/// The maximum orders for one name within `HOST_ORDER_WINDOW`. Let's Encrypt allows five failed validations an hour.
 pub(crate) const HOST_ORDERS_MAX: usize = 4;
 pub(crate) const HOST_ORDER_WINDOW: Duration = Duration::from_secs(3600);
 
-/// The shortest wait while the leader's own test of the challenge fails. The CA is then asked anyway.
+/// The least time for which an order is held back while the leader's own test of the challenge fails. After the wait,
+/// the CA is asked anyway.
 pub(crate) const SELF_TEST_WAIT: Duration = Duration::from_secs(300);
 
 /// The seconds to wait after each refusal in a row.
@@ -19,7 +20,7 @@ pub(crate) const OUTAGE_DELAYS: [u64; 6] = [2, 5, 10, 30, 60, 300];
 pub(crate) const ORDERS_MAX: usize = 290;
 pub(crate) const ORDER_WINDOW: Duration = Duration::from_secs(3 * 3600);
 
-/// The size of a secret or config that a route names. Each is sent to every node that serves.
+/// The maximum size of a secret or config that a route names. Each is sent to every node that serves routes.
 pub(crate) const ROUTE_SECRET_BYTES: usize = 64 << 10;
 
 /// How far in the future a supplied certificate's lifetime may begin, because its issuer's clock may be ahead.
@@ -28,8 +29,8 @@ pub(crate) const CERTIFICATE_CLOCK_SKEW: Duration = Duration::from_secs(300);
 /// A certificate from a secret is reported as expiring this long before it does.
 pub(crate) const CERTIFICATE_EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
 
-/// The DNS providers, and the published hosts. Every host is matched against each provider, and a failed update is
-/// repeated for all published hosts, within the rate limits of providers.
+/// The maximum DNS providers, and the maximum published hosts. Every host is matched against each provider. A failed
+/// update is repeated for all published hosts, which must stay within the providers' rate limits.
 pub(crate) const DNS_ENTRIES_MAX: usize = 32;
 
 /// The addresses of one family that a published host gets, lowest first. They fit a DNS response without EDNS.
@@ -38,7 +39,8 @@ pub(crate) const PUBLISHED_ADDRESSES_MAX: usize = 16;
 /// The pause after a provider has failed to remove the record of a challenge.
 pub(crate) const CLEANUP_DELAY: Duration = Duration::from_mins(10);
 
-/// The failures in a row after which the hosts under a wildcard order their own certificates: outages before its first
-/// certificate, which take 12 minutes, and refusals of a renewal, which take 3 hours.
+/// The outages in a row, before a wildcard has its first certificate, after which the hosts under it order their own
+/// certificates. They take 12 minutes.
 pub(crate) const WILDCARD_OUTAGES_MAX: u32 = 8;
+/// The refused renewals of a wildcard in a row after which those hosts do the same. They take 3 hours.
 pub(crate) const WILDCARD_REFUSALS_MAX: u32 = 6;

@@ -12,16 +12,18 @@ pub(crate) const DISTRIBUTION_WORK_PER_CALL: usize = 10_000;
 /// The platforms that are recorded for one copy of an index. Official images have about ten.
 pub(crate) const IMAGE_PLATFORMS_MAX: usize = 32;
 
-/// The concurrent uploads of one node. They leave bandwidth for its tasks, and reach 1,000 nodes in five rounds.
+/// The maximum concurrent uploads of one node. The limit leaves bandwidth for its tasks, and an image still reaches
+/// 1,000 nodes in five rounds.
 pub(crate) const UPLOADS_PER_NODE: usize = 4;
 
-/// The failed peers after which a node uses the registry without waiting for its turn.
+/// The number of peers from which a node fails to fetch an image before it pulls from the registry at once.
 pub(crate) const PEER_ATTEMPTS_BEFORE_REGISTRY: usize = 3;
 
 /// How long a node that refused connections is avoided. After that, a corrected firewall takes effect.
 pub(crate) const UNREACHABLE_PEER_MEMORY: Duration = Duration::from_hours(1);
 
-/// The unreachable workers that suggest a firewall on all of them. A single one may have a fault of its own.
+/// The number of workers that refuse connections at which a firewall is assumed to block all of them. A single worker
+/// may have a fault of its own.
 pub(crate) const UNREACHABLE_PEERS_BLOCKED: usize = 2;
 
 /// The copies of an image that is in no registry, so that it survives the loss of any one node.

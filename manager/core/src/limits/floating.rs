@@ -4,16 +4,18 @@ use std::time::Duration;
 
 use shoal_backoff::Backoff;
 
-/// Each decision compares every address with every node.
+/// The maximum floating addresses. Each decision compares every address with every node.
 pub(crate) const FLOATING_ADDRESSES_MAX: usize = 16;
 
-/// The command is one argument of a shell. A longer one belongs in a script.
+/// The maximum size of the floating command, which is passed to a shell as one argument. A longer one belongs in a
+/// script.
 pub(crate) const FLOATING_COMMAND_BYTES: usize = 4096;
 
 /// How long the previous holder finishes its connections, once the new ones go to its successor.
 pub(crate) const HANDOVER: Duration = Duration::from_secs(5);
 
-/// How long a node that failed to hold an address is passed over. It keeps an address from circling between such nodes.
+/// How long a node that failed to hold an address is passed over, so that an address does not keep moving between
+/// failing nodes.
 pub(crate) const FAILED_HOLDER_PAUSE: Duration = Duration::from_mins(10);
 
 /// How long a new leader waits for the nodes' reports before it runs the command, unless it moves an address.

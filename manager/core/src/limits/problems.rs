@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-/// The pause between evaluations of the subjects that have changed. One more period is added for each `PROBLEM_WORK`
-/// objects that the last evaluation examined.
+/// The pause between evaluations of the subjects that have changed.
 pub(crate) const PROBLEM_PERIOD: Duration = Duration::from_secs(1);
+/// The pause grows by one `PROBLEM_PERIOD` for each this many objects that the last evaluation examined.
 pub(crate) const PROBLEM_WORK: usize = 50_000;
 
 /// The objects that are examined per tick, plus at most one subject. It takes a few milliseconds.
@@ -13,7 +13,7 @@ pub(crate) const PROBLEM_WORK_PER_TICK: usize = 5_000;
 /// How often the conditions that depend on time are evaluated, and old records are deleted.
 pub(crate) const PROBLEM_SLOW_PERIOD: Duration = Duration::from_secs(30);
 
-/// A shorter condition is not worth listing.
+/// How long a condition must hold before it is listed as a pending problem.
 pub(crate) const PROBLEM_LISTED_AFTER: Duration = Duration::from_secs(3);
 
 /// How long a condition must stay away before its problem ends, so that one that flaps has one record.
@@ -22,21 +22,23 @@ pub(crate) const PROBLEM_QUIET: Duration = Duration::from_mins(5);
 /// The shortest time between two writes of a record's texts.
 pub(crate) const PROBLEM_REWRITE_AFTER: Duration = Duration::from_mins(5);
 
-/// For this long, a new leader ends no problem and records none from before its election, because nodes are reconnecting.
+/// For this long after its election, a leader ends no problem, and records none that began before the election. Its
+/// evidence is incomplete while the nodes reconnect.
 pub(crate) const PROBLEM_TAKEOVER: Duration = Duration::from_secs(15);
 
 /// How long a node may be away after it has announced a shutdown or a restart. Servers can take minutes to boot.
 pub(crate) const PLANNED_ABSENCE: Duration = Duration::from_mins(15);
 
-/// A task that stays in one state of its start is listed after the first time, and announced after the second. Large
-/// images take minutes to download.
+/// How long a starting task may stay in one state before that is listed as a problem.
 pub(crate) const SLOW_START: Duration = Duration::from_mins(1);
+/// How long it may stay in one state before the problem is announced. Large images take minutes to download.
 pub(crate) const STUCK_START: Duration = Duration::from_mins(10);
 
 /// How long an update may go without a new task, besides its own delay and monitor period.
 pub(crate) const STUCK_UPDATE: Duration = Duration::from_mins(30);
 
-/// A crash loop is this many exits within the window. The restart delay grows to five minutes, which allows about six.
+/// The number of exits within `CRASH_LOOP_WINDOW` that make a crash loop. At the longest restart delay of five minutes,
+/// about six fit in the window.
 pub(crate) const CRASH_LOOP_EXITS: usize = 4;
 pub(crate) const CRASH_LOOP_WINDOW: Duration = Duration::from_mins(30);
 
@@ -46,25 +48,29 @@ pub(crate) const EXIT_RECENT: Duration = Duration::from_mins(10);
 /// How long a failed release is a problem. It would otherwise hide its service's later problems until the next release.
 pub(crate) const RELEASE_FAILURE_SHOWN: Duration = Duration::from_hours(1);
 
-/// How long after a release it is named as the possible cause of failures.
+/// For how long a release is named as the possible cause of a service's failures.
 pub(crate) const RELEASE_SUSPECTED: Duration = Duration::from_hours(24);
 
-/// How long before their expiry the root certificate is reported, and a route's certificate is critical.
+/// How long before its expiry the swarm's root certificate is reported.
 pub(crate) const ROOT_EXPIRY_NOTICE: Duration = Duration::from_hours(30 * 24);
+/// How long before its expiry a route's certificate becomes a critical problem.
 pub(crate) const ROUTE_EXPIRY_CRITICAL: Duration = Duration::from_hours(5 * 24);
 
-/// The loss of each node is simulated this long after a change, and only up to this many tasks, because it is slow.
+/// How long after a change the loss of each node is simulated.
 pub(crate) const SURVIVAL_DELAY: Duration = Duration::from_mins(10);
+/// The maximum tasks in a swarm for that simulation, which is slow.
 pub(crate) const SURVIVAL_TASKS_MAX: usize = 20_000;
 
 /// How long an ended record is kept.
 pub(crate) const PROBLEM_HISTORY: Duration = Duration::from_hours(7 * 24);
 
-/// The records of each of three kinds: open problems, ended problems and releases. Every manager holds them in memory.
+/// The maximum records of each of three kinds: open problems, ended problems and releases. Every manager holds them in
+/// memory.
 pub(crate) const PROBLEM_RECORDS_MAX: usize = 2_000;
 
-/// The size of a problem's title, and of its cause or its fix.
+/// The maximum size of a problem's title.
 pub(crate) const PROBLEM_TITLE_BYTES: usize = 256;
+/// The maximum size of a problem's cause, and of its fix.
 pub(crate) const PROBLEM_TEXT_BYTES: usize = 1_500;
 
 /// The entries in each list of a node's health report.

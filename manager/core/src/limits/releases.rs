@@ -5,7 +5,8 @@ use std::time::Duration;
 /// The revisions that a stack keeps.
 pub(crate) const REVISIONS_KEPT: usize = 20;
 
-/// The size of the specs in one revision. A revert writes them in one log entry, and a stack's history is one reply.
+/// The maximum size of the specs in one revision. A revert writes them in one log entry, and a stack's history must fit
+/// in one reply.
 pub(crate) const REVISION_BYTES: usize = 2 << 20;
 
 /// Changes of different services that follow each other within this time share a revision, as those of one
@@ -27,22 +28,23 @@ pub(crate) const ONE_OFF_LINGER: Duration = Duration::from_secs(60);
 /// How long a one-off task waits for its client to start it. This includes pulling its image.
 pub(crate) const ONE_OFF_START_WAIT: Duration = Duration::from_secs(1800);
 
-/// The changes of single services that share a revision.
+/// The maximum changes of single services that share one revision: see `DIRECT_CHANGE_GAP`.
 pub(crate) const DIRECT_CHANGES_MAX: usize = 256;
 
 /// A release that has made no progress for this long is polled ten times less often.
 pub(crate) const RELEASE_STALLED_AFTER: Duration = Duration::from_secs(300);
 
-/// The tasks that a slot keeps at least while a release watches it.
+/// The minimum task history of a slot during an atomic release, which must be able to see a task that failed.
 pub(crate) const WATCHED_HISTORY: usize = 3;
 
-/// How long a task without a health check may need before it listens. A release accepts other services' exits for as
-/// long. The first start of MySQL, which creates its files, takes up to a minute on a slow disk.
+/// How long a running task without a health check is assumed to need before it listens. An atomic release accepts the
+/// exits of other services for as long, because they may be waiting for it. The first start of MySQL, which creates its
+/// files, takes up to a minute on a slow disk.
 pub(crate) const UNCHECKED_START: Duration = Duration::from_secs(90);
 
 /// How long a release of Compose waits for a node to take a task. Compose fails at once if a port is taken, but in a swarm
 /// the obstacle may be a node that is reconnecting.
 pub(crate) const PLACEMENT_WAIT: Duration = Duration::from_secs(10);
 
-/// The time after a task's end in which the scheduler uses the room that it has left.
+/// How long the scheduler is given after a task's end to place another task in the room that was freed.
 pub(crate) const PLACEMENT_SETTLE: Duration = Duration::from_millis(200);

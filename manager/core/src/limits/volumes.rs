@@ -10,7 +10,8 @@ pub(crate) const VOLUME_RECORD_WEIGHT: usize = 1;
 /// The longest name that a node accepts for a local volume, in bytes.
 pub(crate) const LOCAL_VOLUME_NAME_LENGTH: usize = 255;
 
-/// The maximum records of homes. Those of removed services stay for their host paths until they are forgotten.
+/// The maximum records of home nodes. The record of a removed service counts too: it is kept to remember where the
+/// service's host paths are, until the user has it forgotten.
 pub(crate) const HOMES_MAX: usize = 100_000;
 
 /// The host paths that a home remembers although its service no longer mounts them, for rollbacks.

@@ -1,4 +1,8 @@
 //! Validation of new moves. The nodes check what only they know, such as free space, before anything is stopped.
+//!
+//! A move takes a standalone container, one slot of a service, or a whole *group*: the services that share data and
+//! therefore run on one *home* node. A `SlotSet` is the slot or the group's slots, with the task that each would get
+//! next.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -96,21 +100,24 @@ pub(crate) fn admit_task_move(
     })
 }
 
-/// Chooses a move for each group and each replicated slot whose data is on the node and is not already leaving it, whether
-/// or not it has a task. One that cannot move fails the whole request, unless it may start without the data.
+/// Plans the moves for draining a node: one for each group and each replicated slot whose data is on the node and is
+/// not already leaving it, whether or not it has a task. If any of them cannot move, the whole request fails, unless
+/// that group or slot may start without its data.
 pub(crate) fn admit_drain_moves(tables: &Tables, source: &Node) -> Result<Vec<AdmittedMove>, ControlError> {
     let mut targets = MoveTargets::new(tables);
     let mut admitted = admit_drained_groups(tables, source, &mut targets)?;
-    let mut leaving: BTreeSet<String> = admitted
+    let mut admitted_volumes: BTreeSet<String> = admitted
         .iter()
         .flat_map(|group| group.subject.volumes())
         .cloned()
         .collect();
-    let mut data = records::on_node(tables, source.id);
-    data.retain(|record| record.is_current && record.is_written);
-    // A copy that a service shares with a removed one moves for the former.
-    data.sort_by_cached_key(|record| !records::is_in_use(tables, record));
-    for record in data {
+    let mut written_records = records::on_node(tables, source.id);
+    written_records.retain(|record| record.is_current && record.is_written);
+    // Records in use come first, so that a volume that a service shares with a removed service moves with the one that
+    // still exists.
+    written_records.sort_by_cached_key(|record| !records::is_in_use(tables, record));
+    for record in written_records {
+        // Slot 0 belongs to a global service, whose tasks cannot move.
         let Some(user) = record.user.as_ref().filter(|user| user.slot > 0) else {
             continue;
         };
@@ -125,7 +132,7 @@ pub(crate) fn admit_drain_moves(tables: &Tables, source: &Node) -> Result<Vec<Ad
         let is_admitted = admitted
             .iter()
             .any(|other| other.subject.slot() == Some((next.service, next.slot)));
-        if !is_replicated || is_admitted || leaving.contains(&record.name) || is_leaving(tables, &record) {
+        if !is_replicated || is_admitted || admitted_volumes.contains(&record.name) || is_leaving(tables, &record) {
             continue;
         }
         let slots = SlotSet::around(tables, next.clone());
@@ -133,14 +140,14 @@ pub(crate) fn admit_drain_moves(tables: &Tables, source: &Node) -> Result<Vec<Ad
             continue;
         }
         let chosen = check_has_task(tables, &next).and_then(|()| choose_target(tables, &slots, source, &mut targets));
-        // Nothing waits for a volume that no service mounts, and a task that does not wait for a directory of the host
-        // takes the one on its new node.
+        // A failure is ignored if the slot can do without the volume: no service mounts it, the service may start
+        // without its data, or it is a host directory and the task uses the same directory on its new node.
         let is_optional = !records::is_in_use(tables, &record)
             || service.is_some_and(|service| may_leave_data(service))
             || (record.device.is_some() && !waits_for_data(tables, &next));
         match chosen {
             Ok(chosen) => {
-                leaving.extend(chosen.subject.volumes().iter().cloned());
+                admitted_volumes.extend(chosen.subject.volumes().iter().cloned());
                 admitted.push(chosen);
             }
             Err(_) if is_optional => {}
@@ -159,7 +166,8 @@ fn admit_drained_groups(
 ) -> Result<Vec<AdmittedMove>, ControlError> {
     let mut admitted: Vec<AdmittedMove> = Vec::new();
     let mut names: Vec<&String> = tables.node_homes(source.id).map(|home| &home.service).collect();
-    // A volume that a service shares with a removed one moves for the former.
+    // Existing services come first, so that a volume that a service shares with a removed service moves with the one
+    // that still exists.
     names.sort_by_cached_key(|name| (tables.service_named(name).is_none(), *name));
     let mut seen = BTreeSet::new();
     for name in names {
@@ -169,6 +177,7 @@ fn admit_drained_groups(
         if seen.contains(name) || moves.any(|other| other.subject.has_member(name)) {
             continue;
         }
+        // A removed service has no ID any more, so it gets a placeholder that matches no service.
         let service = tables
             .service_named(name)
             .map_or(ServiceId::from_random(0), |service| service.id);
@@ -184,8 +193,10 @@ fn admit_drained_groups(
             Ok(chosen)
         });
         match chosen {
+            // A removed service without volumes has nothing to move.
             Ok(chosen) if chosen.subject.volumes().is_empty() && tables.service(service).is_none() => {}
             Ok(chosen) => admitted.push(chosen),
+            // A group that may start without its data does not fail the drain.
             Err(_) if Group::of(tables, name).is_none_or(|group| group.may_leave()) => {}
             Err(reason) => return Err(refusal(describe(&slots), &reason)),
         }
@@ -193,6 +204,7 @@ fn admit_drained_groups(
     Ok(admitted)
 }
 
+/// Chooses a node that can take the slots and their volumes.
 fn choose_target(
     tables: &Tables,
     slots: &SlotSet,
@@ -220,7 +232,8 @@ fn is_leaving(tables: &Tables, record: &VolumeRecord) -> bool {
     moves.any(|other| other.subject.volumes().contains(&record.name))
 }
 
-/// Without volume records, only a task on the target shows that the data is there.
+/// Refuses to move a slot without a live task while the swarm keeps no volume records. Without them, only a task on the
+/// target would show that the data is there.
 fn check_has_task(tables: &Tables, next: &Task) -> Result<(), String> {
     let has_task = tables
         .slot_tasks((next.service, Slot::of(next)))
@@ -232,7 +245,8 @@ fn check_has_task(tables: &Tables, next: &Task) -> Result<(), String> {
     Err("it has no task: scale the service up, or upgrade all managers".to_owned())
 }
 
-/// Returns the node that has the slot's data. If several have a part of it, prefers one other than the target.
+/// Returns the node that has the slot's data. If several nodes have a part of it, prefers one that is not the target,
+/// and then one that is still in the swarm.
 fn locate<'a>(tables: &'a Tables, next: &Task, target: NodeId) -> Result<&'a Arc<Node>, String> {
     check_has_task(tables, next)?;
     let mut copies = records::needed_by(tables, next);
@@ -268,6 +282,7 @@ fn describe(slots: &SlotSet) -> String {
     }
 }
 
+/// Checks that no other move is in the way, and that both nodes are ready and recent enough for this move.
 fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &Node) -> Result<(), String> {
     for earlier in tables.moves().filter(|other| is_same_subject(&other.subject, subject)) {
         check_earlier_move(tables, earlier, [source.id, target.id])?;
@@ -304,7 +319,8 @@ fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &N
     }
 }
 
-/// A group also takes the volumes that it has written and no longer mounts, so two moves from a node could name the same.
+/// Refuses a move that would take a volume that another move from the same node takes too. That can happen with a
+/// group, which also takes the volumes that it has written and no longer mounts.
 fn check_separate(subject: &MoveSubject, other: &MoveSubject) -> Result<(), String> {
     let has_group = !subject.members().is_empty() || !other.members().is_empty();
     match subject.volumes().iter().find(|name| other.volumes().contains(name)) {
@@ -315,7 +331,8 @@ fn check_separate(subject: &MoveSubject, other: &MoveSubject) -> Result<(), Stri
     }
 }
 
-/// A move that has ended is in the way only on a node that has not cleaned up after it.
+/// Refuses a move while an earlier move of the same subject is in progress, or has ended but one of `nodes` has not
+/// cleaned up after it.
 fn check_earlier_move(tables: &Tables, earlier: &Move, nodes: [NodeId; 2]) -> Result<(), String> {
     let id = earlier.id;
     if !earlier.phase.is_outcome() {
@@ -346,9 +363,10 @@ pub(super) fn is_same_subject(one: &MoveSubject, other: &MoveSubject) -> bool {
                 ..
             },
         ) => {
-            (one.slot() == other.slot() && service_name == other_name)
-                || one.has_member(other_name)
-                || members.iter().chain([service_name]).any(|name| other.has_member(name))
+            let is_same_slot = one.slot() == other.slot() && service_name == other_name;
+            let share_group_member =
+                one.has_member(other_name) || members.iter().chain([service_name]).any(|name| other.has_member(name));
+            is_same_slot || share_group_member
         }
         (MoveSubject::Container { .. } | MoveSubject::Task { .. }, _) => false,
     }

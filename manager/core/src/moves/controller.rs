@@ -1,10 +1,12 @@
-//! Advances moves from phase to phase as their nodes report, and keeps the slot of a moving task on its data.
+//! Advances moves from phase to phase as their nodes report, and keeps the tasks of a moving slot with their data.
 //!
-//! While a move holds a slot, or all slots of a group, their tasks run only on the move's `home`, and in phase `Stopping` nowhere. This
-//! module stops the others, and the scheduler places none (see `scheduler::volume_affinity`). The remaining reconcilers
-//! replace tasks as usual, so a restart, an update or a change of scale needs no special case.
+//! A move's `home` is the node with the authoritative data: the source until the move's commit, and the target after
+//! it. While a move *holds* a slot, or all slots of a group, their tasks may run only on the home, and in phase
+//! `Stopping` nowhere. This module stops tasks on other nodes, and the scheduler places none there (see
+//! `scheduler::volume_affinity`). The remaining reconcilers replace tasks as usual, so a restart, an update or a change
+//! of scale needs no special case.
 //!
-//! Reports are leader memory. The nodes repeat them to each new leader.
+//! The nodes' reports are kept only in the leader's memory. The nodes repeat them to each new leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -82,15 +84,16 @@ pub(crate) fn decide_history(tables: &Tables) -> Plan {
     }
 }
 
-/// The change of one move that is being planned.
+/// Collects the result of one reconcile of a move: its updated record, and the steps for its tasks.
 struct MoveChange<'a> {
     tables: &'a Tables,
     reports: &'a ReportedMoves,
     now: Timestamp,
     /// The tasks of each held slot, oldest first.
     slots: Vec<Vec<&'a Arc<Task>>>,
+    /// The move's record as it will be written.
     next: Move,
-    /// The changes to tasks that go with it.
+    /// The changes to tasks, which are written in the same log entry as the record.
     steps: Vec<Step>,
 }
 
@@ -109,7 +112,8 @@ impl<'a> MoveChange<'a> {
         self.tasks().any(|task| is_live(task))
     }
 
-    /// Returns whether the volume records or the home will lead a later task to the target.
+    /// Returns whether the store remembers where the data is even if the slot has no task: through volume records, or
+    /// for a group through its home. Otherwise only a task shows that.
     fn is_recorded(&self) -> bool {
         self.tables.has_volume_records() || !self.next.subject.members().is_empty()
     }
@@ -124,7 +128,7 @@ impl<'a> MoveChange<'a> {
         if self.next.holds_slot && !self.has_live_task() && !self.is_recorded() {
             return Err(format!("{} was removed or has ended", self.next.subject));
         }
-        // A verified copy no longer depends on the source.
+        // Once the target has verified its copy, the move commits even if the source has been lost.
         if phase == MovePhase::Stopping && self.has_completed(target, phase) {
             return self.commit();
         }
@@ -159,8 +163,8 @@ impl<'a> MoveChange<'a> {
         }
     }
 
-    /// Returns whether the reports have not changed for too long. A node that has not reported to this leader yet
-    /// either will at once, or is marked down.
+    /// Returns whether the reports have not changed for too long. A move without any report to this leader is not
+    /// stalled, because its nodes will either report at once or be marked down.
     fn is_stalled(&self) -> bool {
         let grace = self
             .tasks()
@@ -171,7 +175,8 @@ impl<'a> MoveChange<'a> {
         last.is_some_and(|at| self.now.since(at.max(self.next.meta.updated_at)) >= limit)
     }
 
-    /// Makes the target the home. The volume records and the homes follow in the same entry.
+    /// Makes the target the move's home. The executor updates the volume records and the group's home in the same log
+    /// entry.
     fn commit(&mut self) -> Result<(), String> {
         slot::recheck(self.tables, &self.next)?;
         self.next.phase = MovePhase::Committed;
@@ -183,6 +188,8 @@ impl<'a> MoveChange<'a> {
     fn await_start(&mut self) {
         let Move { source, target, .. } = self.next;
         let service = self.next.subject.slot().map(|(service, _)| service);
+        // If only a task can show where the data is, one must have run on the target. Otherwise it is enough that no
+        // slot is still waiting for one, which is always so for a standalone container.
         let is_started = if service.is_none() || self.is_recorded() {
             !self.slots.iter().any(|tasks| slot::is_awaited(&self.next, tasks))
         } else {
@@ -216,8 +223,11 @@ impl<'a> MoveChange<'a> {
         self.next.holds_slot = self.next.holds_slot && self.must_hold_slot();
     }
 
-    /// A failed move pins its slot to the node with the volumes until a task runs there again. On a drained source the
-    /// slot stays pinned, because the drain would start the task elsewhere without the data.
+    /// Returns whether a move that has ended must go on holding its slots.
+    ///
+    /// A failed move pins a slot to the node with the volumes until a task runs there again. On a drained source the
+    /// slot stays pinned, because the drain would start the task elsewhere without the data. A slot that needs no such
+    /// protection is held only until its node has cleaned up and its tasks have stopped.
     fn must_hold_slot(&self) -> bool {
         let tables = self.tables;
         let home = self.next.home;
@@ -230,32 +240,33 @@ impl<'a> MoveChange<'a> {
             return false;
         };
         let is_settled = !self.next.awaits(home) && !self.tasks().any(|task| is_stopping(tables, task));
-        let moved = self.next.subject.members();
-        let may_leave = match Group::of(tables, &service.spec.name) {
-            // An active home keeps the group by itself, and the move knows nothing of later members.
+        let moved_members = self.next.subject.members();
+        let needs_no_pin = match Group::of(tables, &service.spec.name) {
+            // A group needs no pin if its home is active, because it stays there anyway, or if it may start without its
+            // data. Nor can the move pin a group whose members have changed.
             Some(group) => {
                 node.spec.availability == Availability::Active
                     || group.may_leave()
-                    || members(tables, &service.spec.name) != moved
+                    || members(tables, &service.spec.name) != moved_members
             }
-            None => may_leave_data(service) || !moved.is_empty(),
+            None => may_leave_data(service) || !moved_members.is_empty(),
         };
         let is_idle = !self.has_live_task() && self.is_recorded();
-        if may_leave || is_idle {
+        if needs_no_pin || is_idle {
             return !is_settled && !is_down_or_removed(tables, home);
         }
-        let runs =
+        let runs_at_home =
             |task: &&Arc<Task>| is_live(task) && task.node == Some(home) && task.status.state == TaskState::Running;
-        let is_waiting = |tasks: &Vec<&Arc<Task>>| {
-            let needs_task = moved.is_empty() || tasks.iter().any(|task| is_wanted(task));
-            needs_task && !tasks.iter().any(runs)
+        let awaits_task = |tasks: &Vec<&Arc<Task>>| {
+            let needs_task = moved_members.is_empty() || tasks.iter().any(|task| is_wanted(task));
+            needs_task && !tasks.iter().any(runs_at_home)
         };
         let is_drained_source = home == self.next.source && node.spec.availability == Availability::Drain;
         !is_settled
             || is_drained_source
             || node.status.state != NodeState::Ready
             || self.slots.is_empty()
-            || self.slots.iter().any(is_waiting)
+            || self.slots.iter().any(awaits_task)
     }
 
     /// Stops the tasks that are assigned to a node on which the slot must not run, and creates their replacement. The
@@ -264,7 +275,13 @@ impl<'a> MoveChange<'a> {
         if !self.next.holds_slot {
             return;
         }
-        let allowed = (self.next.phase != MovePhase::Stopping).then_some(self.next.home);
+        // During the final copy, the slot may run nowhere.
+        let allowed_node = if self.next.phase == MovePhase::Stopping {
+            None
+        } else {
+            Some(self.next.home)
+        };
+        // A job's task stays live after it has completed, and must not run again.
         let live = self.tasks().filter(|task| {
             if task.job_iteration.is_some() {
                 is_wanted(task)
@@ -273,21 +290,22 @@ impl<'a> MoveChange<'a> {
             }
         });
         let (misplaced, others): (Vec<&Arc<Task>>, Vec<&Arc<Task>>) =
-            live.partition(|task| task.node.is_some() && task.node != allowed);
-        let run = |task: &Task| (task.service, task.slot, task.job_iteration);
-        let mut served: BTreeSet<_> = others.into_iter().map(|task| run(task)).collect();
+            live.partition(|task| task.node.is_some() && task.node != allowed_node);
+        let slot_and_run = |task: &Task| (task.service, task.slot, task.job_iteration);
+        let mut has_task: BTreeSet<_> = others.into_iter().map(|task| slot_and_run(task)).collect();
         for task in misplaced {
             self.steps.push(Step::SetDesired {
                 task: task.id,
                 state: TaskState::Shutdown,
             });
             self.next.stopped.push(task.id);
-            if served.insert(run(task)) {
+            if has_task.insert(slot_and_run(task)) {
                 self.steps.extend(successor(self.tables, task));
             }
         }
     }
 
+    /// Marks the tasks that this move has stopped, so that their status says why and they use up no restart attempt.
     fn label_stopped_tasks(&mut self) {
         let stopped = self.next.stopped.iter().filter_map(|id| self.tables.task(*id));
         for task in stopped {

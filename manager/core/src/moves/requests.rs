@@ -53,8 +53,9 @@ pub(crate) fn create(
     ))))
 }
 
-/// Returns the limits that the source node enforces on a deployer's move. They are needed because the slot may have
-/// volumes that its service may not use or no longer mounts.
+/// Returns the limits that the source node enforces on a move that a non-administrator has requested. They are needed
+/// because the slot may have volumes that its service may not use or no longer mounts. The source and all managers must
+/// support format version 12, which records who owns a volume.
 fn confine(tables: &Tables, service: &Service, admitted: &AdmittedMove) -> Result<Confinement, ControlError> {
     let mut involved = tables.node(admitted.source).into_iter().chain(tables.managers());
     if let Some(old) = involved.find(|node| node.description.format_version < FormatVersion::V12) {
@@ -158,7 +159,7 @@ pub(crate) fn get(tables: &Tables, reports: &ReportedMoves, reference: &str) -> 
 }
 
 fn view(tables: &Tables, reports: &ReportedMoves, record: &Move) -> MoveView {
-    let reported = |node| {
+    let reported_error = |node| {
         if record.awaits(node) {
             reports.get(record.id, node)?.error.clone()
         } else {
@@ -167,8 +168,8 @@ fn view(tables: &Tables, reports: &ReportedMoves, record: &Move) -> MoveView {
     };
     let obstacle = match record.phase {
         MovePhase::Checking | MovePhase::Copying | MovePhase::Stopping => None,
-        MovePhase::Committed => reported(record.target).or_else(|| start_obstacle(tables, record)),
-        _ => reported(record.source).or_else(|| reported(record.target)),
+        MovePhase::Committed => reported_error(record.target).or_else(|| start_obstacle(tables, record)),
+        _ => reported_error(record.source).or_else(|| reported_error(record.target)),
     };
     MoveView {
         object: record.clone(),
@@ -184,6 +185,7 @@ fn view(tables: &Tables, reports: &ReportedMoves, record: &Move) -> MoveView {
 
 /// Explains why no task of a committed move is running on the target, if that is more than a matter of time.
 fn start_obstacle(tables: &Tables, record: &Move) -> Option<String> {
+    // A standalone container has no slot, and so no task to examine.
     record.subject.slot()?;
     let slots = moved_slots(tables, record);
     if record.subject.members().is_empty() {
@@ -199,6 +201,8 @@ fn start_obstacle(tables: &Tables, record: &Move) -> Option<String> {
     })
 }
 
+/// Explains why one slot does not run on the target: a task has failed since the move's last change, no task can be
+/// placed, or there is no task. `tasks` are the slot's tasks, oldest first.
 fn slot_obstacle(tables: &Tables, record: &Move, tasks: &[&Arc<Task>]) -> Option<String> {
     let mut attempts = tasks.iter().rev().take_while(|task| task.node != Some(record.source));
     let failed = attempts.find(|task| exited_on_its_own(task) && task.meta.updated_at >= record.meta.updated_at);

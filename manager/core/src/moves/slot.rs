@@ -1,6 +1,9 @@
 //! Decides whether a slot or a group can move: which volumes go with it, and whether its next tasks can run on the target.
 //!
 //! These checks run at admission, before the task is stopped, and at the commit. Errors are messages for the user.
+//!
+//! A *group* is a set of services, its *members*, that share data and move together. A *copy* is a volume's data on one
+//! node, and a volume record ties a copy to a slot that uses it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +31,8 @@ pub(crate) fn waits_for_data(tables: &Tables, task: &Task) -> bool {
         .is_some_and(|service| wait_policy(tables, service, &task.spec) != WaitForVolumes::No)
 }
 
-/// Describes the move of the slots from the source.
+/// Returns what a move of these slots from `source` would take along. Fails during a restore or a failover, or if a
+/// volume that they need cannot move.
 pub(super) fn subject(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<MoveSubject, String> {
     let Task {
         service,
@@ -53,7 +57,7 @@ pub(super) fn subject(tables: &Tables, slots: &SlotSet, source: &Node) -> Result
     })
 }
 
-/// Returns the volumes that the members mount or have written on the source. None that they mount may stay behind.
+/// Returns the volumes that the members mount or have written on the source. Fails if a mounted volume cannot move.
 fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<String>, String> {
     for next in &slots.next {
         check_no_host_paths(tables, next)?;
@@ -65,14 +69,14 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
     {
         let is_mounted = slots.next.iter().any(|next| is_mounted(tables, next, record));
         // A volume that the members no longer mount stays with a service that does.
-        let is_kept = || {
+        let is_mounted_by_other = || {
             tables
                 .copy_records(source.id, &record.name)
                 .any(|other| records::is_in_use(tables, other))
         };
         // A removed service has no spec, so it may need any of its volumes when it is deployed again.
         let may_be_needed = record.is_written || tables.service(slots.next[0].service).is_none();
-        let is_own_unmounted = || may_be_needed && slots.has_user(record) && !is_kept();
+        let is_own_unmounted = || may_be_needed && slots.has_user(record) && !is_mounted_by_other();
         if !is_mounted && !is_own_unmounted() {
             continue;
         }
@@ -99,15 +103,15 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
 fn check_no_host_paths(tables: &Tables, next: &Task) -> Result<(), String> {
     let name = &next.service_name;
     let service = tables.service_named(name);
-    let mut written = data_paths(&next.spec).next();
+    let mut written_path = data_paths(&next.spec).next();
     // A removed service has its paths only in the record of its home.
-    if written.is_none()
+    if written_path.is_none()
         && service.is_none()
         && let Some(home) = tables.home_of(name)
     {
-        written = home.paths.first().map(String::as_str);
+        written_path = home.paths.first().map(String::as_str);
     }
-    if let Some(path) = written {
+    if let Some(path) = written_path {
         return Err(format!(
             "a move does not copy the host path {path} of {name}: list it in that service's label {SNAPSHOT_BINDS}, \
              give it the label {STANDBY}=1m, wait for the copy, and run shoal service failover {name}"
@@ -122,7 +126,8 @@ fn check_no_host_paths(tables: &Tables, next: &Task) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns all volumes that a slot has written on the source, and those that it only reads unless other tasks use them too.
+/// Returns the volumes that move with a slot: those on the source that it mounts or has written. Fails if a volume that
+/// it both mounts and has written cannot move, or if no volume can.
 fn slot_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<String>, String> {
     let next = &slots.next[0];
     if home_of_binds(tables, next).is_some() {
@@ -182,7 +187,8 @@ fn why_it_stays(tables: &Tables, slots: &SlotSet, record: &VolumeRecord) -> Opti
     Some(format!("volume {name} on {node} is also used by task {user}: {fix}"))
 }
 
-/// Checks that the slots' next tasks would use these volumes on the target, and that the target has none of their names.
+/// Checks that the slots' next tasks would mount these volumes under the same names on the target, that the target has
+/// no volumes of those names yet, and that it has room for the tasks.
 pub(crate) fn check_target(tables: &Tables, slots: &SlotSet, volumes: &[String], target: &Node) -> Result<(), String> {
     let node = display_name(target);
     for next in &slots.next {
@@ -212,7 +218,8 @@ pub(crate) fn check_target(tables: &Tables, slots: &SlotSet, volumes: &[String],
                 "task {user} already uses a volume {name} on {node}: choose another node"
             ));
         }
-        // The target of an earlier release does not report that a volume was removed, and checks the name itself.
+        // A node before format version 6 does not report that a volume was removed, so its record may be stale. Such a
+        // node checks the name itself.
         if target.description.format_version >= FormatVersion::V6 && tables.has_volume_records() {
             return Err(format!(
                 "{node} already has a volume {name}: remove it there, or choose another node"
@@ -275,7 +282,8 @@ pub(super) fn moved_slots<'a>(tables: &'a Tables, object: &Move) -> Vec<Vec<&'a 
         .collect()
 }
 
-/// Returns whether the slot needs a task, and none has run on the move's target yet. Nothing waits for a job.
+/// Returns whether the move must still wait for this slot: it has a live task, and none has run on the target yet. A
+/// move never waits for the task of a job.
 pub(super) fn is_awaited(object: &Move, tasks: &[&Arc<Task>]) -> bool {
     tasks.iter().any(|task| is_live(task) && task.job_iteration.is_none())
         && !tasks.iter().any(|task| has_run(object, task))

@@ -21,8 +21,9 @@ use crate::lookup::find_secret_or_config;
 use crate::random::Random;
 use crate::store::{PendingState, Tables};
 
-/// Makes a change unless it gives a route a certificate that does not fit. A release has its own check, because it can
-/// change the routes too.
+/// Applies `change`, unless it would give a route an unsuitable certificate. If any route has certificates, the change
+/// is first tried on a copy of the state. Releases call the `_unguarded` functions and check for themselves, because
+/// they can change the routes too.
 fn guarding_routes(
     pending_state: &mut PendingState,
     random: &mut Random,
@@ -103,15 +104,11 @@ pub(crate) fn update_unguarded(
     mut spec: SecretOrConfigSpec,
 ) -> Result<ControlReply, ControlError> {
     let mut object = SecretOrConfig::clone(find_secret_or_config(pending_state.tables(), kind, reference)?);
-    // Only managers may set this label.
+    // Only managers may set this label, so replace the client's value with the stored one.
     spec.labels.remove(VERSION_OF);
-    spec.labels.extend(
-        object
-            .spec
-            .labels
-            .get(VERSION_OF)
-            .map(|name| (VERSION_OF.to_owned(), name.clone())),
-    );
+    if let Some(name) = object.spec.labels.get(VERSION_OF) {
+        spec.labels.insert(VERSION_OF.to_owned(), name.clone());
+    }
     check_version(pending_state, ObjectKey::SecretOrConfig(object.id), version)?;
     match check_secret_or_config_change(pending_state.tables(), &object, &spec)? {
         SecretOrConfigChange::Labels => {
@@ -128,6 +125,8 @@ pub(crate) fn update_unguarded(
     Ok(ControlReply::Done)
 }
 
+/// Frees an object's name for another version. The object gets a versioned name, and `VERSION_OF` records its former
+/// one.
 fn retire(pending_state: &mut PendingState, mut object: SecretOrConfig) {
     let versioned = versioned_name(pending_state.tables(), &object);
     let name = std::mem::replace(&mut object.spec.name, versioned);
@@ -135,7 +134,8 @@ fn retire(pending_state: &mut PendingState, mut object: SecretOrConfig) {
     pending_state.put(object);
 }
 
-/// Gives their names back to the superseded versions that `spec` uses and that belong to its stack.
+/// Makes the superseded versions that `spec` uses current again, if they belong to its stack. Each gets its former name
+/// back, and the version that has that name now is retired.
 pub(crate) fn reinstate(pending_state: &mut PendingState, spec: &ServiceSpec) {
     for reference in &spec.task.container.secrets_and_configs {
         let Some(object) = pending_state.tables().secret_or_config(reference.id) else {
@@ -161,7 +161,7 @@ pub(crate) fn reinstate(pending_state: &mut PendingState, spec: &ServiceSpec) {
 /// Returns a free name for a superseded version, such as `settings.17`. The suffix is the log index at which it was
 /// created or last relabelled.
 fn versioned_name(tables: &Tables, object: &SecretOrConfig) -> String {
-    let free = |number: &u64| {
+    let name_if_free = |number: u64| {
         let number = format!(".{number}");
         let stem = object
             .spec
@@ -175,9 +175,7 @@ fn versioned_name(tables: &Tables, object: &SecretOrConfig) -> String {
             .is_none()
             .then_some(name)
     };
-    (object.meta.version.0..)
-        .find_map(|number| free(&number))
-        .unwrap_or_default()
+    (object.meta.version.0..).find_map(name_if_free).unwrap_or_default()
 }
 
 /// Removes superseded versions that nothing refers to.

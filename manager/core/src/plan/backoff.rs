@@ -13,26 +13,33 @@ use crate::store::{Slot, Tables};
 /// Returns the number of consecutive early exits in this slot, for a task created now. A new spec resets the count.
 pub(crate) fn failures(tables: &Tables, service: &Service, slot: Slot, run: Option<Version>) -> u32 {
     let tasks = tables.slot_tasks((service.id, slot));
-    let Some(last) = tasks.iter().rfind(|task| task.job_iteration == run) else {
+    let Some(previous) = tasks.iter().rfind(|task| task.job_iteration == run) else {
         return 0;
     };
     let (slot_spec, _) = service.slot_spec(slot.number());
-    let exited_early = exited_on_its_own(last) && !was_stable(last);
-    if !exited_early || *last.spec != slot_spec.task {
+    let exited_early = exited_on_its_own(previous) && !was_stable(previous);
+    if !exited_early || *previous.spec != slot_spec.task {
         return 0;
     }
-    if last.has_compose_life_cycle() {
-        // A task that never became healthy has no `ran_from`.
-        let started = last.status.ran_from.unwrap_or(last.meta.created_at + delay(last));
+    if previous.has_compose_life_cycle() {
+        // A task that never became healthy has no `ran_from`, so assume that it started when its delay ended.
+        let started = previous
+            .status
+            .ran_from
+            .unwrap_or(previous.meta.created_at + delay(previous));
         let ran_long =
-            last.status.exit.is_some() && last.status.timestamp.since(started) >= COMPOSE_BACKOFF_RESET_AFTER;
-        return if ran_long { 0 } else { last.failures.saturating_add(1) };
+            previous.status.exit.is_some() && previous.status.timestamp.since(started) >= COMPOSE_BACKOFF_RESET_AFTER;
+        return if ran_long {
+            0
+        } else {
+            previous.failures.saturating_add(1)
+        };
     }
-    // The delay does not grow while a release waits for the task.
+    // The delay does not grow during an atomic release, which is waiting for the task to become stable.
     if tables.watching_release(&service.spec).is_some() {
-        last.failures.max(1)
+        previous.failures.max(1)
     } else {
-        last.failures.saturating_add(1)
+        previous.failures.saturating_add(1)
     }
 }
 
@@ -45,8 +52,9 @@ pub(crate) fn delay(task: &Task) -> Duration {
         RESTART_BACKOFF
     };
     let full = backoff.delay(task.failures.saturating_sub(1));
-    let share = u32::from(task.id.bits().to_be_bytes()[0]);
-    full - full / 4 * share / u32::from(u8::MAX)
+    let random_byte = u32::from(task.id.bits().to_be_bytes()[0]);
+    let jitter = full / 4 * random_byte / u32::from(u8::MAX);
+    full - jitter
 }
 
 /// Returns when a migration may be retried after this replacement task failed.

@@ -57,7 +57,8 @@ pub(crate) fn new_task(
     })
 }
 
-/// Returns the task that the slot would get now. For a removed service, it has no mounts and fits on any active node.
+/// Returns the task that the slot would get now, with a placeholder ID. It is meant for checks and is never stored. For
+/// a removed service, it has no mounts and fits on any active node.
 pub(crate) fn next_task(tables: &Tables, service: ServiceId, service_name: &str, slot: u64) -> Task {
     let id = TaskId::from_random(0);
     let task = new_task(
@@ -89,7 +90,7 @@ pub(crate) fn next_task(tables: &Tables, service: ServiceId, service_name: &str,
     })
 }
 
-/// Returns a task of the first slot with this spec, which its service need not have yet.
+/// Like `next_task` for slot 1, but with this spec, which need not be stored yet.
 pub(crate) fn sample_task(tables: &Tables, spec: &ServiceSpec) -> Task {
     let host_ports = spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
     Task {

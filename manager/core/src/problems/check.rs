@@ -1,4 +1,7 @@
-//! What the rules work with: subjects, observations and findings, and each rule's severity and delay.
+//! The types that the rules of problems work with, and each rule's severity and delay.
+//!
+//! A *subject* is something that can have problems, such as a node or a service. A `Check` evaluates all rules for one
+//! subject, and collects a `Finding` for each rule whose condition holds now.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +15,8 @@ use shoal_proto::model::{
 use crate::limits::{PROBLEM_TEXT_BYTES, PROBLEM_TITLE_BYTES};
 use crate::store::Tables;
 
-/// What is evaluated as a whole. A cause sorts before its effects.
+/// The unit of evaluation. The order of the variants matters: a subject whose problem can cause those of another sorts
+/// first, so that it is evaluated first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
     Node(NodeId),
@@ -63,11 +67,11 @@ impl Key {
     }
 }
 
-/// The family of the rules about a service's tasks and releases.
+/// The family of the rules about a service's tasks and releases. It is named by its first rule: see [`family`].
 pub(super) const AVAILABILITY: Rule = Rule::OutOfMemory;
 
-/// Returns the family of a rule. Rules that describe symptoms of the same trouble form one family, which is named by
-/// the most telling of them.
+/// Returns the family of a rule. Rules that describe symptoms of the same trouble form one family, and the most
+/// informative of them stands for it.
 pub(super) fn family(rule: Rule) -> Rule {
     if (Rule::OutOfMemory..=Rule::JobFailed).contains(&rule) {
         AVAILABILITY
@@ -80,7 +84,7 @@ pub(super) fn family(rule: Rule) -> Rule {
     }
 }
 
-/// What a rule's findings have, unless the rule adjusts it.
+/// The severity and delay that a rule's findings start with. The rule may adjust them.
 struct RuleDefaults {
     severity: Severity,
     /// How long the condition must last before it is recorded.
@@ -128,7 +132,8 @@ pub(super) struct Observations {
     pub(super) unreachable: BTreeMap<NodeId, Timestamp>,
     /// The services that would lack tasks after the loss of a node, with that node's name. `None` until it is analyzed.
     pub(super) fragile: Option<BTreeMap<ServiceId, String>>,
-    /// Releases that failed earlier are from before the upgrade to format version 14.
+    /// Since when the swarm has stored problems, which needs format version 14. Releases that failed earlier are not
+    /// reported, so that an upgrade announces no old failures.
     pub(super) recording_since: Timestamp,
     pub(super) floating: FloatingStatus,
 }
@@ -136,11 +141,12 @@ pub(super) struct Observations {
 /// A condition that holds now.
 #[derive(Debug)]
 pub(super) struct Finding {
-    /// `since` is the present, unless the store tells when the condition began.
+    /// The description. Its `since` is the current time, unless the store tells when the condition began.
     pub(super) problem: Problem,
     /// How long the condition must last before it is recorded.
     pub(super) delay: Duration,
-    /// Until then the condition is expected, whatever the swarm's alert delay.
+    /// The problem is not recorded before this time, because it is expected, as during an announced reboot. Unlike
+    /// `delay`, this is not shortened by the swarm's alert delay.
     pub(super) expected_until: Timestamp,
     /// The problem that explains this one, if it is open.
     pub(super) cause: Option<Key>,
@@ -193,7 +199,8 @@ impl<'a> Check<'a> {
         &mut self.findings[index]
     }
 
-    /// Returns a node's report. If that is missing although the node can send one, these rules are unknown.
+    /// Returns a node's health report. If it is missing although the node is recent enough to send one (format version
+    /// 14), marks `rules` as lacking evidence.
     pub(super) fn report(&mut self, node: NodeId, rules: &[Rule]) -> Option<&'a HealthReport> {
         let report = self.observed.reports.get(&node);
         let can_report = self
@@ -207,7 +214,8 @@ impl<'a> Check<'a> {
     }
 }
 
-/// Creates a problem from its title, cause and fix. A long text loses its end, so advice that gives up data goes last.
+/// Creates a problem from its title, cause and fix. Long texts are cut off at the end, so callers put advice that gives
+/// up data last, where it is lost first.
 pub(super) fn problem(
     rule: Rule,
     subject: ProblemSubject,
@@ -228,6 +236,7 @@ pub(super) fn problem(
     }
 }
 
+/// Replaces control characters with spaces, and cuts the text to `bytes_max` bytes with an ellipsis.
 fn one_line(text: &str, bytes_max: usize) -> String {
     let ending = if text.len() > bytes_max { "..." } else { "" };
     let kept = &text[..text.floor_char_boundary(bytes_max - ending.len())];

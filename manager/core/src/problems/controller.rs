@@ -30,14 +30,18 @@ pub(crate) struct Controller {
     tracker: Tracker,
     /// The subjects of the next batch.
     dirty: BTreeSet<Subject>,
-    /// The subjects of the next slow pass, besides those that have a problem.
+    /// The subjects that time alone can give a problem. The next slow pass evaluates them, and those that have a
+    /// problem.
     timed: BTreeSet<Subject>,
-    /// The rest of the batch in progress, and the work that it has taken.
+    /// The subjects of the batch in progress that have not been evaluated yet.
     batch: BTreeSet<Subject>,
+    /// The work that the batch in progress has taken so far.
     work: usize,
-    /// When the next batch and the next slow pass begin.
+    /// When the next batch begins.
     batch_at: Timestamp,
+    /// When the next slow pass begins.
     slow_pass_at: Timestamp,
+    /// The releases and failovers that have completed and have no record yet.
     events: Vec<events::Event>,
     /// When the loss of each node should be simulated again.
     pub(crate) survival_at: Option<Timestamp>,
@@ -145,16 +149,18 @@ impl Controller {
 
     /// Replaces a node's report. `None` says that its session has ended.
     pub(crate) fn on_report(&mut self, node: NodeId, report: Option<HealthReport>) {
-        let before = self.observed.reports.remove(&node);
-        if before.is_none() && report.is_some() {
-            // Open problems may have waited for this report.
+        let previous = self.observed.reports.remove(&node);
+        if previous.is_none() && report.is_some() {
+            // Open problems stay unchanged while a report is missing, so evaluate them all with the next batch.
             self.slow_pass_at = self.batch_at;
         }
         self.dirty.insert(Subject::Node(node));
-        for report in before.iter().chain(&report) {
-            self.mark_reported(node, report);
+        // The subjects of the previous report are marked too, because their problems may have cleared.
+        if let Some(previous) = &previous {
+            self.mark_reported(node, previous);
         }
         if let Some(report) = report {
+            self.mark_reported(node, &report);
             self.observed.reports.insert(node, report);
         }
     }
@@ -184,14 +190,17 @@ impl Controller {
     /// Takes the result of the simulated loss of each node. `None` says that the swarm is not analyzed.
     pub(crate) fn on_survival(&mut self, survival: Option<Survival>) {
         let mut fragile: BTreeMap<ServiceId, String> = BTreeMap::new();
-        for domain in survival.iter().flat_map(|survival| &survival.domains) {
-            fragile.extend(domain.losses.iter().map(|loss| (loss.service, domain.name.clone())));
+        if let Some(survival) = &survival {
+            for domain in &survival.domains {
+                fragile.extend(domain.losses.iter().map(|loss| (loss.service, domain.name.clone())));
+            }
         }
         self.dirty.extend(fragile.keys().map(|id| Subject::Service(*id)));
         self.observed.fragile = Some(fragile);
     }
 
-    /// Returns the records of the events since the last call.
+    /// Returns the steps that record the events since the last call. The events are dropped if a manager is too old to
+    /// store problems, which need format version 14.
     pub(crate) fn take_events(&mut self, tables: &Tables, random: &mut Random, now: Timestamp) -> Vec<Step> {
         let events = std::mem::take(&mut self.events);
         if events.is_empty() || !can_store(tables, FormatVersion::V14) {
@@ -203,6 +212,7 @@ impl Controller {
         });
         let write = |event: events::Event| {
             let mut record = tracker::record(tables, random.id(), event.problem, end, now);
+            // Channels hear of a failed release as a problem, so mark its event as already announced.
             if event.has_failed {
                 record
                     .announced
@@ -235,7 +245,8 @@ impl Controller {
             }
             self.batch = std::mem::take(&mut self.dirty);
         }
-        // A node that was lost during the batch must be known before its effects.
+        // Nodes that changed during the batch join it, so that a lost node is found before its effects are. Nodes sort
+        // first among the subjects.
         while matches!(self.dirty.first(), Some(Subject::Node(_))) {
             self.batch.extend(self.dirty.pop_first());
         }
@@ -250,6 +261,7 @@ impl Controller {
         let periods = 1 + std::mem::take(&mut self.work) / PROBLEM_WORK;
         self.batch_at = now + PROBLEM_PERIOD * u32::try_from(periods).unwrap_or(1);
         steps.extend(self.tracker.settle(tables, random, now));
+        // Problems are still tracked and listed while a manager is too old to store them, but nothing is written.
         if !can_store(tables, FormatVersion::V14) {
             self.observed.recording_since = now;
             steps.clear();
@@ -257,19 +269,20 @@ impl Controller {
         steps
     }
 
+    /// Updates which voters are unreachable, and since when. If that has changed, marks them and the swarm.
     fn observe_members(&mut self, tables: &Tables, members: &MembersView, now: Timestamp) {
         let away = members
             .voters
             .iter()
             .filter(|(_, health)| !health.reachable)
             .filter_map(|(id, _)| tables.manager(*id));
-        let before = std::mem::take(&mut self.observed.unreachable);
+        let previously_unreachable = std::mem::take(&mut self.observed.unreachable);
         self.observed.unreachable = away
-            .map(|node| (node.id, before.get(&node.id).copied().unwrap_or(now)))
+            .map(|node| (node.id, previously_unreachable.get(&node.id).copied().unwrap_or(now)))
             .collect();
-        if before != self.observed.unreachable || self.observed.voters != members.voters.len() {
+        if previously_unreachable != self.observed.unreachable || self.observed.voters != members.voters.len() {
             self.observed.voters = members.voters.len();
-            let managers = before.keys().chain(self.observed.unreachable.keys());
+            let managers = previously_unreachable.keys().chain(self.observed.unreachable.keys());
             self.dirty.extend(managers.map(|id| Subject::Node(*id)));
             self.dirty.insert(Subject::Swarm);
         }
@@ -303,7 +316,8 @@ impl Controller {
         self.tracker.update(&subject, check);
     }
 
-    /// Answers `ListProblems`. Without an actor it comes from the daemon's metrics, which need the effects unfolded.
+    /// Answers `ListProblems`. For a client, each effect is folded into its cause. A request without an actor comes
+    /// from the daemon's metrics, which need every problem on its own.
     pub(crate) fn list(
         &self,
         tables: &Tables,

@@ -101,6 +101,7 @@ fn add_left_behind(check: &mut Check<'_>, service: &str, volume: &VolumeRecord) 
     let title = format!("{user} left its volume {} behind on {location}", volume.name);
     let cause = "Its task was started on another node, without the data that it had written.";
 
+    // A record without a user has no slot number, like that of a global service.
     let slot = volume.user.as_ref().map_or(0, |user| user.slot);
     let mut copies = backup_records_of(tables, service, slot);
     // The advice must not name the services of another stack.

@@ -1,6 +1,7 @@
-//! Describes releases and failovers.
+//! Describes releases and failovers as events.
 //!
-//! An event follows from the change that completes it, and not from the state, so those from before an upgrade have none.
+//! An event is derived from the change that completes it, not from the stored state. Releases and failovers that
+//! completed before the swarm recorded events therefore never get one.
 
 use shoal_proto::model::{
     Activity, BackupRecord, Problem, RevisionEntry, RevisionState, Rule, Service, ServiceSpec, Severity, StackRevision,
@@ -169,15 +170,16 @@ fn of_failover(tables: &Tables, before: &BackupRecord, after: &BackupRecord) -> 
     })
 }
 
+/// Returns the spec's image without its digest.
 fn short_image(spec: &ServiceSpec) -> &str {
     spec.task.container.image.split('@').next().unwrap_or_default()
 }
 
 /// Lists what differs. Only images and limits are quoted, because anything else may hold a secret.
 pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
-    let mut list = Vec::new();
+    let mut differences = Vec::new();
     type Value = fn(&ServiceSpec) -> String;
-    let quoted: [(&str, Value); 4] = [
+    let shown_with_values: [(&str, Value); 4] = [
         ("image", |spec| short_image(spec).to_owned()),
         ("memory limit", |spec| {
             limit(spec.task.resources.limits.memory_bytes, byte_size)
@@ -189,14 +191,14 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
         }),
         ("replicas", |spec| spec.mode.replicas().unwrap_or_default().to_string()),
     ];
-    for (name, value) in quoted {
+    for (name, value) in shown_with_values {
         if value(before) != value(after) {
-            list.push(format!("{name} from {} to {}", value(before), value(after)));
+            differences.push(format!("{name} from {} to {}", value(before), value(after)));
         }
     }
     let old = &before.task.container;
     let new = &after.task.container;
-    let named = [
+    let shown_by_name = [
         (
             "image digest",
             old.image != new.image && short_image(before) == short_image(after),
@@ -209,13 +211,13 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
         ("placement", before.task.placement != after.task.placement),
         ("ports", before.endpoint != after.endpoint),
     ];
-    for (name, differs) in named {
+    for (name, differs) in shown_by_name {
         if differs {
-            list.push(name.to_owned());
+            differences.push(name.to_owned());
         }
     }
-    if !list.is_empty() {
-        format!("changed {}", list.join(", "))
+    if !differences.is_empty() {
+        format!("changed {}", differences.join(", "))
     } else if before.task.force_update == after.task.force_update {
         "changed other settings".to_owned()
     } else {
@@ -223,6 +225,7 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
     }
 }
 
+/// Formats a resource limit, in which 0 means that there is none.
 fn limit(value: i64, format: fn(i64) -> String) -> String {
     if value == 0 { "none".to_owned() } else { format(value) }
 }

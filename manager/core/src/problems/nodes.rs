@@ -17,7 +17,7 @@ const REPORTED: [Rule; 3] = [Rule::DiskFillingUp, Rule::NodeCertificateExpiring,
 const FREE_SPACE: &str = "Run `shoal system df -v` on that host to see what uses the space. Limit large logs, remove \
                           unused images, move a service to another node, or enlarge the disk.";
 
-/// Returns the problem that explains what this node fails to do, if it is lost.
+/// Returns the key of the node's `NodeDown` problem if the node is lost. Other findings name it as their cause.
 pub(super) fn loss(tables: &Tables, id: NodeId) -> Option<Key> {
     let node = tables.node(id)?;
     let is_lost = is_away(node) && !is_retired(node);
@@ -55,7 +55,8 @@ pub(super) fn check(check: &mut Check<'_>, id: NodeId) {
         return add_loss(check, node, &name);
     }
     if let Some(since) = check.observed.unreachable.get(&id) {
-        // If its host is lost, the node is soon marked down. One that has returned needs a moment too.
+        // Wait three heartbeat timeouts before reporting this. If the host is lost, the node is marked down by then and
+        // reported as such. A node that has just returned needs that time to catch up.
         let timeout = heartbeat_timeout(check.tables.cluster().map(AsRef::as_ref));
         let title = format!("Manager {name} is unreachable");
         let cause = "A manager that the leader cannot reach does not count towards the quorum.";
@@ -101,7 +102,7 @@ fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
     check.work += tables.backup_records().count();
     let finding = check.add(Rule::NodeDown, &format!("Node {name} is {state}"), &cause, &fix);
     finding.problem.since = status.since;
-    // The node had been silent for this long when it was marked.
+    // The node had already been silent for a heartbeat timeout when it was marked, which counts towards the delay.
     finding.delay = finding
         .delay
         .saturating_sub(heartbeat_timeout(tables.cluster().map(AsRef::as_ref)));
@@ -149,7 +150,8 @@ fn check_status(check: &mut Check<'_>, node: &Node, name: &str) {
             fix,
         );
     }
-    // During a drain or maintenance, the message also has the progress.
+    // A status message normally describes a fault. During a drain or maintenance it also shows the progress, so it is
+    // not reported then.
     if !node.status.message.is_empty() && node.spec.availability != Availability::Drain && !is_in_maintenance(node) {
         let fix = "Run `shoal doctor` on that host for a full check.";
         check.add(

@@ -34,6 +34,7 @@ fn last_revision(tables: &Tables, service: &Service) -> Option<Arc<StackRevision
     tables.stack_revisions(service.spec.stack()?).pop()
 }
 
+/// Reports an update or a canary that failed recently and was rolled back automatically.
 fn check_rollback(check: &mut Check<'_>, service: &Service) {
     let name = service.spec.name.as_str();
     let Some(status) = &service.update_status else { return };
@@ -66,6 +67,7 @@ fn check_rollback(check: &mut Check<'_>, service: &Service) {
     finding.problem.since = status.started_at;
 }
 
+/// Returns whether a failure at this time is recent, and happened after the swarm began to record problems.
 fn is_new_failure(check: &Check<'_>, at: Timestamp) -> bool {
     at >= check.observed.recording_since && check.now.since(at) < RELEASE_FAILURE_SHOWN
 }
@@ -80,7 +82,8 @@ fn has_reverted(check: &Check<'_>, stack: &str, service: &str) -> bool {
     failure.is_some_and(|failure| failure.service != service)
 }
 
-/// The failure's own reason is left out, because it may quote a health check.
+/// Reports a revision that has failed recently. The text omits `failure.reason`, which may quote the output of a health
+/// check.
 fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure: &ReleaseFailure) {
     let StackRevision {
         stack,
@@ -112,7 +115,8 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
     let finding = check.add(Rule::ReleaseFailed, &title, &cause, &fix);
     finding.problem.since = at;
     if *state == RevisionState::Failed {
-        // The failed spec remains, so it may yet become a crash loop.
+        // The failed spec stays in place, so wait a minute: the same trouble may turn into a crash loop, which says
+        // more.
         finding.delay = Duration::from_mins(1);
     }
 }
@@ -123,13 +127,17 @@ pub(super) fn check_stack(check: &mut Check<'_>, stack: &str) {
         return;
     };
     check.subject = Some(stack_subject(stack));
-    let is_own = |name: &str| {
+    let exists_in_stack = |name: &str| {
         check
             .tables
             .service_named(name)
             .is_some_and(|service| service.spec.stack() == Some(stack))
     };
-    if let Some(failure) = revision.failure.as_ref().filter(|failure| !is_own(&failure.service)) {
+    if let Some(failure) = revision
+        .failure
+        .as_ref()
+        .filter(|failure| !exists_in_stack(&failure.service))
+    {
         add_failed_revision(check, &revision, failure);
     }
 }

@@ -31,17 +31,19 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
         service: name,
         ..subject(SubjectKind::Route, &url, url)
     });
-    let mut worst = None;
+    let mut highest_error_rate = None;
     for node in tables.nodes().filter(|node| node.status.state == NodeState::Ready) {
         check.work += 1;
         let Some(report) = check.report(node.id, &[Rule::RouteErrors]) else {
             continue;
         };
         for route in report.failing_routes.iter().filter(|route| route.url == url) {
-            worst = worst.max(Some((route.error_percent, node.id)));
+            highest_error_rate = highest_error_rate.max(Some((route.error_percent, node.id)));
         }
     }
-    let Some((percent, node)) = worst else { return };
+    let Some((percent, node)) = highest_error_rate else {
+        return;
+    };
     let cause = format!(
         "The proxy on {} answers {percent}% of them with a 5xx status.",
         node_name(tables, node)
@@ -57,7 +59,8 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
         return;
     };
     let mut described = subject(SubjectKind::Route, &host, host);
-    // The text may name the secret of any stack that has a route for the host.
+    // The text may name the secret of any stack that has a route for the host. The problem is therefore shown to a
+    // stack's users only if no other stack has such a route.
     if tables
         .host_services(host)
         .all(|(other, ..)| other.spec.stack() == service.spec.stack())

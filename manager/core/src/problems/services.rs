@@ -1,5 +1,7 @@
-//! The rules for a service. Those of its availability run in the order of how much they tell, and the first finding
-//! counts.
+//! The rules for a service.
+//!
+//! The rules about its availability form one family, of which only the first finding counts. They therefore run from
+//! the most informative to the least.
 
 use std::collections::BTreeSet;
 
@@ -31,6 +33,7 @@ pub fn last_run(service: &Service) -> Option<RunEnd> {
         .max_by_key(|end| end.at)
 }
 
+/// Evaluates all rules for one service.
 pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     let tables = check.tables;
     let Some(service) = tables.service(id) else { return };
@@ -46,7 +49,9 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     for node in nodes {
         // A missing report matters only if the node runs a task of the service now.
         let rules: &[Rule] = if tables.active_on(id, node) > 0 { &REPORTED } else { &[] };
-        reports.extend(check.report(node, rules));
+        if let Some(report) = check.report(node, rules) {
+            reports.push(report);
+        }
     }
     let target = Target {
         workload: Workload::Service(id),
@@ -68,13 +73,14 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
         if has_failures && let Some(suspicion) = releases::suspected_release(tables, service, check.now) {
             finding.add_texts(&suspicion.cause, &suspicion.fix);
         }
-        // An atomic release accepts early exits, and fails if they go on.
+        // An atomic release accepts early exits, and fails by itself if they go on. Until then they are expected.
         if let Some(release) = tables.watching_release(&service.spec)
             && release.state != RevisionState::Reverting
         {
             finding.expected_until = finding.expected_until.max(release.meta.created_at + STUCK_START);
         }
     }
+    // If the service has run out of memory, that also explains why it is near its memory limit.
     let kills = has_kills.then_some(Key::new(Subject::Service(id), AVAILABILITY));
     target.check_limits(check, &reports, kills);
     check_survival(check, service);
@@ -116,7 +122,8 @@ impl Availability<'_> {
             finding.problem.since = self.slots.last_exit;
             finding.problem.severity = self.loop_severity();
         }
-        // A service that is down says so before anything about its releases. Other missing tasks come after those.
+        // A service without any running task reports that before anything about its releases. If only some tasks are
+        // missing, the findings about releases take precedence.
         if self.is_down() && !self.slots.blocked.is_empty() {
             self.check_tasks(check);
         }
@@ -132,7 +139,8 @@ impl Availability<'_> {
         self.slots.running == 0 && !self.service.spec.mode.is_job()
     }
 
-    /// Several tasks that each exit once, as when their database restarts, are not a loop.
+    /// Returns whether the service is in a crash loop. At least one slot must have exited repeatedly: several tasks
+    /// that each exit once, as when their database restarts, are not a loop.
     fn is_looping(&self, check: &Check<'_>) -> bool {
         let Slots {
             exits,
@@ -154,12 +162,13 @@ impl Availability<'_> {
         }
     }
 
+    /// Describes the last failed task, or returns an empty string if there is none.
     fn failure(&self) -> String {
         self.slots.last_failed().map(describe_failure).unwrap_or_default()
     }
 
-    /// Reports kills for lack of memory, and returns whether it has. The tasks show the kills of their main process at
-    /// once. The nodes' reports also have those of its children.
+    /// Reports kills for lack of memory, and returns whether it added a finding. It uses two sources: a task's status
+    /// shows the kill of its main process at once, and the nodes' reports also show kills of child processes.
     fn check_memory(&self, check: &mut Check<'_>, target: &Target<'_>, reports: &[&HealthReport]) -> bool {
         let is_killed = |task: &Task| task.status.exit.is_some_and(|exit| exit.oom_killed);
         let killed = self.slots.failed.iter().filter(|task| is_killed(task));
@@ -282,8 +291,10 @@ impl Availability<'_> {
         if task.status.state == TaskState::Pending {
             check.work += tables.nodes().count();
         }
-        let found = explain::task(tables, task, check.now);
-        let is_quotable = match found.stage {
+        let explanation = explain::task(tables, task, check.now);
+        // Problems are sent to channels and shown to all of the stack's viewers. The explanation is therefore quoted
+        // only if it cannot reveal another stack's services, the task's environment or its output.
+        let is_quotable = match explanation.stage {
             Stage::Allocation | Stage::Lost => true,
             Stage::Placement => !shares_with_other_stack(tables, self.name),
             Stage::Start => task.failures == 0 && !may_quote_environment(task),
@@ -291,13 +302,13 @@ impl Availability<'_> {
             Stage::Held | Stage::Running | Stage::Stopping | Stage::Ended => false,
         };
         if is_quotable {
-            let fix = if found.remedy.is_empty() {
+            let fix = if explanation.remedy.is_empty() {
                 details
             } else {
-                format!("{details} It suggests: {}.", found.remedy)
+                format!("{details} It suggests: {}.", explanation.remedy)
             };
-            (found.reason, fix)
-        } else if found.stage != Stage::Placement && !self.slots.failed.is_empty() {
+            (explanation.reason, fix)
+        } else if explanation.stage != Stage::Placement && !self.slots.failed.is_empty() {
             (self.failure(), read_logs(self.name))
         } else {
             ("A task is waiting to start.".to_owned(), details)

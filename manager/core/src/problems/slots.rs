@@ -36,8 +36,9 @@ pub(super) struct Slots<'a> {
     pub(super) blocked: Vec<Blocked<'a>>,
     /// The tasks that are starting without any sign of trouble.
     pub(super) starting: Vec<&'a Task>,
-    /// The recent exits of tasks with the current spec, in all slots and in the worst one.
+    /// The number of recent exits of tasks with the current spec, in all slots together.
     pub(super) exits: usize,
+    /// The highest number of such exits in one slot.
     pub(super) slot_exits: usize,
     pub(super) last_exit: Timestamp,
     /// The tasks with the current spec that have failed, at any time.
@@ -48,7 +49,8 @@ impl<'a> Slots<'a> {
     pub(super) fn of(tables: &'a Tables, service: &Service, now: Timestamp) -> Self {
         let mut slots = Self::default();
         for (slot, tasks) in tables.service_slots(service.id) {
-            // A replacement is withdrawn if the task's node returns.
+            // Prefer the newest live task to the newest one. A replacement is shut down again if the node of the
+            // original task returns.
             let Some(newest) = tasks.iter().rfind(|task| is_live(task)).or(tasks.last()).copied() else {
                 continue;
             };
@@ -84,7 +86,8 @@ impl<'a> Slots<'a> {
                 self.last_exit = self.last_exit.max(task.status.timestamp);
             }
         }
-        // The task history may be short. A replacement is created at the exit, and then waits for its restart delay.
+        // The stored history may be too short to show all exits, so also use the failure count of the replacement. It
+        // was created at the last exit. While it still waits for its restart delay, that exit counts as recent.
         if let Some(next) = tasks.last().filter(|task| task.failures > 0 && is_live(task)) {
             let exit = if next.desired == TaskState::Ready {
                 now

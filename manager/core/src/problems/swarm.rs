@@ -45,6 +45,7 @@ pub(super) fn check(check: &mut Check<'_>) {
     check_floating(check);
     check_root_certificate(check);
     check_versions(check);
+    // The backups of the swarm's own state are recorded under an empty service name.
     data::check_copies(check, "");
 }
 
@@ -69,6 +70,7 @@ fn check_versions(check: &mut Check<'_>) {
         .nodes()
         .map(|node| node.description.engine_version.clone())
         .collect();
+    // A node that has never connected has not reported a version.
     versions.remove("");
     if versions.len() > 1 {
         let cause = format!("They run {}.", name_list(versions.into_iter().collect()));
@@ -82,6 +84,7 @@ fn check_versions(check: &mut Check<'_>) {
     }
 }
 
+/// Reports floating addresses that are paused or not served, and failures of the DNS updates or of the command.
 fn check_floating(check: &mut Check<'_>) {
     let observed = check.observed;
     let status = &observed.floating;
@@ -149,9 +152,12 @@ fn check_quorum(check: &mut Check<'_>) {
     if voters < 2 || reachable > majority {
         return;
     }
-    let away = check.observed.unreachable.keys().next();
-    let explanation =
-        away.map(|id| nodes::loss(check.tables, *id).unwrap_or(Key::new(Subject::Node(*id), Rule::ManagerUnreachable)));
+    // The cause is the problem of the first unreachable manager: either its node is down, or only Raft cannot reach it.
+    let first_unreachable = check.observed.unreachable.keys().next();
+    let explanation = first_unreachable.map(|id| {
+        let only_unreachable = Key::new(Subject::Node(*id), Rule::ManagerUnreachable);
+        nodes::loss(check.tables, *id).unwrap_or(only_unreachable)
+    });
     let cause = format!(
         "The leader reaches {reachable} of {}, including itself.",
         counted(voters, "manager")

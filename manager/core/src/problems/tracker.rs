@@ -1,4 +1,8 @@
-//! The life of a problem: pending, firing, recovering and ended. It turns findings into writes of records.
+//! Follows each problem through its life, and turns the rules' findings into writes of records.
+//!
+//! A problem is *pending* until its condition has held for the rule's delay. It then *fires* and gets a record. When
+//! the condition clears it is *recovering*, and it *ends* after a quiet period. A condition is *excused* while it is
+//! expected, as during an announced reboot, or while another problem, its cause, explains it.
 //!
 //! A cause is written before its effects. A new leader starts from the open records, as if their conditions still held.
 
@@ -28,7 +32,8 @@ struct Entry {
     counts_from: Timestamp,
     /// Set while the condition does not hold.
     cleared: Option<ProblemEnd>,
-    /// Set once the problem fires. The store lacks the record while a manager is too old.
+    /// Set once the problem fires. While a manager is too old to store problems, this is set although the store has no
+    /// record.
     written: Option<Written>,
 }
 
@@ -99,18 +104,21 @@ impl Tracker {
 
     /// Takes the result of a subject's evaluation.
     pub(super) fn update(&mut self, subject: &Subject, mut check: Check<'_>) {
-        let mut found = Vec::new();
+        let mut found_families = Vec::new();
         for finding in std::mem::take(&mut check.findings) {
             let key = Key::new(subject.clone(), finding.problem.rule);
-            if !found.contains(&key.family) {
-                found.push(key.family);
+            if !found_families.contains(&key.family) {
+                found_families.push(key.family);
                 self.on_finding(key, finding, check.now);
             }
         }
         // These are the first and the last rule, so the range has all entries of the subject.
-        let all = Key::new(subject.clone(), Rule::NoLeader)..=Key::new(subject.clone(), Rule::Unknown);
-        let known = self.entries.range(all).map(|(key, _)| key);
-        let gone: Vec<Key> = known.filter(|key| !found.contains(&key.family)).cloned().collect();
+        let subject_keys = Key::new(subject.clone(), Rule::NoLeader)..=Key::new(subject.clone(), Rule::Unknown);
+        let known = self.entries.range(subject_keys).map(|(key, _)| key);
+        let gone: Vec<Key> = known
+            .filter(|key| !found_families.contains(&key.family))
+            .cloned()
+            .collect();
         for key in gone {
             self.on_absence(&key, &check);
         }
@@ -133,7 +141,7 @@ impl Tracker {
             return;
         }
         let mut at = now;
-        // The store tells a new leader when a node returned.
+        // For a node that has returned, use the stored time of its return, which may precede this leader's election.
         if key.family == Rule::NodeDown
             && let Subject::Node(id) = key.subject
             && let Some(node) = check.tables.node(id)
@@ -143,6 +151,7 @@ impl Tracker {
         entry.cleared.get_or_insert(ProblemEnd { at, is_removed });
     }
 
+    /// Handles a condition that holds now: starts a pending problem, or updates the known one.
     fn on_finding(&mut self, key: Key, mut finding: Finding, now: Timestamp) {
         // Only a problem whose condition holds can be a new cause.
         let cause = finding.cause.as_ref().and_then(|cause| self.entries.get(cause));
@@ -151,7 +160,8 @@ impl Tracker {
         }
         finding.problem.since = finding.problem.since.min(now);
         let Some(mut entry) = self.entries.remove(&key) else {
-            // Only a new leader can have missed the start. Otherwise, an old start is from a time that was excused.
+            // Count the delay from the reported start only if that is recent, or if this leader is new and may have
+            // missed it. An earlier start lies in a period in which the condition was excused.
             let since = finding.problem.since;
             let is_credible = now.since(since) <= PROBLEM_LISTED_AFTER || now.since(self.elected_at) < PROBLEM_TAKEOVER;
             let counts_from = if is_credible { since } else { now };
@@ -170,8 +180,8 @@ impl Tracker {
         if finding.cause.is_none()
             && let Some(earlier) = &entry.finding.cause
         {
-            // An effect outlasts its cause for a moment. It keeps a cause that is recovering, and otherwise starts its
-            // own delay.
+            // The finding has lost its cause. An effect often outlasts its cause for a moment, so keep the link while
+            // the cause is recovering. Otherwise the problem stands alone, and its own delay starts now.
             let cause = self.entries.get(earlier);
             let is_recovering = cause.is_some_and(|cause| cause.written.is_some() && cause.cleared.is_some());
             if is_recovering {
@@ -190,16 +200,16 @@ impl Tracker {
         let mut steps = Vec::new();
         let has_taken_over = now.since(self.elected_at) >= PROBLEM_TAKEOVER;
         let lasting = self.entries.values().filter(|entry| entry.cleared.is_none());
-        let explaining: BTreeSet<Key> = lasting.filter_map(|entry| entry.finding.cause.clone()).collect();
-        let mut open = self.entries.values().filter(|entry| entry.written.is_some()).count();
+        let active_causes: BTreeSet<Key> = lasting.filter_map(|entry| entry.finding.cause.clone()).collect();
+        let mut open_count = self.entries.values().filter(|entry| entry.written.is_some()).count();
         // A cause sorts before its effects, so it is already back in the map when they look it up.
         for (key, mut entry) in std::mem::take(&mut self.entries) {
             let cause = entry.finding.cause.as_ref().and_then(|cause| self.entries.get(cause));
             let may_write = has_taken_over || entry.finding.problem.since >= self.elected_at;
-            let fits = entry.written.is_some() || has_room(&key.subject, entry.finding.problem.severity, open);
+            let fits = entry.written.is_some() || has_room(&key.subject, entry.finding.problem.severity, open_count);
             if let Some(end) = entry.cleared {
                 // The swarm's alert delay does not shorten the quiet period of a cause whose effects last.
-                let quiet = if explaining.contains(&key) {
+                let quiet = if active_causes.contains(&key) {
                     PROBLEM_QUIET
                 } else {
                     delay_cap(tables, PROBLEM_QUIET)
@@ -217,7 +227,7 @@ impl Tracker {
                 && let Some(problem) = entry.next_write(tables, cause, now)
             {
                 if entry.written.is_none() {
-                    open += 1;
+                    open_count += 1;
                 }
                 let id = entry.written.as_ref().map_or_else(|| random.id(), |written| written.id);
                 steps.push(Step::SetProblemRecord(record(tables, id, problem.clone(), None, now)));
@@ -257,7 +267,8 @@ impl Entry {
             return false;
         };
         let has_cause_ended = problem.caused_by.is_some() && cause.is_none();
-        // The end of the silence would announce what has already healed.
+        // A problem that healed during a silence, before any channel heard of it, ends now. Otherwise it would be
+        // announced when the silence ends.
         let is_unheard = tables
             .problem_record(*id)
             .is_some_and(|record| record.announced.is_empty());
@@ -272,8 +283,10 @@ impl Entry {
         let mut delay = delay_cap(tables, self.finding.delay);
         let mut caused_by = None;
         if let Some(cause) = cause {
-            caused_by = Some(cause.written.as_ref()?.problem.key());
-            // The cause's message lists its effects.
+            // An effect is not written before its cause.
+            let written_cause = cause.written.as_ref()?;
+            caused_by = Some(written_cause.problem.key());
+            // An effect skips most of its own delay, so that the message about the cause can list it.
             delay = delay.min(PROBLEM_LISTED_AFTER);
         }
         if now.since(self.counts_from) < delay || now < self.finding.expected_until {
@@ -287,6 +300,7 @@ impl Entry {
         };
         // Titles and causes contain counters that change all the time, so only the rule and the fix are compared.
         let has_new_meaning = found.rule != old.rule || found.fix != old.fix;
+        // Within a family, the more informative rules sort first.
         let is_more_telling = found.rule < old.rule;
         let may_rewrite = is_more_telling || now.since(*at) >= PROBLEM_REWRITE_AFTER;
         let needs_new_texts = has_new_meaning && may_rewrite;
@@ -315,7 +329,7 @@ fn has_room(subject: &Subject, severity: Severity, open: usize) -> bool {
     open < open_max || matches!(subject, Subject::Node(_) | Subject::Swarm | Subject::Channel(_))
 }
 
-/// Returns the record to write, which keeps what the channels have accepted.
+/// Builds the record to write. It keeps the stored record's notes on what has been announced to each channel.
 pub(super) fn record(
     tables: &Tables,
     id: ProblemId,

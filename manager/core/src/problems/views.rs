@@ -43,7 +43,9 @@ pub(super) fn list(
         });
     }
     for record in tables.problem_records() {
-        if record.end.zip(since).is_some_and(|(end, since)| end.at >= since) {
+        if let (Some(end), Some(since)) = (record.end, since)
+            && end.at >= since
+        {
             let problem = record.problem.clone();
             let state = ProblemState::Ended;
             views.push(ProblemView {
@@ -69,7 +71,8 @@ pub(super) fn list(
     views
 }
 
-/// Removes what the reader may not see, and moves each effect's subject to its first cause.
+/// Removes the problems that the reader may not see. Each remaining effect is then removed too, and its subject is
+/// listed as `affected` in the problem at the root of its chain of causes.
 pub(super) fn fold(mut views: Vec<ProblemView>, rights: Option<&Rights>) -> Vec<ProblemView> {
     views.retain(|view| rights.is_none_or(|rights| rights.has(Right::View, view.problem.subject.stack.as_deref())));
     let roots = root_causes(&views);
@@ -121,8 +124,8 @@ fn root_causes(views: &[ProblemView]) -> Vec<Option<usize>> {
     (0..views.len()).map(root_of).collect()
 }
 
-/// Returns whether the times of two occurrences fit. An effect ends while its cause is open, or just after the cause
-/// has cleared.
+/// Returns whether this occurrence of a cause fits the effect in time. An open effect needs an open cause, and an
+/// effect that has ended needs a cause that began before that end.
 fn may_have_caused(cause: &ProblemView, effect: &ProblemView) -> bool {
     match effect.end {
         Some(end) => cause.problem.since <= end.at,

@@ -19,7 +19,7 @@ pub(super) struct OomKill {
     pub(super) limit: u64,
 }
 
-/// A workload as the texts name it.
+/// The service or standalone container that is being checked, with its names for the texts.
 pub(super) struct Target<'a> {
     pub(super) workload: Workload,
     pub(super) name: &'a str,
@@ -48,6 +48,7 @@ impl Target<'_> {
         })
     }
 
+    /// Adds the finding that the workload ran out of memory.
     pub(super) fn add_kills<'c>(&self, check: &'c mut Check<'_>, kill: OomKill) -> &'c mut Finding {
         let command = self.command("memory", "memory", "SIZE");
         let (reason, fix) = match kill.limit {
@@ -75,13 +76,13 @@ impl Target<'_> {
     /// Checks whether a container is near its memory limit or is throttled. `kills` is the problem that explains a high
     /// use of memory.
     pub(super) fn check_limits(&self, check: &mut Check<'_>, reports: &[&HealthReport], kills: Option<Key>) {
-        let highest = |list: fn(&HealthReport) -> &[(Workload, u8)]| {
+        let highest_percent = |list: fn(&HealthReport) -> &[(Workload, u8)]| {
             let all = reports.iter().flat_map(|report| list(report));
             all.filter(|(workload, _)| *workload == self.workload)
                 .map(|(_, percent)| *percent)
                 .max()
         };
-        if let Some(percent) = highest(|report| &report.near_memory_limit) {
+        if let Some(percent) = highest_percent(|report| &report.near_memory_limit) {
             let title = format!("{} is near its memory limit", self.label);
             let fix = format!(
                 "Look for a leak, or raise the limit with {}.",
@@ -91,7 +92,7 @@ impl Target<'_> {
             let finding = check.add(Rule::MemoryNearLimit, &title, &cause, &fix);
             finding.cause = kills;
         }
-        if let Some(percent) = highest(|report| &report.throttled) {
+        if let Some(percent) = highest_percent(|report| &report.throttled) {
             let cause = format!("A container reaches its CPU limit in {percent}% of the scheduler's periods.");
             let fix = format!("Raise the limit with {}.", self.command("cpu", "cpus", "CPUS"));
             check.add(

@@ -36,6 +36,7 @@ pub(super) struct MemoryLog {
     entries: VecDeque<Entry>,
     /// The last compacted entry.
     truncated: EntryId,
+    /// The memory that `entries` take.
     bytes: usize,
     /// A snapshot for followers that need compacted entries.
     snapshot: Option<Snapshot>,
@@ -200,7 +201,7 @@ impl Storage for MemoryLog {
     }
 
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
-        // The snapshot must reach at least to the start of the entries in memory.
+        // The snapshot must cover all compacted entries, or the follower could not continue from the log.
         let min_index = request_index.max(self.truncated.index);
         match &self.snapshot {
             Some(snapshot) if snapshot.get_metadata().index >= min_index => Ok(snapshot.clone()),

@@ -9,6 +9,14 @@ struct Shape {
     submessages: &'static [(u32, &'static Shape)],
 }
 
+// The wire types of protobuf fields. Types 3 and 4 begin and end a group.
+const WIRE_VARINT: u64 = 0;
+const WIRE_FIXED_64: u64 = 1;
+const WIRE_LENGTH_DELIMITED: u64 = 2;
+const WIRE_FIXED_32: u64 = 5;
+
+// The field numbers are those of `eraftpb.proto`: `SnapshotMetadata.conf_state` is 1, `Snapshot.metadata` is 2,
+// `Message.entries` is 7, and `Message.snapshot` is 9.
 static FLAT: Shape = Shape { submessages: &[] };
 static SNAPSHOT_METADATA: Shape = Shape {
     submessages: &[(1, &FLAT)],
@@ -31,25 +39,26 @@ pub(super) fn is_flat(bytes: &[u8]) -> bool {
     check(bytes, &FLAT).is_some()
 }
 
+/// Scans the fields of a message and of its known submessages. Returns `None` if it finds a group or malformed data.
 fn check(mut bytes: &[u8], shape: &Shape) -> Option<()> {
     while !bytes.is_empty() {
         let tag = varint(&mut bytes)?;
         let field = u32::try_from(tag >> 3).ok()?;
         match tag & 7 {
-            0 => {
+            WIRE_VARINT => {
                 varint(&mut bytes)?;
             }
-            1 => {
+            WIRE_FIXED_64 => {
                 take(&mut bytes, 8)?;
             }
-            2 => {
+            WIRE_LENGTH_DELIMITED => {
                 let length = usize::try_from(varint(&mut bytes)?).ok()?;
                 let content = take(&mut bytes, length)?;
                 if let Some((_, part)) = shape.submessages.iter().find(|(number, _)| *number == field) {
                     check(content, part)?;
                 }
             }
-            5 => {
+            WIRE_FIXED_32 => {
                 take(&mut bytes, 4)?;
             }
             _ => return None,

@@ -22,6 +22,7 @@ use crate::{Output, Persist, PlaneConfig, RestoreError, Restored, SnapshotOutcom
 pub(crate) struct RaftNode {
     node: RawNode<MemoryLog>,
     timeout: ElectionTimeout,
+    /// The index of the last entry applied to the store.
     applied: u64,
     /// The last index covered by a snapshot on disk.
     snapshot_index: u64,
@@ -37,6 +38,7 @@ pub(crate) struct RaftNode {
     snapshot_age: u32,
     /// The number of the newest `Ready` handed out to be persisted.
     unpersisted: u64,
+    /// The number of the newest `Ready` that is durable.
     persisted: u64,
     /// The bytes of committed entries that may still be applied in this call.
     apply_budget: usize,
@@ -94,8 +96,8 @@ impl RaftNode {
             Some(bytes) => decode::<HardState>("hard state", bytes)?,
             None => HardState::default(),
         };
-        // The commit index may become durable before or after the entries that it covers. Within these bounds it is
-        // only a hint.
+        // The commit index may become durable before or after the entries that it covers, so clamp it to the restored
+        // log. A value that is too low does no harm, because the leader sends the current one.
         hard_state.commit = hard_state.commit.clamp(log.first() - 1, log.last());
         hard_state.term = hard_state.term.max(covered.term);
         log.set_hard_state(hard_state);
@@ -133,6 +135,7 @@ impl RaftNode {
         Ok((raft_node, persist))
     }
 
+    /// Creates a node whose store starts from a snapshot of the log up to the index `covered`.
     fn with_log(config: &PlaneConfig, log: MemoryLog, covered: u64, mut random: Random) -> Result<Self, RestoreError> {
         let bounds = config.election_ticks..config.election_ticks + config.election_ticks / 2 + 1;
         let raft_config = settings(config, covered);
@@ -169,8 +172,8 @@ impl RaftNode {
         self.snapshot_age = self.snapshot_age.saturating_add(1);
     }
 
-    /// Returns whether a snapshot has replaced the log but is not durable yet. It does not count as applied until then,
-    /// so an election would look for entries that it covers.
+    /// Returns whether a snapshot has replaced the log but is not durable yet. The node must not campaign meanwhile:
+    /// raft-rs would search the entries after its applied index, which the snapshot has already replaced.
     fn is_installing(&self) -> bool {
         self.node.raft.raft_log.applied + 1 < self.node.store().first()
     }
@@ -183,7 +186,7 @@ impl RaftNode {
         }
         let mut message = Message::parse_from_carllerche_bytes(message).ok()?;
         let from = message.from;
-        if message.to != self.node.raft.id || from == self.node.raft.id || from == 0 {
+        if message.to != self.node.raft.id || from == self.node.raft.id || from == raft::INVALID_ID {
             return None;
         }
         match message.get_msg_type() {
@@ -249,7 +252,9 @@ impl RaftNode {
         if raft.state == StateRole::Leader && caught_up() {
             Role::Leader { term: raft.term }
         } else if raft.state == StateRole::Leader {
-            Role::Follower { leader: 0 }
+            Role::Follower {
+                leader: raft::INVALID_ID,
+            }
         } else {
             Role::Follower { leader: raft.leader_id }
         }
@@ -338,7 +343,8 @@ impl RaftNode {
         Some(raft.raft_log.last_index().saturating_sub(progress.matched))
     }
 
-    /// Returns whether a snapshot should be taken now.
+    /// Returns whether a snapshot should be taken now: after `interval` new entries, or earlier if the log is large and
+    /// compaction, which leaves `keep` entries, would free memory.
     pub(crate) fn is_snapshot_due(&self, interval: u64, keep: u64) -> bool {
         let new_entries = self.applied.saturating_sub(self.snapshot_index);
         let is_long = self.node.store().bytes() > LOG_BYTES.max(self.snapshot_bytes / LOG_SHARE);
@@ -384,15 +390,16 @@ impl RaftNode {
         self.node.mut_store().offer_snapshot(Some(snapshot));
         self.offered = Some(store_snapshot);
         self.snapshot_age = 0;
-        // raft-rs would ask for it again only after the next heartbeat.
-        let first = self.node.store().first();
+        // Send it at once to the members that need compacted entries. raft-rs would retry only after the next
+        // heartbeat.
+        let first_in_memory = self.node.store().first();
         for id in self.learners().into_iter().chain(self.voters()) {
             let raft = &mut self.node.raft;
-            let waits = raft
+            let needs_snapshot = raft
                 .prs()
                 .get(id)
-                .is_some_and(|progress| progress.next_idx < first && progress.pending_request_snapshot == 0);
-            if waits && id != raft.id && raft.state == StateRole::Leader {
+                .is_some_and(|progress| progress.next_idx < first_in_memory && progress.pending_request_snapshot == 0);
+            if needs_snapshot && id != raft.id && raft.state == StateRole::Leader {
                 raft.send_append(id);
             }
         }
@@ -440,18 +447,18 @@ impl RaftNode {
 
     /// Converts one `Ready` into effects. Returns true if it is already durable because nothing needs to be written.
     fn process_ready(&mut self, ready: &mut Ready, effects: &mut Vec<Effect>) -> bool {
-        let sent = ready
+        let early_messages = ready
             .take_messages()
             .into_iter()
             .filter_map(|message| Effect::send(message, self.offered.as_ref()));
-        let mut sent: Vec<Effect> = sent.collect();
+        let mut early_messages: Vec<Effect> = early_messages.collect();
         let is_change = |entry: &Entry| entry.get_entry_type() != EntryType::EntryNormal;
         let changes_members = ready.committed_entries().iter().any(is_change);
         // A leader may normally send messages before it has persisted their contents. Membership changes are an
         // exception: a removed member leaves the swarm when it learns of the removal, and then only the remaining
         // members' disks record it.
         if !changes_members {
-            effects.append(&mut sent);
+            effects.append(&mut early_messages);
         }
         let confirmed = ready
             .take_read_states()
@@ -466,26 +473,7 @@ impl RaftNode {
             ..Persist::default()
         };
         if !ready.snapshot().is_empty() {
-            let snapshot = ready.snapshot();
-            let metadata = snapshot.get_metadata();
-            let record = SnapshotRecord {
-                index: metadata.index,
-                term: metadata.term,
-                bytes: snapshot.data.clone(),
-            };
-            self.applied = record.index;
-            self.snapshot_index = record.index;
-            let received = self
-                .received
-                .take()
-                .filter(|store_snapshot| store_snapshot.index() == record.index);
-            let store_snapshot = received.or_else(|| StoreSnapshot::decode(&record.bytes).ok());
-            effects.extend(store_snapshot.map(|store_snapshot| Effect::Install {
-                index: record.index,
-                store_snapshot,
-            }));
-            self.node.mut_store().install(snapshot);
-            persist.snapshot = Some(record);
+            persist.snapshot = Some(self.install_snapshot(ready.snapshot(), effects));
         }
         for entry in ready.take_committed_entries() {
             self.apply_budget = self.apply_budget.saturating_sub(entry.data.len());
@@ -493,8 +481,13 @@ impl RaftNode {
         }
         self.node.mut_store().append(ready.entries());
         persist.entries = ready.entries().iter().map(log_entry).collect();
-        let current = || changes_members.then(|| self.node.raft.hard_state());
-        if let Some(hard_state) = ready.hs().cloned().or_else(current) {
+        let hard_state = match ready.hs() {
+            Some(changed) => Some(changed.clone()),
+            // The commit of a membership change must be on disk, even if this `Ready` has no new hard state.
+            None if changes_members => Some(self.node.raft.hard_state()),
+            None => None,
+        };
+        if let Some(hard_state) = hard_state {
             persist.hard_state = hard_state.write_to_bytes().ok().map(Bytes::from);
             self.node.mut_store().set_hard_state(hard_state);
         }
@@ -505,7 +498,7 @@ impl RaftNode {
         if !is_durable {
             effects.push(Effect::Output(Output::Persist(persist)));
         }
-        effects.append(&mut sent);
+        effects.append(&mut early_messages);
         effects.extend(
             ready
                 .take_persisted_messages()
@@ -513,6 +506,31 @@ impl RaftNode {
                 .filter_map(|message| Effect::send(message, None)),
         );
         is_durable
+    }
+
+    /// Replaces the log and the store with a snapshot from the leader. Returns the record to persist.
+    fn install_snapshot(&mut self, snapshot: &Snapshot, effects: &mut Vec<Effect>) -> SnapshotRecord {
+        let metadata = snapshot.get_metadata();
+        let record = SnapshotRecord {
+            index: metadata.index,
+            term: metadata.term,
+            bytes: snapshot.data.clone(),
+        };
+        self.applied = record.index;
+        self.snapshot_index = record.index;
+        // `step` has usually decoded this snapshot already.
+        let decoded = match self.received.take() {
+            Some(received) if received.index() == record.index => Some(received),
+            Some(_) | None => StoreSnapshot::decode(&record.bytes).ok(),
+        };
+        if let Some(store_snapshot) = decoded {
+            effects.push(Effect::Install {
+                index: record.index,
+                store_snapshot,
+            });
+        }
+        self.node.mut_store().install(snapshot);
+        record
     }
 
     fn commit(&mut self, entry: Entry) -> Committed {
@@ -535,7 +553,7 @@ impl RaftNode {
         };
         if let Some(conf_state) = applied {
             self.node.mut_store().set_conf_state(conf_state);
-            // A new member rejects a snapshot that does not list it.
+            // Discard the snapshot for followers, because a new member would reject one that does not list it.
             self.node.mut_store().offer_snapshot(None);
         }
     }

@@ -29,11 +29,13 @@ pub(super) struct ElectionTimeout {
     bounds: Range<usize>,
     /// The randomly chosen timeout.
     current: usize,
+    /// The value that the election clock of raft-rs should have at the next tick, unless it is reset.
     elapsed: usize,
+    /// The term at the last tick.
     term: u64,
     /// Do not campaign before this tick count, because another member is about to be elected.
     yields_until: usize,
-    /// A member with a shorter log has requested a pre-vote.
+    /// A member with a shorter log has requested a pre-vote, so this member should campaign at the next tick.
     is_ahead: bool,
 }
 
@@ -101,16 +103,17 @@ impl ElectionTimeout {
         self.elapsed = raft.election_elapsed + 1;
     }
 
-    /// Returns this member's staggered timeout if it follows a known leader. The first one is just above the shortest
-    /// timeout, because the others grant votes only after that many of their own ticks.
+    /// Returns this member's staggered timeout, or `None` if it follows no known leader. Even the first member in the
+    /// order waits one tick longer than the shortest timeout, because the others grant no vote until that timeout has
+    /// passed for them too.
     fn staggered_timeout<T: Storage>(&self, raft: &Raft<T>) -> Option<usize> {
         let voters = raft.prs().conf().voters().ids();
-        let follows = raft.leader_id != INVALID_ID && raft.leader_id != raft.id;
-        let before = voters
+        let follows_leader = raft.leader_id != INVALID_ID && raft.leader_id != raft.id;
+        let earlier_voters = voters
             .iter()
             .filter(|id| *id < raft.id && *id != raft.leader_id)
             .count();
-        follows.then_some(self.bounds.start + 1 + before * ELECTION_STAGGER_TICKS)
+        follows_leader.then_some(self.bounds.start + 1 + earlier_voters * ELECTION_STAGGER_TICKS)
     }
 
     fn randomize(&mut self) {

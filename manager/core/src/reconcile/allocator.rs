@@ -3,6 +3,8 @@
 //! Allocations are stored in the objects that hold them and tracked by the store's indexes. The allocator keeps no
 //! record of its own, so nothing can leak. Values are allocated round-robin so that a freed one is not reused at once.
 //! Subnets are chosen when the network is created, in [`super::subnet`].
+//!
+//! A published port of 0 in a spec asks for a *dynamic* port, which the allocator chooses.
 
 mod attachments;
 mod pool;
@@ -49,22 +51,26 @@ pub fn decide_service(tables: &Tables, service: &Service, cursor: &mut Allocator
     if is_fully_allocated(tables, service) {
         return plan;
     }
-    let ports = allocate_ports(tables, service, cursor);
-    let Some((ports, virtual_ips)) = ports.and_then(|ports| Some((ports, virtual_ips(tables, service, cursor)?)))
-    else {
+    let Some(endpoint) = allocate_endpoint(tables, service, cursor) else {
         cursor.starved.insert(service.id);
         return plan;
-    };
-    let endpoint = Endpoint {
-        spec: service.spec.endpoint.clone(),
-        ports,
-        virtual_ips,
     };
     plan.push(Step::Publish {
         service: service.id,
         endpoint: Box::new(endpoint),
     });
     plan
+}
+
+/// Returns the service's endpoint with all ports and virtual IPs allocated, or `None` if any is unavailable.
+fn allocate_endpoint(tables: &Tables, service: &Service, cursor: &mut AllocatorCursor) -> Option<Endpoint> {
+    let ports = allocate_ports(tables, service, cursor)?;
+    let virtual_ips = virtual_ips(tables, service, cursor)?;
+    Some(Endpoint {
+        spec: service.spec.endpoint.clone(),
+        ports,
+        virtual_ips,
+    })
 }
 
 /// Returns the requested ports with dynamic ones allocated, or `None` if any is unavailable.
@@ -119,7 +125,7 @@ fn virtual_ips(tables: &Tables, service: &Service, cursor: &mut AllocatorCursor)
     vip_networks(tables, service).map(allocate).collect()
 }
 
-/// Returns whether the service has chosen another address on that network.
+/// Returns whether the service's labels now choose a different virtual IP on the network of `vip`.
 fn is_superseded(tables: &Tables, service: &Service, vip: &VirtualIp) -> bool {
     let chosen = tables
         .network(vip.network)
@@ -166,11 +172,13 @@ pub(crate) fn port_allocation_error(tables: &Tables, service: &Service) -> Optio
         .then(|| service_allocation_error(tables, service))
 }
 
-/// Returns the port number that was previously allocated for the same port config. A number in the dynamic range
-/// that the spec named counts too, as after a migration, which names the numbers that Docker had allocated.
+/// Returns the number that a dynamic port had before, so that an update keeps it.
+///
+/// The port may also have been given explicitly with a number in the dynamic range. That happens after a migration from
+/// Docker, which writes the numbers that Docker had allocated into the specs.
 fn previously_allocated_port(service: &Service, requested: &PortConfig) -> Option<u16> {
-    let before = || service.endpoint.spec.ports.iter().zip(&service.endpoint.ports);
-    let was_named = |config: &PortConfig| {
+    let previous_ports = || service.endpoint.spec.ports.iter().zip(&service.endpoint.ports);
+    let was_explicit = |config: &PortConfig| {
         DYNAMIC_PORTS.contains(&config.published_port)
             && PortConfig {
                 published_port: 0,
@@ -178,8 +186,9 @@ fn previously_allocated_port(service: &Service, requested: &PortConfig) -> Optio
             } == *requested
             && !service.spec.endpoint.ports.contains(config)
     };
-    let same = before().find(|(config, _)| *config == requested);
-    same.or_else(|| before().find(|(config, _)| was_named(config)))
+    let unchanged = previous_ports().find(|(config, _)| *config == requested);
+    unchanged
+        .or_else(|| previous_ports().find(|(config, _)| was_explicit(config)))
         .map(|(_, port)| port.published_port)
         .filter(|number| *number != 0)
 }
@@ -307,7 +316,8 @@ fn attachments(
         return Err(service_allocation_error(tables, service));
     }
     let mut allocated = Vec::new();
-    // The names of a Compose service resolve to its tasks, and programs such as nginx resolve them only once.
+    // A task that continues a Compose container inherits its addresses if they are free. The names of a Compose service
+    // resolve to its tasks, and programs such as nginx resolve them only once.
     let earlier = predecessor(tables, task).map_or(&[][..], |last| &last.attachments);
     for (network, aliases) in networks {
         let previous = earlier.iter().find(|held| held.network == network.id);

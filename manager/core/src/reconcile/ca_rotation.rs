@@ -26,7 +26,8 @@ pub fn decide(tables: &Tables) -> Plan {
 /// Returns whether the rotation to this root must wait for the node. A node whose join failed does not block it.
 fn blocks_rotation(node: &Node, fingerprint: &str) -> bool {
     let issuer = &node.description.certificate.issuer;
-    issuer != fingerprint && !(issuer.is_empty() && node.status.state == NodeState::Down)
+    let has_failed_to_join = issuer.is_empty() && node.status.state == NodeState::Down;
+    issuer != fingerprint && !has_failed_to_join
 }
 
 #[cfg(test)]

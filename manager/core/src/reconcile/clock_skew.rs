@@ -19,7 +19,8 @@ pub struct ClockOffsets {
 }
 
 impl ClockOffsets {
-    /// Records a measured offset if it differs enough from the stored one.
+    /// Records a measured offset if it differs from the stored one by at least `CLOCK_SKEW_STEP_MS`, and by at least an
+    /// eighth of the stored one.
     pub fn set(&mut self, node: NodeId, ahead_ms: i64) {
         let stored = self.ahead_ms.get(&node).copied().unwrap_or_default();
         if ahead_ms.abs_diff(stored) >= CLOCK_SKEW_STEP_MS.max(stored.unsigned_abs() / 8) {
@@ -55,10 +56,12 @@ fn median(mut clocks: Vec<i64>) -> i64 {
     clocks.sort_unstable();
     let lower = clocks.len().saturating_sub(1) / 2;
     let upper = clocks.len() / 2;
-    let both = [lower, upper]
+    let middle_values = [lower, upper]
         .into_iter()
         .filter_map(|index| clocks.get(index).copied());
-    both.min_by_key(|ahead| ahead.unsigned_abs()).unwrap_or_default()
+    middle_values
+        .min_by_key(|ahead| ahead.unsigned_abs())
+        .unwrap_or_default()
 }
 
 fn skew_message(ahead_ms: i64) -> Option<String> {
@@ -66,6 +69,7 @@ fn skew_message(ahead_ms: i64) -> Option<String> {
         return None;
     }
     let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
+    // Round to seconds, and use the largest unit of which there are at least two.
     let amount = match (ahead_ms.unsigned_abs() + 500) / 1000 {
         seconds @ ..=119 => format!("{seconds} seconds"),
         seconds @ ..=7199 => format!("{} minutes", seconds / 60),

@@ -1,8 +1,9 @@
-//! The rules by which a task with Compose's life cycle (`shoal.compose.container`) follows the last one of its slot.
+//! The rules by which a task with Compose's life cycle (`shoal.compose.container`) takes over from the previous task of
+//! its slot.
 //!
-//! The successor waits until its predecessor has stopped, and then gets its addresses and, if it fits there, its node.
-//! The node keeps a container's files while it is assigned a task that shares that container. The predecessor therefore
-//! stays in the store until the successor has a container.
+//! The successor waits until its predecessor has stopped. It then gets the predecessor's addresses and, if it fits
+//! there, its node. A node keeps a container's files only while it is assigned a task that shares that container. The
+//! predecessor therefore stays in the store until the successor has a container.
 
 use std::sync::Arc;
 
@@ -42,8 +43,8 @@ pub(super) fn is_continued(service: &Service, task: &Task) -> bool {
     container.is_some() && container == next_spec.compose_container()
 }
 
-/// Returns whether a new task gets neither addresses nor a node yet, because an earlier one is about to release
-/// its own. The wait ends at the latest when the task is told to run.
+/// Returns whether a new task must wait for its addresses and its node, because an earlier task of its slot is still
+/// stopping and it should inherit them. The wait ends at the latest when the task's desired state becomes `Running`.
 pub(super) fn awaits_predecessor(tables: &Tables, task: &Task) -> bool {
     let stays_on_node = |last: &Task| {
         last.node

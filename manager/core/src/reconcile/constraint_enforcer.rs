@@ -37,23 +37,25 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
         let satisfies_constraints =
             satisfies_all(constraints, node) || satisfies_all(&task.spec.placement.constraints, node);
         let reserved = task.spec.resources.reservations;
-        let has_generic = |free: &mut GenericResources| {
+        let take_generic = |free: &mut GenericResources| {
             task.generic
                 .iter()
                 .all(|(kind, amount)| free.get_mut(kind).is_some_and(|free| free.take(amount)))
         };
-        let is_replaced =
+        // An at-most-one task gets no replacement here, because it must be known to have stopped first.
+        let gets_replacement =
             || !task.is_at_most_one() && service.is_some_and(|service| needs_replacement(tables, service, task));
-        if satisfies_constraints && fits(reserved, free) && has_generic(&mut free_generic) {
+        if satisfies_constraints && fits(reserved, free) && take_generic(&mut free_generic) {
             free.nano_cpus -= reserved.nano_cpus;
             free.memory_bytes -= reserved.memory_bytes;
-        } else if is_live(task) && task.is_leased() && !is_replaced() {
-            // Only the worker's report or the expiry of the lease proves that such a task has stopped.
+        } else if is_live(task) && task.is_leased() && !gets_replacement() {
+            // A task with a lease is asked to stop instead of being marked as rejected. Only the worker's report or
+            // the expiry of the lease proves that it has stopped.
             plan.push(Step::SetDesired {
                 task: task.id,
                 state: TaskState::Shutdown,
             });
-        } else if is_replaced() {
+        } else if gets_replacement() {
             plan.push(Step::SetError {
                 task: task.id,
                 reason: TaskReason::Evicted,
@@ -97,6 +99,7 @@ fn needs_replacement(tables: &Tables, service: &Service, task: &Task) -> bool {
         && may_restart(service, &tasks, task)
 }
 
+/// Returns whether the task is assigned to its node and has not ended, so that it holds resources there.
 fn is_bound(task: &Task) -> bool {
     task.status.state >= TaskState::Assigned && task.status.state < TaskState::Complete
 }

@@ -24,6 +24,7 @@ pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
     for run in state.runs.iter_mut().filter(|run| run.end.is_none()) {
         run.end = job::outcome(tables, service, run.iteration).map(|outcome| RunEnd { at: now, outcome });
     }
+    // A new schedule starts from now, and does not catch up on earlier due times.
     if state.processed_until == Timestamp::default() {
         state.processed_until = now;
     }
@@ -42,6 +43,7 @@ pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
     plan
 }
 
+/// A job's schedule, and the state that is being updated from it.
 struct CronContext<'a> {
     schedule: &'a Schedule,
     state: CronState,
@@ -85,7 +87,9 @@ impl CronContext<'_> {
         }
     }
 
-    /// Returns the latest due time, whose run catches up for all earlier ones, and the due time after it.
+    /// Returns the latest due time that has passed, starting from `first`, and the due time after it. One run at that
+    /// time catches up for all earlier ones. If `first` has not passed, it is returned itself. If too many runs were
+    /// missed for one pass, the second time is now, so that the next pass continues at once.
     fn last_due(&self, first: Timestamp) -> (Timestamp, Option<Timestamp>) {
         let mut due = first;
         for _ in 0..MISSED_RUNS_PER_PASS {
@@ -97,6 +101,7 @@ impl CronContext<'_> {
         (due, Some(self.now))
     }
 
+    /// Returns whether the job's concurrency policy forbids another run now.
     fn is_busy(&self) -> bool {
         let running = self.state.runs.iter().filter(|run| run.end.is_none()).count();
         match self.schedule.concurrency {
@@ -106,6 +111,7 @@ impl CronContext<'_> {
         }
     }
 
+    /// Adds a run, ends the runs that it replaces, and trims the history.
     fn start_run(&mut self, due: Timestamp) {
         let now = self.now;
         let runs = &mut self.state.runs;
@@ -118,13 +124,17 @@ impl CronContext<'_> {
                 });
             }
         }
-        let mut excess =
-            (runs.iter().filter(|run| run.end.is_some()).count() + 1).saturating_sub(self.schedule.history);
+        // Drop the oldest finished runs, leaving room in the history for the new one.
+        let finished_count = runs.iter().filter(|run| run.end.is_some()).count();
+        let mut excess = (finished_count + 1).saturating_sub(self.schedule.history);
         runs.retain(|run| {
             let expired = run.end.is_some() && excess > 0;
-            excess -= usize::from(expired);
+            if expired {
+                excess -= 1;
+            }
             !expired
         });
+        // The default iteration marks a run that is starting. The executor replaces it with the version of its write.
         runs.push(JobRun {
             iteration: Version::default(),
             due,

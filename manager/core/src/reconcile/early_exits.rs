@@ -46,7 +46,7 @@ pub(crate) fn may_exit_early(tables: &Tables, service: &Service) -> bool {
         && can_store(tables, FormatVersion::V13)
 }
 
-/// Returns whether the task's program was started. Another attempt does not help one that was not.
+/// Returns whether the task's program was started. If it was not, waiting for other services cannot help.
 pub(crate) fn was_started(task: &Task) -> bool {
     task.status.state != TaskState::Rejected && task.status.exit.is_some()
 }
@@ -63,9 +63,11 @@ pub(crate) fn is_fatal(
     if !was_started(task) {
         return true;
     }
-    let is_late = |start: Timestamp| task.status.timestamp >= start + release.policy.monitor;
+    let failed_after_monitor_period = |start: Timestamp| task.status.timestamp >= start + release.policy.monitor;
     // A task that was created before another one started may have been unable to reach it.
-    let had_time = |other: &Arc<Task>| started_at(other).is_some_and(|at| task.meta.created_at >= at && is_late(at));
+    let started_long_before = |other: &Arc<Task>| {
+        started_at(other).is_some_and(|at| task.meta.created_at >= at && failed_after_monitor_period(at))
+    };
     let others = tables
         .stack_services(&release.stack)
         .filter(|other| may_be_awaited(tables, service, other));
@@ -73,19 +75,22 @@ pub(crate) fn is_fatal(
     let is_relevant = |other: &&Arc<Task>| is_live(other) || other.status.state == TaskState::Complete;
     let is_placed = |other: &&Arc<Task>| other.status.state >= TaskState::Assigned && !is_lost(tables, other);
     let tasks = others.flat_map(|other| tables.service_tasks(other.id));
-    is_late(since) && tasks.filter(is_relevant).filter(is_placed).all(had_time)
+    failed_after_monitor_period(since) && tasks.filter(is_relevant).filter(is_placed).all(started_long_before)
 }
 
-/// Returns whether `service` may be waiting for `other` to start. Two services that keep exiting must not excuse each
-/// other forever, so such a service counts only as a dependency, which has no cycles and fails the release by itself.
+/// Returns whether `service` may be waiting for `other` to start.
+///
+/// Two services that keep exiting must not excuse each other forever. If `other` keeps exiting, it therefore counts
+/// only if it is a declared dependency and the release judges its exits too. Dependencies have no cycles, so one of the
+/// services eventually fails the release.
 fn may_be_awaited(tables: &Tables, service: &Service, other: &Service) -> bool {
     if other.id == service.id || other.cron_state.is_some() || joins(tables, other, service) {
         return false;
     }
-    let own = tables
+    let current_tasks = tables
         .service_tasks(other.id)
         .filter(|task| task.spec_version == other.spec_version);
-    let keeps_exiting = own.filter(|task| has_failed(task)).nth(1).is_some();
+    let keeps_exiting = current_tasks.filter(|task| has_failed(task)).nth(1).is_some();
     let is_dependency = || {
         let dependencies = service.spec.dependencies().unwrap_or_default();
         dependencies.iter().any(|(name, _)| *name == other.spec.name)
@@ -97,20 +102,22 @@ fn may_be_awaited(tables: &Tables, service: &Service, other: &Service) -> bool {
     }
 }
 
-/// Returns whether `joiner` runs in a namespace of `owner`, directly or not. It then starts again with each of its exits.
+/// Returns whether `joiner` runs in a namespace of `owner`, directly or not. It is then restarted whenever `owner`
+/// exits.
 fn joins(tables: &Tables, joiner: &Service, owner: &Service) -> bool {
-    let mut open: Vec<&str> = namespace_owners(&joiner.spec.task).collect();
+    let mut to_visit: Vec<&str> = namespace_owners(&joiner.spec.task).collect();
     let mut seen = BTreeSet::new();
-    while let Some(name) = open.pop() {
+    while let Some(name) = to_visit.pop() {
         let is_new = seen.insert(name);
         if is_new && let Some(next) = tables.service_named(name) {
-            open.extend(namespace_owners(&next.spec.task));
+            to_visit.extend(namespace_owners(&next.spec.task));
         }
     }
     seen.contains(owner.spec.name.as_str())
 }
 
-/// Returns the time from which the task can be expected to serve, or `None` if it is still starting.
+/// Returns the time from which the task can be expected to serve, or `None` if it is still starting. A running task
+/// that has passed no health check gets `UNCHECKED_START` to begin listening.
 fn started_at(task: &Task) -> Option<Timestamp> {
     let status = &task.status;
     if status.state < TaskState::Running {

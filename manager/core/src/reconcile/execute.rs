@@ -147,8 +147,11 @@ fn set_state(node: &mut Node, state: NodeState, message: &str, now: Timestamp) {
         node.status.since = now;
     }
     node.status.state = state;
-    // A shutdown is over by now. What remains, until the node's next session, is that its absence was announced.
-    node.status.departure = node.status.departure.and(Some(Departure::Restart));
+    // This step follows a heartbeat timeout, so an announced shutdown has finished. `Restart` then stands for any
+    // announced absence, until the node's next session clears it.
+    if node.status.departure.is_some() {
+        node.status.departure = Some(Departure::Restart);
+    }
     message.clone_into(&mut node.status.message);
 }
 
@@ -163,11 +166,13 @@ fn roll_back(pending: &mut PendingState, service: ServiceId, mut status: UpdateS
     pending.change(service, |service| restore_previous_spec(service, status, new_version));
 }
 
+/// Replaces the service's spec with its previous one, and ends any canary. Does nothing if there is no previous spec.
 fn restore_previous_spec(service: &mut Service, status: UpdateStatus, new_version: Version) {
     if let (Some(previous), Some(version)) = (service.previous_spec.take(), service.previous_spec_version.take()) {
         let mut spec = (*previous).clone();
         returning::keep_data(&service.spec, &mut spec);
-        // Tasks that have a version are taken to have its spec.
+        // A task with the service's spec version counts as up to date. If `keep_data` has changed the task spec, it
+        // therefore needs a new version, so that the tasks with the previous one are replaced.
         service.spec_version = if spec.task == previous.task {
             version
         } else {
@@ -239,6 +244,7 @@ fn assign(pending: &mut PendingState, random: &mut Random, id: TaskId, node: Nod
 
 /// Returns the task's share of the node's generic resources. The scheduler has already checked that there is enough.
 fn generic_share(tables: &Tables, wanted: &Resources, node: NodeId) -> Option<GenericResources> {
+    // Most tasks reserve none, and need not read the node's load.
     wanted.generic_counts().next()?;
     tables.load(node).pick_generic(tables.node(node)?, wanted)
 }

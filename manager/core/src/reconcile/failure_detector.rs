@@ -20,9 +20,10 @@ pub fn decide(tables: &Tables, reports: &BTreeMap<NodeId, BTreeSet<NodeId>>) -> 
         .filter(|node| node.status.state == NodeState::Ready)
         .map(|node| node.id)
         .collect();
-    let others = ready.len().saturating_sub(1);
-    // Every worker reports the nodes that are down, which says nothing about its own connectivity.
-    let is_credible = |peers: &BTreeSet<NodeId>| peers.intersection(&ready).count() * 2 <= others || others < 2;
+    let peer_count = ready.len().saturating_sub(1);
+    // Ignore a worker that cannot reach most of its ready peers, unless it has only one. Nodes that are down do not
+    // count, because every worker reports them.
+    let is_credible = |peers: &BTreeSet<NodeId>| peers.intersection(&ready).count() * 2 <= peer_count || peer_count < 2;
     let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
     for (_, peers) in reports
         .iter()
@@ -33,7 +34,7 @@ pub fn decide(tables: &Tables, reports: &BTreeMap<NodeId, BTreeSet<NodeId>>) -> 
         }
     }
     // The threshold cannot exceed the number of peers.
-    let needed = REPORTS_TO_SUSPECT.min(others).max(1);
+    let needed = REPORTS_TO_SUSPECT.min(peer_count).max(1);
     counts
         .into_iter()
         .filter(|(_, count)| *count >= needed)

@@ -25,6 +25,7 @@ pub fn decide(tables: &Tables, service: &Service) -> Plan {
         .update_status
         .as_ref()
         .filter(|status| status.state == UpdateState::RollbackStarted);
+    // An open slot may need reconciling. All other slots are steady, and are skipped below without reading their tasks.
     let open: BTreeSet<Slot> = tables.open_slots(service.id).collect();
     let mut steady = tables
         .slots_of(service.id)
@@ -59,12 +60,14 @@ pub fn decide(tables: &Tables, service: &Service) -> Plan {
             continue;
         }
         // A rollback gives one more attempt to a slot whose restart attempts are exhausted.
-        let tries_again = rollback
-            .zip(tasks.last())
-            .is_some_and(|(rollback, last)| last.meta.created_at < rollback.started_at);
+        let tries_again = match (rollback, tasks.last()) {
+            (Some(rollback), Some(newest)) => newest.meta.created_at < rollback.started_at,
+            _ => false,
+        };
         let has_given_up = || is_finished(service, &tasks) && !tries_again;
         let occupied = live.count() > 0 || has_given_up();
-        // The join may still fail, and clients would then wait forever for this node's task.
+        // A node that has never connected gets no task yet. Its join may still fail, and clients would then wait
+        // forever for that task.
         let is_joining = node.status.state == NodeState::Unknown && node.description.hostname.is_empty();
         if !occupied && !is_joining {
             plan.push(Step::Create {

@@ -1,4 +1,8 @@
-//! Ends the wait of a service for its dependencies, and removes the one-off jobs that nothing needs any more.
+//! Ends the hold of a service that waits for its dependencies, and removes the one-off jobs that nothing needs any
+//! more.
+//!
+//! A *held* service starts and replaces no tasks. A release ends the holds of the services that it has yet to update,
+//! and a one-off job is held until its client starts it.
 
 use shoal_proto::model::{Condition, EntryStage, ONE_OFF_OF, Service, Timestamp};
 
@@ -7,6 +11,7 @@ use crate::limits::{ONE_OFF_LINGER, ONE_OFF_START_WAIT, RELEASE_POLL};
 use crate::plan::{Plan, Step};
 use crate::store::Tables;
 
+/// Plans the end of the service's hold or, for a one-off job, its removal.
 pub(crate) fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let spec = &service.spec;
@@ -24,6 +29,7 @@ pub(crate) fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan
     plan
 }
 
+/// Returns when a one-off job may be removed, or `None` while it runs or a release uses it as a hook.
 fn expiry(tables: &Tables, job: &Service) -> Option<Timestamp> {
     if job.is_held {
         return Some(job.meta.created_at + ONE_OFF_START_WAIT);

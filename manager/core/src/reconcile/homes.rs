@@ -1,5 +1,7 @@
-//! Keeps the home records right, and the tasks of each group on its home. It runs before the scheduler, which only
-//! reads the records.
+//! Chooses and records the home of each group, and keeps the group's tasks there.
+//!
+//! A *group* is a set of services that share data, and its *home* is the node on which all of them run. This reconciler
+//! runs before the scheduler, which only reads the records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +40,8 @@ pub(crate) fn unassigned(tables: &Tables) -> BTreeMap<String, Vec<TaskId>> {
 pub(crate) fn decide(tables: &Tables, reports: &ReportedVolumes, name: &str, waiting: &[TaskId]) -> Plan {
     let mut plan = Plan::default();
     let home = tables.home_of(name);
-    // A release creates a service late if it takes over another's port.
+    // The service may not exist yet, because a release creates it late if it takes over another service's port. Its
+    // group then follows from the spec in that release.
     let awaited = || Some(Group::around(tables, awaited_spec(tables, Some(&home?.stack), name)?));
     let Some(group) = Group::of(tables, name).or_else(awaited) else {
         if let Some(home) = home
@@ -54,6 +57,7 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedVolumes, name: &str, wai
     if waiting.is_empty() && !has_tasks && home.is_none() {
         return plan;
     }
+    // A switch is a restore or a failover in progress.
     let is_switching = group.members.iter().any(|spec| {
         tables
             .service_backup_records(&spec.name)
@@ -63,13 +67,17 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedVolumes, name: &str, wai
         .iter()
         .filter_map(|id| tables.task(*id))
         .any(|task| tables.move_holding(task).is_some());
+    // Only `Occasion::Task` lets a group leave its data. That must not happen while a switch or a move is placing the
+    // data.
     let occasion = if waiting.is_empty() || is_switching || is_moving {
         Occasion::Change
     } else {
         Occasion::Task
     };
+    // The error stays empty if the group has a home.
     let mut error = String::new();
     match choose_home(&group, reports, occasion) {
+        // The records are right, so bring the tasks in line with them.
         Ok(steps) if steps.is_empty() => plan.steps = evict(tables, name),
         Ok(steps) => plan.steps = steps,
         Err(_) if is_at_home(group, reports, name) => {}
@@ -94,7 +102,8 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedVolumes, name: &str, wai
     plan
 }
 
-/// Returns whether the member finds all that it mounts on its own home, so that another's problem need not stop it.
+/// Returns whether the member `name` finds everything that it mounts on its recorded home. It can then start even if
+/// another member has a problem.
 fn is_at_home(mut group: Group<'_>, reports: &ReportedVolumes, name: &str) -> bool {
     group.members.retain(|spec| spec.name.eq_ignore_ascii_case(name));
     group.home().is_some() && choose_home(&group, reports, Occasion::Change).is_ok_and(|steps| steps.is_empty())
@@ -118,7 +127,7 @@ fn evict(tables: &Tables, name: &str) -> Vec<Step> {
     let Some(home) = required_home(tables, service) else {
         return Vec::new();
     };
-    // The home was chosen for the spec that a release has yet to apply.
+    // If a release has yet to update the service, the home was chosen for the new spec, not for the running tasks.
     if service.spec.mode.is_job() || release_stage(tables, service.spec.stack(), name).is_some() {
         return Vec::new();
     }

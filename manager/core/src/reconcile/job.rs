@@ -86,20 +86,23 @@ pub fn decide_global(tables: &Tables, service: &Service) -> Plan {
 /// handled failures.
 pub(crate) fn outcome(tables: &Tables, service: &Service, run: Version) -> Option<RunOutcome> {
     let progress = Progress::compute(tables, service, run);
-    let is_over = progress.running == 0
-        && match service.spec.mode {
-            ServiceMode::ReplicatedJob { total_completions, .. } => progress.missing(total_completions) == 0,
-            // A node that becomes eligible later gets its task in the next run.
-            _ => !tables
-                .nodes()
-                .any(|node| needs_job_task(service, node) && !progress.nodes.contains(&node.id)),
-        };
-    let outcome = if progress.exhausted == 0 {
-        RunOutcome::Complete
-    } else {
-        RunOutcome::Failed
+    if progress.running > 0 {
+        return None;
+    }
+    let has_unstarted_slots = match service.spec.mode {
+        ServiceMode::ReplicatedJob { total_completions, .. } => progress.missing(total_completions) > 0,
+        // A node that becomes eligible later gets its task in the next run.
+        _ => tables
+            .nodes()
+            .any(|node| needs_job_task(service, node) && !progress.nodes.contains(&node.id)),
     };
-    is_over.then_some(outcome)
+    if has_unstarted_slots {
+        None
+    } else if progress.exhausted == 0 {
+        Some(RunOutcome::Complete)
+    } else {
+        Some(RunOutcome::Failed)
+    }
 }
 
 /// The progress of an execution, counted in slots.
@@ -109,7 +112,9 @@ struct Progress {
     running: u64,
     /// Slots whose restart attempts are exhausted.
     exhausted: u64,
+    /// The numbered slots that have a task of this execution.
     taken: BTreeSet<u64>,
+    /// For a global job, the nodes that have a task of this execution.
     nodes: BTreeSet<NodeId>,
 }
 
@@ -136,6 +141,7 @@ impl Progress {
         progress
     }
 
+    /// Returns how many of `total` slots have not been started yet.
     fn missing(&self, total: u64) -> u64 {
         total.saturating_sub(self.complete + self.running + self.exhausted)
     }
@@ -150,7 +156,7 @@ fn clean_up_old_runs(tables: &Tables, service: &Service) -> Plan {
         service
             .cron_state
             .as_ref()
-            .is_some_and(|cron_state| cron_state.runs.iter().any(|is_retained| is_retained.iteration == run))
+            .is_some_and(|cron_state| cron_state.runs.iter().any(|stored| stored.iteration == run))
     };
     for task in tables.service_tasks(service.id) {
         let state = match task.job_iteration {

@@ -56,8 +56,11 @@ impl LeaderCache {
     #[must_use]
     pub fn failures(&self, service: ServiceId, version: Version, now: Timestamp) -> BTreeMap<NodeId, usize> {
         let mut counts = BTreeMap::new();
-        let recent = |failure: &&Failure| failure.version == version && now.since(failure.at) < FAILURE_WINDOW;
-        for failure in self.failures.get(&service).into_iter().flatten().filter(recent) {
+        let Some(failures) = self.failures.get(&service) else {
+            return counts;
+        };
+        let is_recent = |failure: &&Failure| failure.version == version && now.since(failure.at) < FAILURE_WINDOW;
+        for failure in failures.iter().filter(is_recent) {
             *counts.entry(failure.node).or_default() += 1;
         }
         counts

@@ -93,11 +93,16 @@ fn next_state(
             NodeState::Disconnected,
             "daemon is away; its tasks are kept for the node grace period",
         )),
-        NodeState::Disconnected if contact != Contact::HostGone => (now.since(status.since) >= grace)
-            .then_some((NodeState::Down, "daemon did not return within the node grace period")),
-        NodeState::Down => status
-            .is_shutting_down()
-            .then_some((NodeState::Down, "host was shut down")),
+        NodeState::Disconnected if contact != Contact::HostGone => {
+            if now.since(status.since) >= grace {
+                Some((NodeState::Down, "daemon did not return within the node grace period"))
+            } else {
+                None
+            }
+        }
+        // The node was marked down when it announced its shutdown. Its silence now shows that the shutdown is over.
+        NodeState::Down if status.is_shutting_down() => Some((NodeState::Down, "host was shut down")),
+        NodeState::Down => None,
         NodeState::Ready | NodeState::Unknown | NodeState::Disconnected => Some((NodeState::Down, "heartbeat failure")),
     }
 }

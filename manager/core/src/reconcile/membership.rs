@@ -67,10 +67,14 @@ impl MembersView {
         if !self.voters.contains_key(&raft_id) {
             return Ok(());
         }
-        let rest = self.voters.iter().filter(|(id, _)| **id != raft_id);
-        let (remaining, reachable) = rest.fold((0, 0), |(remaining, reachable), (_, health)| {
-            (remaining + 1, reachable + usize::from(health.reachable))
-        });
+        let mut remaining: usize = 0;
+        let mut reachable: usize = 0;
+        for (_, health) in self.voters.iter().filter(|(id, _)| **id != raft_id) {
+            remaining += 1;
+            if health.reachable {
+                reachable += 1;
+            }
+        }
         match remaining {
             0 => Err(RemovalError::Last),
             _ if reachable < remaining / 2 + 1 => Err(RemovalError::Quorum),
@@ -98,25 +102,25 @@ pub fn decide(tables: &Tables, members: &MembersView) -> Option<MembershipStep> 
             .manager(*raft_id)
             .is_some_and(|node| node.spec.role == Role::Manager)
     };
-    let ready = members
+    let caught_up_learner = members
         .learners
         .iter()
         .find(|(id, health)| is_wanted(id) && health.reachable && health.lag <= LEARNER_LAG);
-    if let Some((raft_id, _)) = ready {
+    if let Some((raft_id, _)) = caught_up_learner {
         return Some(MembershipStep::Promote(*raft_id));
     }
-    let all = members.learners.keys().chain(members.voters.keys());
-    let leaving = |raft_id: &&u64| !is_wanted(raft_id) && members.can_remove(**raft_id).is_ok();
+    let member_ids = members.learners.keys().chain(members.voters.keys());
+    let is_removable = |raft_id: &&u64| !is_wanted(raft_id) && members.can_remove(**raft_id).is_ok();
     // Remove other members first, so that leadership moves at most once.
-    let is_own = |id: &&u64| **id == members.own;
-    let other = all.clone().filter(|id| !is_own(id)).find(leaving);
-    let next = other.or_else(|| all.filter(is_own).find(leaving))?;
-    if *next == members.own {
+    let is_leader = |id: &&u64| **id == members.own;
+    let removable_follower = member_ids.clone().filter(|id| !is_leader(id)).find(is_removable);
+    let leaving_id = removable_follower.or_else(|| member_ids.filter(is_leader).find(is_removable))?;
+    if *leaving_id == members.own {
         return members.transfer_target().map(MembershipStep::Transfer);
     }
     Some(MembershipStep::Remove {
-        raft_id: *next,
-        node: tables.manager(*next).map(|node| node.id),
+        raft_id: *leaving_id,
+        node: tables.manager(*leaving_id).map(|node| node.id),
     })
 }
 

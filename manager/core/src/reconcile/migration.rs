@@ -34,7 +34,9 @@ pub(super) struct Migrations<'a> {
     tables: &'a Tables,
     service: &'a Service,
     now: Timestamp,
+    /// The number of migrations whose replacement does not run yet.
     in_progress: u64,
+    /// The slots whose migration should start.
     waiting: Vec<Slot>,
 }
 
@@ -57,24 +59,7 @@ impl<'a> Migrations<'a> {
         let Some(newest) = live.next() else { return };
         let mut earlier = live.peekable();
         if earlier.peek().is_none() {
-            let failed = tasks
-                .last()
-                .filter(|last| last.id != newest.id && exited_on_its_own(last));
-            if should_migrate(tables, service, newest) {
-                // A failed migration is retried according to the restart policy.
-                match failed
-                    .filter(|last| is_current(tables, service, last))
-                    .map(|last| backoff::retry_at(last))
-                {
-                    Some(_) if is_finished(service, tasks) => {}
-                    Some(due) if self.now < due => plan.wake_at(due),
-                    _ => self.waiting.push(slot),
-                }
-            } else if is_replaceable_unreachable(tables, service, newest)
-                && failed.is_none_or(|last| last.meta.created_at < unreachable_since(tables, newest))
-            {
-                self.replace_unreachable(slot, newest, plan);
-            }
+            self.consider_migration(slot, tasks, newest, plan);
             return;
         }
         if service.spec.mode.is_job() || !is_current(tables, service, newest) {
@@ -103,10 +88,38 @@ impl<'a> Migrations<'a> {
             } else if is_leaving || (is_progressing(newest) && !unreachable) {
                 self.in_progress += 1;
             } else if !unreachable {
+                // The original need not leave any more, and its replacement is stuck, so cancel the migration.
                 plan.push(Step::SetDesired {
                     task: newest.id,
                     state: TaskState::Shutdown,
                 });
+            }
+        }
+    }
+
+    /// Handles a slot whose only live task is `task`. Queues a migration if the task must leave its node, or replaces
+    /// it if its node is unreachable.
+    fn consider_migration(&mut self, slot: Slot, tasks: &[&Arc<Task>], task: &Task, plan: &mut Plan) {
+        let Self { tables, service, .. } = *self;
+        let failed_replacement = tasks
+            .last()
+            .filter(|last| last.id != task.id && exited_on_its_own(last));
+        if should_migrate(tables, service, task) {
+            // A failed migration is retried according to the restart policy.
+            let retry_at = failed_replacement
+                .filter(|last| is_current(tables, service, last))
+                .map(|last| backoff::retry_at(last));
+            match retry_at {
+                Some(_) if is_finished(service, tasks) => {}
+                Some(due) if self.now < due => plan.wake_at(due),
+                _ => self.waiting.push(slot),
+            }
+        } else if is_replaceable_unreachable(tables, service, task) {
+            // Only the first replacement is created here. If it fails, the restart policy decides about the next.
+            let is_first_attempt =
+                failed_replacement.is_none_or(|last| last.meta.created_at < unreachable_since(tables, task));
+            if is_first_attempt {
+                self.replace_unreachable(slot, task, plan);
             }
         }
     }
@@ -128,6 +141,7 @@ impl<'a> Migrations<'a> {
     /// Starts as many queued migrations as the update parallelism allows.
     pub(super) fn start_queued(self, plan: &mut Plan) {
         let limit = match self.service.spec.update.parallelism {
+            // A parallelism of 0 means no limit.
             0 => usize::MAX,
             limit => usize::try_from(limit.saturating_sub(self.in_progress)).unwrap_or(usize::MAX),
         };
@@ -143,9 +157,13 @@ impl<'a> Migrations<'a> {
     }
 }
 
-/// Returns whether the task keeps running on its drained node until a replacement runs. That includes a task whose
-/// replacement waits for the data on that node. Other tasks leave a drained node at once: those that are not running yet,
-/// and those that must not run twice. On a node in maintenance, they stay until its host shuts down.
+/// Returns whether the task must leave its node, and keeps running until its replacement runs.
+///
+/// On a drained node, that holds for a running task that may overlap with its replacement, and for a task whose
+/// replacement waits for the data on that node. All other tasks are stopped at once.
+///
+/// On a node in maintenance, it holds for a running task that may overlap and has no local data. All other tasks stay
+/// until the host shuts down.
 pub(super) fn should_migrate(tables: &Tables, service: &Service, task: &Task) -> bool {
     let Some(node) = task.node.and_then(|node| tables.node(node)) else {
         return false;
@@ -177,7 +195,7 @@ fn retain_leaving(tables: &Tables, tasks: &mut Vec<&Arc<Task>>) {
         let slot_tasks = tables.slot_tasks((task.service, Slot::of(task)));
         slot_tasks.last().is_some_and(|next| is_unplaceable(next))
     };
-    // The service's other slots are queued behind that one.
+    // If one replacement cannot be placed, the service's other slots are queued behind it, so none of them will leave.
     let stuck: BTreeSet<ServiceId> = tasks
         .iter()
         .filter(|task| has_no_room(task))
@@ -215,14 +233,14 @@ pub(super) fn drain_status(tables: &Tables, node: &Node, is_handing_over: bool) 
         return None;
     }
     let mut remaining: Vec<&Arc<Task>> = tables.node_tasks(node.id).filter(|task| occupies(task)).collect();
-    let mut finished = NodeStatus::DRAINED;
+    let mut finished_message = NodeStatus::DRAINED;
     if is_in_maintenance(node) {
         retain_leaving(tables, &mut remaining);
-        finished = READY_TO_REBOOT;
+        finished_message = READY_TO_REBOOT;
     }
-    let count = match remaining.len() {
+    let progress = match remaining.len() {
         0 if is_handing_over => "draining: handing over a floating address".to_owned(),
-        0 => return Some(finished.to_owned()),
+        0 => return Some(finished_message.to_owned()),
         1 => "draining: 1 task left".to_owned(),
         count => format!("draining: {count} tasks left"),
     };
@@ -231,7 +249,7 @@ pub(super) fn drain_status(tables: &Tables, node: &Node, is_handing_over: bool) 
         .filter_map(|task| Some((task.as_ref(), migration_blocker(tables, task)?)))
         .collect();
     let Some((_, reason)) = stuck.first() else {
-        return Some(count);
+        return Some(progress);
     };
     let named = stuck
         .iter()
@@ -245,7 +263,7 @@ pub(super) fn drain_status(tables: &Tables, node: &Node, is_handing_over: bool) 
         String::new()
     };
     Some(format!(
-        "{count}; no other node can run {names}{more}, left running until this node stops: {reason}"
+        "{progress}; no other node can run {names}{more}, left running until this node stops: {reason}"
     ))
 }
 

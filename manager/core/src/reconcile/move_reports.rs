@@ -1,4 +1,5 @@
-//! What the nodes have reported to this leader about their moves.
+//! Remembers what the nodes have reported to this leader about their moves. The reports are not stored, so the nodes
+//! repeat them to each new leader.
 
 use std::collections::BTreeMap;
 

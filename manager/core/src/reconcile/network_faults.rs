@@ -60,7 +60,8 @@ impl FaultReports {
         self.last_heard.insert(node, now);
     }
 
-    /// Restarts the reports about a node that has opened a session, because it may still be creating its networks.
+    /// Resets the time since which peers have been unable to reach a node that has just opened a session. It may still
+    /// be creating its networks, so earlier failures must not count.
     pub fn on_connect(&mut self, node: NodeId, now: Timestamp) {
         for report in self.by_node.values_mut() {
             let times = [
@@ -133,6 +134,9 @@ impl FaultReports {
 }
 
 impl FaultReport {
+    /// Describes the faults for the reporter's status, or returns an empty string if there is nothing to show. A peer
+    /// is named as unreachable only after `min_duration`. `port` is the swarm's UDP port for overlay traffic, and the
+    /// other ports are at fixed offsets from it.
     fn message(
         &self,
         tables: &Tables,
@@ -141,23 +145,25 @@ impl FaultReport {
         min_duration: Duration,
         port: u16,
     ) -> String {
-        let is_ready = |host: &NodeId| {
+        let ready_node = |host: &NodeId| {
             tables
                 .node(*host)
                 .map(AsRef::as_ref)
                 .filter(|node: &&Node| node.status.state == NodeState::Ready)
         };
+        // Name only the peers that have sent a heartbeat since they became unreachable. Any other may simply be dead.
         let names_of_live = |hosts: &BTreeMap<NodeId, Timestamp>, min_duration: Duration| {
             let lasting = hosts.iter().filter(|(_, since)| now.since(**since) >= min_duration);
             let live = lasting.filter(|(host, since)| last_heard.get(*host).is_some_and(|heard| heard > *since));
-            names(live.filter_map(|(host, _)| is_ready(host)))
+            names(live.filter_map(|(host, _)| ready_node(host)))
         };
         let mut blocked = names_of_live(&self.unreachable_since, min_duration);
-        let low_mtu = names(self.faults.low_mtu.iter().filter_map(is_ready));
-        let bad_checksums = names(self.faults.bad_checksum.iter().filter_map(is_ready));
+        let low_mtu = names(self.faults.low_mtu.iter().filter_map(ready_node));
+        let bad_checksums = names(self.faults.bad_checksum.iter().filter_map(ready_node));
         let mut encrypted_blocked = names_of_live(&self.tunnel_unreachable_since, TUNNEL_FAULT_DELAY);
         if tables.ingress().is_some_and(|ingress| is_encrypted(&ingress.spec)) {
-            // The probes pass through the tunnel too.
+            // With an encrypted ingress network, the ordinary probes pass through the encrypted tunnel too. Their
+            // failure then points to the tunnel's port.
             encrypted_blocked = blocked.take().or(encrypted_blocked);
         }
         let mut parts = Vec::new();
@@ -170,7 +176,7 @@ impl FaultReport {
             self.faults
                 .on_fallback_port
                 .difference(&self.faults.unreachable)
-                .filter_map(is_ready),
+                .filter_map(ready_node),
         ) {
             let fallback_port = port.saturating_sub(3);
             parts.push(format!(
@@ -203,7 +209,7 @@ impl FaultReport {
                 "overlay packets had bad checksums, so checksums are now computed in software, which is slower: restart shoald to retry checksum offload".to_owned()
             );
         }
-        if let Some(hosts) = names(self.faults.tcp_black_hole.iter().filter_map(is_ready)) {
+        if let Some(hosts) = names(self.faults.tcp_black_hole.iter().filter_map(ready_node)) {
             parts.push(format!(
                 "TCP on overlay networks to {hosts} stalls while UDP works: disable TX checksum and segmentation offload (ethtool -K DEVICE tx off), and check for a firewall between the hosts"
             ));
@@ -227,12 +233,14 @@ impl FaultReport {
 /// Lists the first few hostnames, or returns `None` if there are none.
 fn names<'a>(hosts: impl Iterator<Item = &'a Node>) -> Option<String> {
     let all: Vec<&str> = hosts.map(|node| node.description.hostname.as_str()).collect();
-    let more = all.len().saturating_sub(PATH_FAULT_NAMES);
-    let listed = all.get(..all.len().min(PATH_FAULT_NAMES))?.join(", ");
-    match (all.is_empty(), more) {
-        (true, _) => None,
-        (false, 0) => Some(listed),
-        (false, more) => Some(format!("{listed} and {more} more")),
+    if all.is_empty() {
+        return None;
+    }
+    let listed_count = all.len().min(PATH_FAULT_NAMES);
+    let listed = all[..listed_count].join(", ");
+    match all.len() - listed_count {
+        0 => Some(listed),
+        more => Some(format!("{listed} and {more} more")),
     }
 }
 

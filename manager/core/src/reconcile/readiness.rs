@@ -1,5 +1,8 @@
 //! Decides whether a service has reached its spec, whether the services that it depends on have, and what a routed task
 //! must do to be ready.
+//!
+//! A service that is not ready is *pending* if it may still become ready, and has *failed* if only another update can
+//! help.
 
 pub(crate) mod compose;
 
@@ -52,7 +55,7 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
     if service.spec.mode.is_job() {
         return job_readiness(tables, service, condition);
     }
-    let mut ready = 0;
+    let mut ready_slots = 0;
     let mut obstacle = String::new();
     for (slot, tasks) in tables.service_slots(service.id) {
         let Some(newest) = tasks.last() else { continue };
@@ -62,39 +65,40 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
         let has_completed =
             |task: &&Arc<Task>| task.status.state == TaskState::Complete && is_current(tables, service, task);
         if condition == Condition::Completed && tasks.iter().any(has_completed) {
-            ready += 1;
+            ready_slots += 1;
             continue;
         }
         if is_finished(service, &tasks) && is_current(tables, service, newest) {
             if newest.status.state != TaskState::Complete {
                 return Readiness::Failed(task_failure(newest));
             }
-            ready += 1;
+            ready_slots += 1;
             continue;
         }
         let mut live = tasks.iter().filter(|task| is_live(task) && !is_lost(tables, task));
+        // Except for the condition `Started`, a routed task must also be known to listen on its routes' ports.
         let serves = |task: &Task| {
             condition == Condition::Started || !(has_closed_route(tables, task) || has_unchecked_route(tables, task))
         };
         if live.clone().all(|task| is_current(tables, service, task))
             && live.any(|task| meets(task, condition) && serves(task))
         {
-            ready += 1;
+            ready_slots += 1;
         } else if is_live(newest) && !newest.status.error.is_empty() {
             obstacle = format!(": {}", newest.status.error);
         }
     }
-    let wanted = match service.mode() {
+    let wanted_slots = match service.mode() {
         ServiceMode::Replicated { replicas } => replicas,
         _ => tables
             .nodes()
             .filter(|node| takes_tasks(tables, service, node.id))
             .count() as u64,
     };
-    if ready >= wanted {
+    if ready_slots >= wanted_slots {
         Readiness::Ready
     } else {
-        Readiness::Pending(format!("{ready}/{wanted} ready{obstacle}"))
+        Readiness::Pending(format!("{ready_slots}/{wanted_slots} ready{obstacle}"))
     }
 }
 
@@ -135,8 +139,8 @@ pub(crate) fn route_check(tables: &Tables, task: &Task) -> Option<RouteCheck> {
     })
 }
 
-/// Returns whether an update, a canary or an atomic release depends on the task. Any other task may start as slowly as it
-/// likes, because its replacement would be no faster.
+/// Returns whether an update, a canary or an atomic release depends on the task. Only such a task has a time limit for
+/// listening on its routes' ports. Failing any other task would not help, because its replacement would be no faster.
 fn is_on_trial(tables: &Tables, task: &Task) -> bool {
     let Some(service) = tables.service(task.service) else {
         return false;
@@ -161,7 +165,8 @@ pub(crate) fn has_closed_route(tables: &Tables, task: &Task) -> bool {
     routes.any(|route| task.status.ports.is_closed(route.port))
 }
 
-/// Returns whether a route has got a port that the task's worker is about to check.
+/// Returns whether a route uses a port on which the task's worker has not reported yet, but is about to. A worker that
+/// is not connected, or that has reported no ports at all, is not waited for.
 pub(crate) fn has_unchecked_route(tables: &Tables, task: &Task) -> bool {
     let checked = &task.status.ports.routed;
     let mut routes = tables
@@ -175,7 +180,8 @@ pub(crate) fn has_unchecked_route(tables: &Tables, task: &Task) -> bool {
     is_connected && !checked.is_empty() && routes.any(|route| !checked.contains_key(&route.port))
 }
 
-/// A task is `Starting` until it is healthy.
+/// Returns whether a live task meets a dependency's condition. A task stays `Starting` until it is healthy, so
+/// `Running` implies healthy.
 fn meets(task: &Task, condition: Condition) -> bool {
     match condition {
         Condition::Started => matches!(task.status.state, TaskState::Starting | TaskState::Running),
@@ -256,10 +262,12 @@ pub(crate) fn failure(service: &str, reason: &str) -> ReleaseFailure {
 pub(crate) fn release_stage(tables: &Tables, stack: Option<&str>, name: &str) -> Option<EntryStage> {
     let revision = tables.active_revision(stack?)?;
     let entry = tables.entry_named(revision.id, name)?;
-    (revision.state == RevisionState::Applying && entry.after.is_some() && !entry.is_applied()).then_some(entry.stage)
+    let awaits_new_spec = revision.state == RevisionState::Applying && entry.after.is_some() && !entry.is_applied();
+    if awaits_new_spec { Some(entry.stage) } else { None }
 }
 
-/// Returns the last revision that has changed the service, or was to, if that is a release of Compose.
+/// Returns the last revision that has an entry for the service, applied or not, if that revision is a release of
+/// Compose.
 fn last_compose_release(tables: &Tables, spec: &ServiceSpec) -> Option<Arc<StackRevision>> {
     let mut revisions = tables.stack_revisions(spec.stack()?).into_iter();
     let last = revisions.rfind(|revision| tables.entry_named(revision.id, &spec.name).is_some())?;
@@ -269,7 +277,8 @@ fn last_compose_release(tables: &Tables, spec: &ServiceSpec) -> Option<Arc<Stack
 /// Returns the state of the first service that `spec` depends on, directly or not, and that is not ready.
 pub(crate) fn dependencies(tables: &Tables, spec: &ServiceSpec) -> Readiness {
     let compose_release = last_compose_release(tables, spec);
-    // Under Compose, only the next command starts what a failed one has left.
+    // If a release of Compose failed before it reached this service, the service stays held until the next command,
+    // even if its dependencies recover.
     if let Some(release) = compose_release
         .as_ref()
         .filter(|release| release.state == RevisionState::Failed)
@@ -280,9 +289,9 @@ pub(crate) fn dependencies(tables: &Tables, spec: &ServiceSpec) -> Readiness {
         let not_released = || failure(&spec.name, "it was not released");
         return Readiness::Failed(release.failure.clone().unwrap_or_else(not_released));
     }
-    let mut open = spec.dependencies().unwrap_or_default();
+    let mut to_visit = spec.dependencies().unwrap_or_default();
     let mut seen = BTreeSet::new();
-    while let Some((name, condition)) = open.pop() {
+    while let Some((name, condition)) = to_visit.pop() {
         match release_stage(tables, spec.stack(), &name) {
             Some(EntryStage::Blocked) => return Readiness::Failed(failure(&name, "it was not released")),
             Some(_) => return Readiness::Pending(format!("waiting for {name}")),
@@ -300,7 +309,7 @@ pub(crate) fn dependencies(tables: &Tables, spec: &ServiceSpec) -> Readiness {
             Readiness::Ready => {
                 let is_new = seen.insert(service.id);
                 if is_new {
-                    open.extend(service.spec.dependencies().unwrap_or_default());
+                    to_visit.extend(service.spec.dependencies().unwrap_or_default());
                 }
             }
             Readiness::Pending(detail) => return Readiness::Pending(format!("waiting for {name} ({detail})")),

@@ -37,7 +37,8 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
     plan
 }
 
-/// Until the swarm has volume records, they are built from this task, even while the slot is scaled away.
+/// Returns the last task that may have written the slot's data, if the swarm has no volume records yet. The first
+/// records are built from this task, so it must be kept, even while the slot is scaled away.
 fn data_holder(tables: &Tables, tasks: &[&Arc<Task>]) -> Option<TaskId> {
     if tables.has_volume_records() {
         return None;
@@ -136,10 +137,11 @@ impl SlotCleanup<'_> {
         let (_, slot) = self.slot;
         let (spec, _) = service.slot_spec(slot.number());
         let attempts = spec.task.restart.max_attempts;
+        // The restart policy counts attempts in the history, so keep the first task and every allowed restart.
         if attempts > 0 {
             return Some(usize::try_from(attempts.saturating_add(1)).unwrap_or(usize::MAX));
         }
-        // A negative limit means none.
+        // A negative limit means unlimited history. It fails the conversion, which gives `None`.
         usize::try_from(self.tables.cluster()?.spec.task_history_retention_limit).ok()
     }
 
@@ -177,15 +179,15 @@ impl SlotCleanup<'_> {
 pub fn decide_removed(tables: &Tables, service: ServiceId, steps_max: usize) -> Plan {
     let steps = tables.service_tasks(service).filter_map(|task| {
         if task.desired < TaskState::Remove {
-            return Some(Step::SetDesired {
+            Some(Step::SetDesired {
                 task: task.id,
                 state: TaskState::Remove,
-            });
+            })
+        } else if task.status.state.is_terminal() {
+            Some(Step::DeleteTask { task: task.id })
+        } else {
+            None
         }
-        task.status
-            .state
-            .is_terminal()
-            .then_some(Step::DeleteTask { task: task.id })
     });
     Plan {
         steps: steps.take(steps_max).collect(),

@@ -1,4 +1,8 @@
 //! Reconciles a replicated service to its desired number of slots.
+//!
+//! A slot is *kept* if it has a live task, or if its restart policy has given up on it. Kept slots count as replicas.
+//! Any other slot that still has tasks is *dead*, and its number can be used again. The store counts the *steady*
+//! slots, which need no reconciling, so only the *open* ones are examined.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +23,8 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
     let is_kept = |tasks: &[&Arc<Task>]| tasks.iter().any(|task| is_live(task)) || is_finished(service, tasks);
     let mut kept: usize = tables.steady_slots(service.id).map(|(_, count)| count).sum();
     let mut dead = BTreeSet::new();
-    // The dead slots whose tasks, with their files and logs, stay if the service starts again.
+    // The dead slots that have had a Compose container. Their tasks stay, so that the container keeps its files and
+    // logs if the service starts again.
     let mut resumable = BTreeSet::new();
     for slot in tables.open_slots(service.id) {
         let tasks = tables.slot_tasks((service.id, slot));
@@ -59,10 +64,10 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
     }
     if kept > wanted {
         let staying = wanted.max(kept.saturating_sub(SLOTS_REMOVED_AT_ONCE));
-        let kept = tables
+        let replica_slots = tables
             .service_slots(service.id)
             .filter(|(slot, _)| !dead.contains(slot) && is_replica(slot));
-        let by_number: Vec<_> = kept.collect();
+        let by_number: Vec<_> = replica_slots.collect();
         // As in Compose, the containers with the lowest numbers stay, because others may use their names.
         let has_numbered_names = service.spec.compose_container().is_some();
         let by_preference = if has_numbered_names {
@@ -87,20 +92,28 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
             .filter(|slot| !dead.contains(slot))
     };
     // If no slot number exceeds the slot count, there are no gaps to search for.
-    let first = if taken_from(kept as u64 + 1).next().is_none() {
+    let first_candidate = if taken_from(kept as u64 + 1).next().is_none() {
         kept as u64 + 1
     } else {
         1
     };
-    let mut taken = taken_from(first).peekable();
-    let free = (first..).map(Slot::Number).filter(|slot| {
+    // Both sequences are in ascending order, so one pass over the taken slots yields the free numbers.
+    let mut taken = taken_from(first_candidate).peekable();
+    let free = (first_candidate..).map(Slot::Number).filter(|slot| {
         while taken.next_if(|taken| taken < slot).is_some() {}
         taken.next_if_eq(slot).is_none()
     });
+    // Fill the slots that have data or a container first, so that a service that starts again finds them.
     let mut resumed = slots_with_data(tables, service, &dead, kept);
     resumed.extend(resumable);
-    let others = free.filter(|slot| !resumed.contains(slot));
-    for slot in resumed.iter().copied().chain(others).filter(is_replica).take(missing) {
+    let other_free_slots = free.filter(|slot| !resumed.contains(slot));
+    for slot in resumed
+        .iter()
+        .copied()
+        .chain(other_free_slots)
+        .filter(is_replica)
+        .take(missing)
+    {
         let desired = if must_wait(tables, service, slot) {
             TaskState::Ready
         } else {
@@ -142,8 +155,8 @@ fn slots_with_data(tables: &Tables, service: &Service, dead: &BTreeSet<Slot>, ke
     slots
 }
 
-/// A request may wake a service, or a user start it, while its last task is still stopping. The two must not write to the
-/// same data.
+/// Returns whether a new task must wait for an earlier task of its slot to stop. A request may wake a service, or a
+/// user start it, while its last task is still stopping, and the two must not write to the same data.
 fn must_wait(tables: &Tables, service: &Service, slot: Slot) -> bool {
     let writes = |task: &Task| {
         task.spec
@@ -162,24 +175,28 @@ fn must_wait(tables: &Tables, service: &Service, slot: Slot) -> bool {
 type SlotTasks<'a> = (Slot, Vec<&'a Arc<Task>>);
 
 /// Orders slots by preference for keeping them: running ones first, spread across nodes.
+///
+/// The first slot on each node gets rank 1, the second rank 2, and so on. A slot without exactly one live task on a
+/// working node ranks last.
 fn scale_down_order<'a>(tables: &Tables, mut slots: Vec<SlotTasks<'a>>) -> Vec<SlotTasks<'a>> {
     slots.sort_by_key(|(slot, tasks)| (!is_running(tables, tasks), slot.number()));
-    let mut copies: BTreeMap<NodeId, u64> = BTreeMap::new();
+    let mut slots_per_node: BTreeMap<NodeId, u64> = BTreeMap::new();
     let mut ranked: Vec<(u64, SlotTasks<'a>)> = Vec::with_capacity(slots.len());
-    for slot in slots {
-        let live: Vec<_> = slot.1.iter().filter(|task| is_live(task)).collect();
-        let rank = match live.as_slice() {
-            [task] => task
-                .node
-                .filter(|node| !is_down_or_removed(tables, *node))
-                .map_or(u64::MAX, |node| {
-                    let copy = copies.entry(node).or_default();
-                    *copy += 1;
-                    *copy
-                }),
-            _ => u64::MAX,
+    for (slot, tasks) in slots {
+        let live: Vec<_> = tasks.iter().filter(|task| is_live(task)).collect();
+        let node = match live.as_slice() {
+            [task] => task.node,
+            _ => None,
         };
-        ranked.push((rank, slot));
+        let rank = match node {
+            Some(node) if !is_down_or_removed(tables, node) => {
+                let count = slots_per_node.entry(node).or_default();
+                *count += 1;
+                *count
+            }
+            Some(_) | None => u64::MAX,
+        };
+        ranked.push((rank, (slot, tasks)));
     }
     // The sort is stable, so slots of equal rank keep the order above.
     ranked.sort_by_key(|(rank, _)| *rank);

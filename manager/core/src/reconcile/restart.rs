@@ -79,14 +79,16 @@ fn by_run<'a>(service: &Service, tasks: Vec<&'a Arc<Task>>) -> Vec<Vec<&'a Arc<T
 
 /// Returns whether this is a job task that may have started and must never be repeated.
 fn must_not_repeat(tables: &Tables, task: &Task) -> bool {
-    task.job_iteration.is_some()
-        && task.spec.restart.condition == RestartCondition::None
-        && task.status.state
-            >= if is_lost(tables, task) {
-                TaskState::Assigned
-            } else {
-                TaskState::Starting
-            }
+    if task.job_iteration.is_none() || task.spec.restart.condition != RestartCondition::None {
+        return false;
+    }
+    // A lost node may have started the task without reporting it.
+    let may_have_started_from = if is_lost(tables, task) {
+        TaskState::Assigned
+    } else {
+        TaskState::Starting
+    };
+    task.status.state >= may_have_started_from
 }
 
 /// The reason why a task with desired state `Ready` has not been started yet.
@@ -122,12 +124,14 @@ struct SlotView<'a> {
 }
 
 impl SlotView<'_> {
+    /// Shuts down the live tasks that have exited or must leave their node, and replaces them if that is allowed.
     fn replace(&self, now: Timestamp, plan: &mut Plan) {
         for (index, task) in self.tasks.iter().enumerate() {
             let displaced = is_on_evacuated_node(self.tables, task) && !should_migrate(self.tables, self.service, task);
-            let done = self.service.spec.mode.is_job() && task.status.state == TaskState::Complete;
-            let waits = is_presumed_running(self.tables, self.service, task);
-            if !is_live(task) || done || waits || !(task.status.state.is_terminal() || displaced) {
+            let is_completed_job = self.service.spec.mode.is_job() && task.status.state == TaskState::Complete;
+            let is_presumed_to_run = is_presumed_running(self.tables, self.service, task);
+            let must_end = task.status.state.is_terminal() || displaced;
+            if !is_live(task) || is_completed_job || is_presumed_to_run || !must_end {
                 continue;
             }
             // A task that failed while being prepared is shut down only at its start time, so that its replacement does
@@ -145,13 +149,19 @@ impl SlotView<'_> {
             // A global service gets no replacement on a node that tasks must leave.
             let is_global_evacuation = displaced && matches!(self.slot, Slot::Node(_));
             let is_active_run = |run| self.service.active_iterations().any(|execution| execution == run);
-            let outdated = self.service.spec.mode.is_job() && !task.job_iteration.is_some_and(is_active_run);
-            // A container of Compose that has exited follows its restart policy, whatever has become of its node.
+            let is_of_ended_run = self.service.spec.mode.is_job() && !task.job_iteration.is_some_and(is_active_run);
+            // A task that stops through no fault of its own is replaced whatever its restart policy says. The exception
+            // is a Compose container that has already exited: it follows its policy, even if its node is evacuated.
             let has_run_once = task.has_compose_life_cycle() && exited_on_its_own(task);
             let is_blameless = (displaced && !has_run_once) || stopped_with_owner(task);
-            let allowed =
+            let may_be_replaced =
                 (is_blameless && !must_not_repeat(self.tables, task)) || may_restart(self.service, &self.tasks, task);
-            if !is_replaced && !is_global_evacuation && !outdated && allowed && !self.is_served_by_earlier_task(index) {
+            if !is_replaced
+                && !is_global_evacuation
+                && !is_of_ended_run
+                && may_be_replaced
+                && !self.is_served_by_earlier_task(index)
+            {
                 self.create_replacement(task, plan);
             }
         }
@@ -168,14 +178,16 @@ impl SlotView<'_> {
             .any(|task| serves(task) && !is_on_evacuated_node(tables, task) && is_current(tables, service, task))
     }
 
+    /// Creates the task's replacement. It starts at once if there is no delay and no task to wait for. Otherwise it is
+    /// created as `Ready`, and `promote` starts it.
     fn create_replacement(&self, task: &Task, plan: &mut Plan) {
         let stopped = is_stopped(self.tables, task);
-        let others = || {
+        let others_have_stopped = || {
             self.tasks
                 .iter()
                 .all(|other| other.id == task.id || is_live(other) || is_stopped(self.tables, other))
         };
-        let at_once = stopped && self.restarts_immediately(task) && others();
+        let at_once = stopped && self.restarts_immediately(task) && others_have_stopped();
         let desired = initial_desired_state(
             self.service,
             if at_once { self.final_state() } else { TaskState::Ready },
@@ -189,17 +201,20 @@ impl SlotView<'_> {
         });
     }
 
+    /// Starts the tasks with desired state `Ready` that have nothing left to wait for.
     fn promote(&self, now: Timestamp, plan: &mut Plan) {
         for (index, task) in self.tasks.iter().enumerate() {
             if task.desired != TaskState::Ready || awaits_client(self.service) || task.status.state.is_terminal() {
                 continue;
             }
-            // An at-most-one task waits for one that a drain keeps running. Its end is a change, so it needs no timer.
+            // An at-most-one task waits while a drain keeps an earlier task running. No timer is needed, because the
+            // end of that task triggers a reconcile.
             let is_kept_by_drain = |earlier: &&Arc<Task>| should_migrate(self.tables, self.service, earlier);
             if self.service.spec.is_at_most_one() && self.tasks[..index].iter().any(is_kept_by_drain) {
                 continue;
             }
-            // A stop-first update stops the old task once this one can be placed. A drain needs no update for that.
+            // In a stop-first update, the updater stops the old task once this one can be placed, so wait for that.
+            // A paused update never does, so this task is withdrawn, unless a drain needs it to replace the old one.
             if let Some(old) = self.tasks[..index]
                 .iter()
                 .find(|earlier| self.awaits_stop_first(earlier))
@@ -268,42 +283,36 @@ impl SlotView<'_> {
         if self.service.spec.is_at_most_one() {
             return self.hold_at_most_one(task, now);
         }
-        let before = self.tasks[..index]
+        let stopping_tasks = self.tasks[..index]
             .iter()
             .filter(|other| is_stopping(self.tables, other));
-        let grace = before
+        let grace = stopping_tasks
             .clone()
             .filter_map(|other| other.spec.container.stop_grace_period);
-        // The earlier task may have been told to stop long after this one was created.
-        let since = before
+        // Count the wait from the last change of the stopping tasks, which may have been told to stop long after this
+        // task was created.
+        let since = stopping_tasks
             .clone()
             .map(|other| other.meta.updated_at)
             .fold(task.meta.created_at, Timestamp::max);
-        // The open requests of a routed task may take as long as its exit.
+        // A routed task gets two grace periods: one to finish its open requests, and one to exit.
         let periods = if self.tables.route_spec(self.service.id).is_some() {
             2
         } else {
             1
         };
         let until = since + grace.fold(STOP_GRACE, Duration::max).saturating_mul(periods) + STOP_WAIT_MARGIN;
-        let stopping: Vec<TaskId> = before.map(|other| other.id).collect();
-        (now < until && !stopping.is_empty()).then_some(StartHold { until, stopping })
+        let stopping: Vec<TaskId> = stopping_tasks.map(|other| other.id).collect();
+        if now >= until || stopping.is_empty() {
+            return None;
+        }
+        Some(StartHold { until, stopping })
     }
 
     /// Holds an at-most-one task, without a time limit, while any other task of the service or of a removed service
     /// with the same name may be running.
     fn hold_at_most_one(&self, task: &Task, now: Timestamp) -> Option<StartHold> {
         let mut until = now + AT_MOST_ONE_POLL;
-        let mut may_run = |other: &&Arc<Task>| {
-            // A task that was never told to run is itself being held.
-            let ends = if other.desired > TaskState::Ready {
-                confirm_stopped(self.tables, other, now)
-            } else {
-                Ok(())
-            };
-            until = ends.err().flatten().map_or(until, |end| until.min(end));
-            ends.is_err()
-        };
         let others = self
             .tables
             .service_tasks(self.service.id)
@@ -312,33 +321,50 @@ impl SlotView<'_> {
             .tables
             .leased_tasks(&self.service.spec.name)
             .filter(|other| other.service != task.service);
-        let stopping: Vec<TaskId> = others
-            .chain(former)
-            .filter(|other| may_run(other))
-            .map(|other| other.id)
-            .collect();
-        (!stopping.is_empty()).then_some(StartHold { until, stopping })
+        let mut stopping = Vec::new();
+        for other in others.chain(former) {
+            // A task that was never told to run is itself being held.
+            if other.desired <= TaskState::Ready {
+                continue;
+            }
+            let Err(lease_expiry) = confirm_stopped(self.tables, other, now) else {
+                continue;
+            };
+            stopping.push(other.id);
+            if let Some(lease_expiry) = lease_expiry {
+                until = until.min(lease_expiry);
+            }
+        }
+        if stopping.is_empty() {
+            return None;
+        }
+        Some(StartHold { until, stopping })
     }
 
     /// Returns the earliest time at which the task at `index` may start.
     fn start_time(&self, index: usize) -> Timestamp {
         let task = self.tasks[index];
-        let delay = self.tasks[..index].last().map_or(Duration::ZERO, |before| {
-            // Updates skip the restart delay, because the previous task had a different spec.
-            let Self { tables, service, .. } = *self;
-            let was_replaced_by_update = !exited_on_its_own(before) && !is_current(tables, service, before);
-            let differs = !same_spec(&before.spec, &task.spec) || was_replaced_by_update;
-            let updated = differs && is_current(tables, service, task);
-            let was_moved = tables.move_holding(task).is_some() && !exited_on_its_own(before);
-            let at_once =
-                updated || was_moved || before.desired == TaskState::Remove || self.restarts_immediately(before);
-            if at_once {
-                Duration::ZERO
-            } else {
-                before.spec.restart.delay.unwrap_or_else(|| backoff::delay(task))
-            }
-        });
+        let delay = match self.tasks[..index].last() {
+            Some(previous) => self.restart_delay(previous, task),
+            None => Duration::ZERO,
+        };
         task.meta.created_at + delay
+    }
+
+    /// Returns the delay between the creation and the start of `task`, which follows `previous` in the slot. There is
+    /// none after an update, a move or a scale-down.
+    fn restart_delay(&self, previous: &Task, task: &Task) -> Duration {
+        let Self { tables, service, .. } = *self;
+        let was_replaced_by_update = !exited_on_its_own(previous) && !is_current(tables, service, previous);
+        let has_other_spec = !same_spec(&previous.spec, &task.spec) || was_replaced_by_update;
+        let was_updated = has_other_spec && is_current(tables, service, task);
+        let was_moved = tables.move_holding(task).is_some() && !exited_on_its_own(previous);
+        let was_scaled_away = previous.desired == TaskState::Remove;
+        if was_updated || was_moved || was_scaled_away || self.restarts_immediately(previous) {
+            Duration::ZERO
+        } else {
+            previous.spec.restart.delay.unwrap_or_else(|| backoff::delay(task))
+        }
     }
 
     /// Returns whether the replacement of `ended` starts without delay, because its node was evacuated, it stopped with
@@ -349,6 +375,7 @@ impl SlotView<'_> {
             || ended.spec.restart.delay == Some(Duration::ZERO)
     }
 
+    /// Returns the desired state that makes a task of this service start.
     fn final_state(&self) -> TaskState {
         if self.service.spec.mode.is_job() {
             TaskState::Complete

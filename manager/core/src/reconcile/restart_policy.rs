@@ -13,8 +13,9 @@ pub(crate) fn is_finished(service: &Service, tasks: &[&Arc<Task>]) -> bool {
     newest.desired != TaskState::Remove && exited_on_its_own(newest) && !may_restart(service, tasks, newest)
 }
 
-/// Returns whether the restart policy allows a replacement for `ended`, which exited on its own. The window ends at
-/// that task's exit, so an exhausted slot stays exhausted.
+/// Returns whether the restart policy allows a replacement for `ended`, which exited on its own. `tasks` are the slot's
+/// tasks, oldest first. The policy's window is measured back from that exit, not from now, so a slot that has used up
+/// its attempts does not get new ones as time passes.
 pub(super) fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task) -> bool {
     let policy = &ended.spec.restart;
     let condition = match (policy.condition, service.spec.mode.is_job()) {
@@ -27,6 +28,7 @@ pub(super) fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task)
         RestartCondition::OnFailure if ended.status.state == TaskState::Complete => return false,
         RestartCondition::OnFailure | RestartCondition::Any => {}
     }
+    // Zero means no limit.
     if policy.max_attempts == 0 {
         return true;
     }
@@ -34,17 +36,17 @@ pub(super) fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task)
     let was_stopped = |task: &&Arc<Task>| {
         task.has_compose_life_cycle() && task.status.state == TaskState::Shutdown && !stopped_with_owner(task)
     };
-    let tasks = tasks.rsplit(was_stopped).next().unwrap_or(tasks);
+    let since_last_stop = tasks.rsplit(was_stopped).next().unwrap_or(tasks);
     // A task that was stopped for a move, or with the owner of its namespaces, uses up no attempt.
-    let counted = tasks
+    let counted = since_last_stop
         .iter()
         .filter(|task| task.desired != TaskState::Remove && task.status.reason() != Some(TaskReason::Moved))
         .filter(|task| !stopped_with_owner(task));
-    let mut same = counted.filter(|task| same_spec(&task.spec, &ended.spec));
+    let attempts = counted.filter(|task| same_spec(&task.spec, &ended.spec));
     // The first task is the initial start, not a restart.
-    same.next();
+    let restarts = attempts.skip(1);
     let in_window = |task: &&&Arc<Task>| {
         policy.window == Duration::ZERO || ended.status.timestamp.since(task.meta.created_at) < policy.window
     };
-    (same.filter(in_window).count() as u64) < policy.max_attempts
+    (restarts.filter(in_window).count() as u64) < policy.max_attempts
 }

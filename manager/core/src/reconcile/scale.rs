@@ -6,7 +6,8 @@ use shoal_syntax::label::BACKUP_COMMAND;
 use crate::labels::backups::is_requested;
 use crate::limits::{HIGH_LOAD, REPLICAS_MAX};
 
-/// Gives an update of an autoscaled service the stored `replicas`. Clients send back the current count, or their default.
+/// Overwrites the replicas in a new spec of an autoscaled service with the stored value, up to the new maximum. The
+/// client's value is not a choice: clients send back the current count, or their default.
 pub(crate) fn keep_replicas(current: &Service, spec: &mut ServiceSpec) {
     if current.scale.is_some()
         && let Ok(Some(settings)) = AutoscaleSettings::from_labels(&spec.labels)
@@ -16,7 +17,8 @@ pub(crate) fn keep_replicas(current: &Service, spec: &mut ServiceSpec) {
     }
 }
 
-/// Starts or ends autoscaling after a change of the spec, and applies a new range. The count starts at `running` or above.
+/// Starts or ends autoscaling after a change of the spec, and applies a new range. When autoscaling starts, the count
+/// is the spec's replicas or `running`, whichever is higher, limited to the range.
 pub(crate) fn follow_spec(service: &mut Service, running: u64) {
     let settings = match AutoscaleSettings::from_labels(&service.spec.labels) {
         Ok(Some(settings)) if autoscale_problem(&service.spec).is_none() => settings,
@@ -26,12 +28,12 @@ pub(crate) fn follow_spec(service: &mut Service, running: u64) {
         }
     };
     let replicas = service.spec.mode.replicas().unwrap_or_default().max(running);
-    let first = || Scale {
+    let initial_scale = || Scale {
         replicas,
         reason: "autoscaling was turned on".to_owned(),
         ..Scale::default()
     };
-    let current = service.scale.get_or_insert_with(|| Box::new(first())).replicas;
+    let current = service.scale.get_or_insert_with(|| Box::new(initial_scale())).replicas;
     let AutoscaleSettings { min, max, .. } = settings;
     if !(min..=max).contains(&current) {
         set(service, current.clamp(min, max), &format!("the range is {min}-{max}"));

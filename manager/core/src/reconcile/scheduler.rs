@@ -73,6 +73,7 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
     while !plan.is_full()
         && let Some(first) = waiting.next()
     {
+        // Collect a batch: the consecutive tasks with the same service and spec version.
         let service = first.service;
         let version = first.spec_version;
         let mut tasks = vec![first];
@@ -94,28 +95,18 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
             volume_task_placed = volume_task_placed || tasks.into_iter().any(&mut is_placed);
             continue;
         }
+        // Each rule in turn removes the tasks that it has dealt with. `place` spreads the rest over the nodes.
         tasks.retain(|task| !place_with_data(tables, task, &mut node_set, &mut taken_over, &mut plan));
         tasks.retain(|task| !place_with_files(tables, task, &mut node_set, &mut plan));
         tasks.retain(|task| !place_woken(tables, task, &mut node_set, &mut plan));
-        tasks.retain(|task| {
-            let better =
-                rebalance::rebalance_source(tables, task).and_then(|from| node_set.place_better(from, task, now));
-            better
-                .inspect(|node| {
-                    plan.push(Step::Assign {
-                        task: task.id,
-                        node: *node,
-                        message: ASSIGNED,
-                    })
-                })
-                .is_none()
-        });
+        tasks.retain(|task| !place_rebalanced(tables, task, &mut node_set, now, &mut plan));
         place(&tasks, &mut node_set, &mut plan);
     }
     plan
 }
 
-/// Makes a task wait while one of a service that it replaces still writes to its data. Returns whether it waits.
+/// Makes a task wait while a task of a service that it replaces still writes to the same data. Returns whether it
+/// waits.
 fn awaits_handover(former_writers: &FormerWriters<'_>, task: &Task, plan: &mut Plan) -> bool {
     let Some(earlier) = former_writers.before(task) else {
         return false;
@@ -146,8 +137,8 @@ fn confirm<'a>(task: &'a Arc<Task>, node_set: &mut NodeSet<'a>, plan: &mut Plan)
 
 /// Places a task on the node that has its local volumes, or makes it wait. Returns whether it did either.
 ///
-/// `taken_over` names the unused volumes that tasks have got in this pass. Another task that could take one over is left
-/// for the next pass, which the new record triggers.
+/// A task may take over an existing volume that no service uses. `taken_over` names the volumes that were taken over in
+/// this pass. A second task that could take one of them is left for the next pass, which sees the new volume record.
 fn place_with_data<'a>(
     tables: &'a Tables,
     task: &'a Arc<Task>,
@@ -155,6 +146,7 @@ fn place_with_data<'a>(
     taken_over: &mut BTreeSet<String>,
     plan: &mut Plan,
 ) -> bool {
+    // The task waits until `reconcile::homes` has chosen a home for its group.
     if lacks_home(tables, task) {
         return true;
     }
@@ -223,7 +215,8 @@ fn place_with_files<'a>(tables: &Tables, task: &'a Task, node_set: &mut NodeSet<
     is_placed
 }
 
-/// Places the only task of a service that has slept on its last node, so that no request waits for a download.
+/// Places the only task of a service that is waking from zero replicas on the node where it last ran. That node has the
+/// image, so no request waits for a download. Returns whether it placed the task.
 fn place_woken<'a>(tables: &Tables, task: &'a Task, node_set: &mut NodeSet<'a>, plan: &mut Plan) -> bool {
     let scale = tables.service(task.service).and_then(|service| service.scale.as_ref());
     let Some(node) = scale
@@ -245,12 +238,35 @@ fn place_woken<'a>(tables: &Tables, task: &'a Task, node_set: &mut NodeSet<'a>, 
     is_placed
 }
 
-/// Refers to the task's explanation. Only that names the commands that lose data, because task lists show the error
-/// without being asked for advice.
+/// Places the replacement in a rebalancing move on a better node than the one it leaves. Returns whether it did.
+fn place_rebalanced<'a>(
+    tables: &Tables,
+    task: &'a Task,
+    node_set: &mut NodeSet<'a>,
+    now: Timestamp,
+    plan: &mut Plan,
+) -> bool {
+    let Some(source) = rebalance::rebalance_source(tables, task) else {
+        return false;
+    };
+    let Some(node) = node_set.place_better(source, task, now) else {
+        return false;
+    };
+    plan.push(Step::Assign {
+        task: task.id,
+        node,
+        message: ASSIGNED,
+    });
+    true
+}
+
+/// Appends a pointer to `shoal explain` to an error. Commands that lose data are suggested only there, because task
+/// lists show the error to users who have not asked for advice.
 fn with_pointer(error: &str, task: &Task) -> String {
     format!("{error}; see shoal explain {}", task_name(task))
 }
 
+/// Places a task with cluster volumes, preferably on a node where its volumes are idle.
 fn place_with_cluster_volumes<'a>(
     tables: &'a Tables,
     task: &'a Arc<Task>,
@@ -268,6 +284,7 @@ fn place_with_cluster_volumes<'a>(
     }
 }
 
+/// Spreads tasks of one service version over the nodes, and records an error for those that fit nowhere.
 fn place<'a>(tasks: &[&'a Arc<Task>], node_set: &mut NodeSet<'a>, plan: &mut Plan) {
     let Some(first) = tasks.first() else { return };
     let nodes = node_set.place(tasks.len(), first);
@@ -289,7 +306,8 @@ fn place<'a>(tasks: &[&'a Arc<Task>], node_set: &mut NodeSet<'a>, plan: &mut Pla
     }
 }
 
-/// Compares only the error, which implies the reason, so that the statuses of an older leader are not all rewritten.
+/// Records why a task cannot be placed, unless it has that error already. The reason is not compared, because the error
+/// implies it. An older leader stored no reasons, and its statuses would otherwise all be rewritten.
 fn set_error(task: &Task, reason: TaskReason, error: &str, plan: &mut Plan) {
     if task.status.error != error {
         plan.push(Step::SetError {

@@ -1,7 +1,7 @@
 //! Finds free addresses on networks.
 //!
-//! No two addresses on a network share their last four bytes, because the MAC address and the IPv6 address paired with
-//! an IPv4 address are both derived from those bytes.
+//! No two addresses on a network share their *tail*, which is their last four bytes. The MAC address, and the IPv6
+//! address that is paired with an IPv4 address, are both derived from the tail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -31,7 +31,8 @@ pub(super) struct Pools<'a> {
     /// Exhausted ranges, keyed by their first address. They are cached because searching a large range takes
     /// milliseconds.
     full: BTreeSet<(NetworkId, u128)>,
-    /// The virtual IPs that services have chosen, which they may not hold yet. `None` until a configured subnet needs them.
+    /// The virtual IPs that services have chosen with a label. They are skipped even if their services do not hold them
+    /// yet. Only a subnet that the user has configured can contain them, so this is `None` until one is searched.
     chosen: Option<BTreeSet<IpAddr>>,
 }
 
@@ -77,16 +78,18 @@ impl<'a> Pools<'a> {
                 && !is_held(*address)
                 && !same_tail(*address).any(|other| is_held(other.address))
         };
-        let last = cursor.addresses.get(&network).copied();
-        let found = ranges.iter().find_map(|part| {
-            if self.full.contains(&(network, part.first)) {
+        let last_allocated = cursor.addresses.get(&network).copied();
+        let found = ranges.iter().find_map(|range| {
+            if self.full.contains(&(network, range.first)) {
                 return None;
             }
-            let address = part.after(last).find(is_free);
-            self.full.extend(address.is_none().then_some((network, part.first)));
+            let Some(address) = range.after(last_allocated).find(is_free) else {
+                self.full.insert((network, range.first));
+                return None;
+            };
             Some(Cidr {
-                address: address?,
-                prefix: part.subnet.prefix,
+                address,
+                prefix: range.subnet.prefix,
             })
         })?;
         cursor.addresses.insert(network, found.address);
@@ -149,7 +152,9 @@ impl AddressRange {
     fn after(&self, last: Option<IpAddr>) -> impl Iterator<Item = IpAddr> {
         let last = last.filter(|last| self.subnet.contains(*last));
         let next = last.map_or(self.first, |address| number_of(address) + 1);
-        let numbers = (next.max(self.first)..=self.last).chain(self.first..next.min(self.last + 1));
+        let to_end = next.max(self.first)..=self.last;
+        let wrapped_around = self.first..next.min(self.last + 1);
+        let numbers = to_end.chain(wrapped_around);
         numbers.filter_map(|number| self.subnet.address_from_bits(number))
     }
 }

@@ -56,10 +56,14 @@ pub(crate) fn check_virtual_ips(tables: &Tables, spec: &ServiceSpec) -> Result<(
         if let Some(other) = others.find(|other| chosen_ips(&other.spec).any(|chosen| chosen == address)) {
             return invalid(&format!("service {} has this address: choose another", other.spec.name));
         }
-        let mut held = stored.iter().flat_map(|service| &service.endpoint.virtual_ips);
-        if !held.any(|vip| vip.address.address == address)
-            && let Err(reason) = Pools::new(tables).claim(network, address)
-        {
+        let is_already_held = stored.is_some_and(|service| {
+            service
+                .endpoint
+                .virtual_ips
+                .iter()
+                .any(|vip| vip.address.address == address)
+        });
+        if !is_already_held && let Err(reason) = Pools::new(tables).claim(network, address) {
             return invalid(&format!(
                 "{reason}; choose another, or remove the stack and deploy it again"
             ));

@@ -11,11 +11,11 @@ use crate::predicates::{exited_on_its_own, is_current, is_live, is_lost};
 use crate::reconcile::early_exits::was_started;
 use crate::store::{Slot, Tables};
 
-/// Begins the status error of a task that keeps running although its health check fails.
+/// The prefix of the status error of a task that keeps running although its health check fails.
 const UNHEALTHY: &str = "unhealthy";
-/// Begins the status error of a task whose program has run.
+/// The prefix of the status error of a task whose program has run.
 const EXITED: &str = "task: ";
-/// Begins the status error of a task that its node has stopped because a `post_start` command failed.
+/// The prefix of the status error of a task that its node has stopped because a `post_start` command failed.
 const POST_START_FAILED: &str = "task: post_start failed";
 
 /// Returns whether each slot has started a container with the service's spec, even if that has exited since.
@@ -85,8 +85,9 @@ pub(super) fn dependency(tables: &Tables, service: &Service, condition: Conditio
     }
 }
 
-/// Returns whether the service's rolling update has no monitor period. That must hold after the release has succeeded too,
-/// or an exit would pause an update that was reported as done. A service that asks for a rollback keeps its period.
+/// Returns whether the service's rolling update has no monitor period, as under Compose. That remains so after the
+/// release has succeeded, because a later exit would otherwise pause an update that was reported as done. A service
+/// keeps its monitor period if it asks for a rollback on failure, or during an atomic release.
 pub(crate) fn is_unmonitored(tables: &Tables, service: &Service) -> bool {
     let spec = &service.spec;
     if spec.update.failure_action == FailureAction::Rollback || tables.watching_release(spec).is_some() {
@@ -95,8 +96,9 @@ pub(crate) fn is_unmonitored(tables: &Tables, service: &Service) -> bool {
     spec.task.container.labels.contains_key(COMPOSE_CONTAINER) || last_compose_release(tables, spec).is_some()
 }
 
-/// Returns whether the task's container has started. A task is `Starting` from before its container starts until that
-/// is healthy. Compose also waits for `post_start`, and the agent reports a reason only after that.
+/// Returns whether the task's container has started. The state alone does not tell, because a task is `Starting` from
+/// before its container starts until that is healthy. Normally a PID shows the start. With `post_start` commands, which
+/// Compose waits for, the agent shows it by reporting that the task runs but is not ready.
 pub(crate) fn has_running_container(task: &Task) -> bool {
     let has_post_start = task.has_compose_life_cycle() && task.spec.container.labels.contains_key(POST_START);
     match task.status.state {
@@ -106,6 +108,8 @@ pub(crate) fn has_running_container(task: &Task) -> bool {
     }
 }
 
+/// Returns whether the service is healthy, for a release that began at `since`. Unlike [`readiness`], this fails as
+/// soon as a task is unhealthy or has exited.
 fn healthy(tables: &Tables, service: &Service, since: Timestamp) -> Readiness {
     for slot in slots(tables, service) {
         let is_unhealthy = |task: &&Task| !task.status.state.is_terminal() && task.status.error.starts_with(UNHEALTHY);
@@ -113,7 +117,7 @@ fn healthy(tables: &Tables, service: &Service, since: Timestamp) -> Readiness {
             return failed(task, &task.status.error);
         }
         let Some(ended) = slot.last_exit() else { continue };
-        // The replacement of a task that exited before the release gets its chance.
+        // An exit from before the release is no failure if the task has a replacement, which may still become healthy.
         let is_replaced = slot.live().any(|task| task.id != ended.id);
         let has_recovered = slot.live().any(|task| task.status.state == TaskState::Running);
         let gets_chance = is_replaced && ended.meta.updated_at < since;

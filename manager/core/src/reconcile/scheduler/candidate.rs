@@ -17,13 +17,15 @@ pub(super) struct Candidate<'a> {
     pub(super) load: Cow<'a, NodeLoad>,
     /// The number of active tasks of the service being scheduled.
     pub(super) service_tasks: u64,
+    /// The number of that service's recent failures on this node.
     pub(super) failures: usize,
 }
 
 /// Whether the node is under resource pressure, then its number of active tasks. Lower is better.
 pub(super) type Weight = (bool, u64);
 
-/// Lower is better.
+/// A node's sort key for one service: the service's failures there, its tasks there, the node's [`Weight`], and the
+/// node's ID to break ties. Lower is better.
 pub(super) type Rank = (usize, u64, Weight, NodeId);
 
 impl<'a> Candidate<'a> {
@@ -100,6 +102,7 @@ pub(super) struct Candidates<'a> {
     pub(super) tables: &'a Tables,
     pub(super) nodes: Vec<Candidate<'a>>,
     indexes: BTreeMap<NodeId, usize>,
+    /// Every node of the swarm has been added.
     has_all: bool,
 }
 
@@ -113,7 +116,7 @@ impl<'a> Candidates<'a> {
         }
     }
 
-    /// Returns a node's index, or `None` if there is no such node.
+    /// Returns a node's index in `nodes`, and adds the node on first use. Returns `None` if there is no such node.
     pub(super) fn index_of(&mut self, id: NodeId) -> Option<usize> {
         match self.indexes.entry(id) {
             Entry::Occupied(known) => Some(*known.into_mut()),

@@ -16,10 +16,10 @@ use crate::store::{Tables, occupies};
 pub(crate) fn exclusive_conflict(tables: &Tables, task: &Task, holder: &Task) -> Option<String> {
     let node = tables.node(holder.node?)?;
     let candidate = Candidate::for_service(tables, node, task.service);
-    let holds = |reason: &FilterReason<'_>| match *reason {
+    let is_due_to_holder = |reason: &FilterReason<'_>| match *reason {
         FilterReason::HostPort { protocol, port } => {
-            let same = |config: &PortConfig| config.protocol == protocol && config.published_port == port;
-            holder.host_ports.iter().any(same)
+            let is_same_port = |config: &PortConfig| config.protocol == protocol && config.published_port == port;
+            holder.host_ports.iter().any(is_same_port)
         }
         FilterReason::MaxReplicas { limit, current } => current <= limit,
         FilterReason::Generic { kind, needed, free, .. } => {
@@ -33,10 +33,10 @@ pub(crate) fn exclusive_conflict(tables: &Tables, task: &Task, holder: &Task) ->
         }
         _ => false,
     };
-    let first = rejections(task, &candidate).next()?;
+    let first_rejection = rejections(task, &candidate).next()?;
     rejections(task, &candidate)
-        .all(|reason| holds(&reason))
-        .then(|| first.detail())
+        .all(|reason| is_due_to_holder(&reason))
+        .then(|| first_rejection.detail())
 }
 
 /// Describes the CPU or memory that `task` lacks on the holder's node, if it would fit once `holder` is gone. This is
@@ -56,9 +56,9 @@ pub(crate) fn capacity_conflict(tables: &Tables, task: &Task, holder: &Task) -> 
         _ => None,
     })?;
     load.subtract(holder);
-    let mut without = Candidate::new(tables, node, Some(&load));
-    without.service_tasks = tables.active_on(task.service, node.id).saturating_sub(1);
-    rejections(task, &without).next().is_none().then_some(lacking)
+    let mut without_holder = Candidate::new(tables, node, Some(&load));
+    without_holder.service_tasks = tables.active_on(task.service, node.id).saturating_sub(1);
+    rejections(task, &without_holder).next().is_none().then_some(lacking)
 }
 
 /// Returns whether `task` could be placed once `holder`, which it replaces, has stopped.
@@ -74,6 +74,7 @@ pub(crate) fn fits_after(tables: &Tables, task: &Task, holder: &Task) -> bool {
             service_tasks,
             ..Candidate::new(tables, node, Some(&load))
         };
+        // A rejection for cluster volumes is ignored if the holder has some, because it releases them when it stops.
         rejections(task, &candidate)
             .all(|reason| matches!(reason, FilterReason::Volume(_)) && holder.has_cluster_volumes())
     };
@@ -86,9 +87,10 @@ pub(crate) fn fits_after(tables: &Tables, task: &Task, holder: &Task) -> bool {
     match VolumeAffinity::for_task(tables, task) {
         // A move places the slot's tasks by its own rules.
         _ if tables.move_holding(holder).is_some() => true,
-        // A global service's task has its node already.
+        // Slot number 0 marks a global service's task, which can run only on the holder's node.
         _ if task.slot == 0 => fits_in_place(),
         VolumeAffinity::Node(data) if data.is_required => fits(data.node),
+        // A remedy means that the user must act, so stopping the holder would not help.
         VolumeAffinity::Blocked { remedy, .. } if !remedy.is_empty() => false,
         VolumeAffinity::Anywhere | VolumeAffinity::Node(_) | VolumeAffinity::Blocked { .. } => {
             fits_in_place() || tables.nodes().any(|node| fits(node))
