@@ -34,8 +34,8 @@ pub(crate) fn parser() -> Option<&'static Path> {
     .find(|path| path.exists())
 }
 
-/// Loads the default profile if AppArmor is enabled. The first call replaces that of an earlier release, and later
-/// calls load it again only if it was removed.
+/// Loads the default profile if AppArmor is enabled. The first call always loads it, to replace the profile of an
+/// earlier release. Later calls load it again only if it was removed from the kernel.
 pub(crate) fn load_default_profile() -> Result<(), StartFailure> {
     // Concurrent starts wait here for the one that loads it.
     static LOADED: Mutex<bool> = Mutex::new(false);
@@ -61,12 +61,12 @@ pub(crate) fn load_default_profile() -> Result<(), StartFailure> {
 
 /// Unloads the default profile if it is loaded and confines no process. Another daemon's containers may still use it.
 pub(crate) fn unload_default_profile() -> io::Result<()> {
-    let names_default = |path: &Path| lists_default_profile(&fs::read_to_string(path).unwrap_or_default());
-    if !names_default(Path::new(PROFILES)) {
+    let file_lists_profile = |path: &Path| lists_default_profile(&fs::read_to_string(path).unwrap_or_default());
+    if !file_lists_profile(Path::new(PROFILES)) {
         return Ok(());
     }
     let mut processes = fs::read_dir("/proc")?.flatten();
-    let is_in_use = processes.any(|process| names_default(&process.path().join("attr/apparmor/current")));
+    let is_in_use = processes.any(|process| file_lists_profile(&process.path().join("attr/apparmor/current")));
     if is_in_use {
         return Ok(());
     }
@@ -90,11 +90,12 @@ fn run_parser(parser: &Path) -> io::Result<()> {
         .stdout(Stdio::null())
         .stderr(Stdio::piped());
     let mut child = command.spawn()?;
-    // The profile fits in the pipe. If the parser exits without reading it, its own message is the better one.
-    let written = child
-        .stdin
-        .take()
-        .map_or(Ok(()), |mut stdin| stdin.write_all(profile.as_bytes()));
+    // The profile fits in the pipe, so this write cannot block. Its error is reported only if the parser succeeds,
+    // because the parser's own message explains a failure better.
+    let written = match child.stdin.take() {
+        Some(mut stdin) => stdin.write_all(profile.as_bytes()),
+        None => Ok(()),
+    };
     let output = child.wait_with_output()?;
     if output.status.success() {
         return written;

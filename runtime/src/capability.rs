@@ -24,7 +24,8 @@ impl CapabilitySet {
     /// Every capability that this build knows.
     pub const ALL: Self = Self((1 << NAMES.len()) - 1);
 
-    /// Returns the set with one capability, by kernel number. An unknown number gives the empty set.
+    /// Returns the set with one capability, by kernel number. The number is taken modulo 64, and an unknown capability
+    /// gives the empty set.
     pub const fn from_number(number: u32) -> Self {
         Self((1u64 << (number & 63)) & Self::ALL.0)
     }
@@ -142,18 +143,10 @@ impl Capabilities {
     /// # Errors
     /// Fails if a name is not a capability.
     pub fn adjusted(add: &[String], drop: &[String]) -> Result<Self, CapabilityError> {
-        let collect = |names: &[String]| {
-            names
-                .iter()
-                .filter(|name| !is_all(name))
-                .try_fold(CapabilitySet::EMPTY, |set, name| {
-                    Ok(set.union(CapabilitySet::parse(name)?))
-                })
-        };
         let add_all = add.iter().any(|n| is_all(n));
         let drop_all = drop.iter().any(|n| is_all(n));
-        let added = collect(add)?;
-        let dropped = collect(drop)?;
+        let added = parse_individual_names(add)?;
+        let dropped = parse_individual_names(drop)?;
         let set = if add_all {
             CapabilitySet::ALL.without(dropped)
         } else if drop_all {
@@ -169,6 +162,17 @@ impl Default for Capabilities {
     fn default() -> Self {
         Self::same(defaults::CAPABILITIES)
     }
+}
+
+/// Parses a list of capability names, and skips `ALL`.
+fn parse_individual_names(names: &[String]) -> Result<CapabilitySet, CapabilityError> {
+    let mut set = CapabilitySet::EMPTY;
+    for name in names {
+        if !is_all(name) {
+            set = set.union(CapabilitySet::parse(name)?);
+        }
+    }
+    Ok(set)
 }
 
 fn is_all(name: &str) -> bool {

@@ -101,6 +101,7 @@ impl StartFailure {
 
     fn text(&self) -> String {
         match (self.stage, self.errno) {
+            // After a failed lookup, or without an errno, the detail is already the whole message.
             (Stage::CommandLookup, _) | (_, 0) => self.detail.clone(),
             (Stage::Execute, errno) => format!("exec: {:?}: {}", self.detail, errno_text(errno)),
             (stage, errno) => format!("{}: {}: {}", stage.name(), self.detail, errno_text(errno)),

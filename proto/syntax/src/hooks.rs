@@ -30,7 +30,8 @@ pub struct Hook {
 }
 
 impl Hook {
-    /// Parses the label `key` of a service's container spec. Never pass an image's labels.
+    /// Parses the label `key` of a service's container spec. Never pass an image's labels, because a hook can be
+    /// privileged, and an image must not be able to grant itself that.
     ///
     /// # Errors
     /// Fails if the value is malformed, has too many commands, or has one that could never run.

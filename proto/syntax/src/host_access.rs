@@ -47,18 +47,29 @@ pub enum HostAccessError {
 }
 
 impl HostAccess {
-    /// Parses the labels of a service's container spec. Never pass an image's labels.
+    /// Parses the labels of a service's container spec. Never pass an image's labels, because an image must not be
+    /// able to grant itself access to the host.
     ///
     /// # Errors
     /// Fails if a label has a malformed value.
     pub fn from_labels(labels: &BTreeMap<String, String>) -> Result<Self, LabelError> {
-        let error = |key, cause: HostAccessError| LabelError::new(key, &cause.to_string());
-        let text = |key, default| labels.get(key).map_or(default, |text| text.trim());
+        let label_error = |key, cause: HostAccessError| LabelError::new(key, &cause.to_string());
+        let privileged = label::trimmed(labels, PRIVILEGED, |text| text.parse::<bool>().ok())?.unwrap_or(false);
+        let devices = match labels.get(DEVICES) {
+            Some(text) => devices(text.trim()).map_err(|cause| label_error(DEVICES, cause))?,
+            None => Vec::new(),
+        };
+        let shm_size = match labels.get(SHM_SIZE) {
+            Some(text) => size(text.trim()).map_err(|cause| label_error(SHM_SIZE, cause))?,
+            None => None,
+        };
+        // `read-only` is the only valid value, so a label that parses asks for the API.
+        let has_api = label::trimmed(labels, API, |text| (text == "read-only").then_some(()))?.is_some();
         Ok(Self {
-            privileged: label::trimmed(labels, PRIVILEGED, |text| text.parse().ok())?.unwrap_or(false),
-            devices: devices(text(DEVICES, "")).map_err(|cause| error(DEVICES, cause))?,
-            shm_size: size(text(SHM_SIZE, "0")).map_err(|cause| error(SHM_SIZE, cause))?,
-            has_api: label::trimmed(labels, API, |text| (text == "read-only").then_some(()))?.is_some(),
+            privileged,
+            devices,
+            shm_size,
+            has_api,
         })
     }
 
@@ -119,16 +130,14 @@ impl std::fmt::Display for Device {
                 container,
                 permissions,
             } => {
-                let parts = [
-                    (host, true),
-                    (container, container != host),
-                    (permissions, permissions != "rwm"),
-                ];
-                let shown = parts
-                    .into_iter()
-                    .filter(|(_, is_shown)| *is_shown)
-                    .map(|(part, _)| part.as_str());
-                out.write_str(&shown.collect::<Vec<_>>().join(":"))
+                out.write_str(host)?;
+                if container != host {
+                    write!(out, ":{container}")?;
+                }
+                if permissions != "rwm" {
+                    write!(out, ":{permissions}")?;
+                }
+                Ok(())
             }
         }
     }
@@ -136,24 +145,30 @@ impl std::fmt::Display for Device {
 
 /// Returns whether the text has each of `r`, `w` and `m` at most once, at least one of them, and nothing else.
 fn are_permissions(text: &str) -> bool {
-    !text.is_empty()
-        && ['r', 'w', 'm']
-            .into_iter()
-            .filter(|letter| text.contains(*letter))
-            .count()
-            == text.len()
+    let distinct_letters = ['r', 'w', 'm']
+        .into_iter()
+        .filter(|letter| text.contains(*letter))
+        .count();
+    !text.is_empty() && distinct_letters == text.len()
 }
 
+/// Returns whether the text has the form `VENDOR/CLASS=NAME`.
 fn is_cdi_name(text: &str) -> bool {
-    let is_word = |word: &str, others: &str| {
-        word.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && word.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))
+    let Some((kind, name)) = text.split_once('=') else {
+        return false;
     };
-    let parts = text
-        .split_once('=')
-        .and_then(|(kind, name)| Some((kind.split_once('/')?, name)));
-    parts
-        .is_some_and(|((vendor, class), name)| is_word(vendor, "_-.") && is_word(class, "_-.") && is_word(name, "_-.:"))
+    let Some((vendor, class)) = kind.split_once('/') else {
+        return false;
+    };
+    is_cdi_word(vendor, "_-.") && is_cdi_word(class, "_-.") && is_cdi_word(name, "_-.:")
+}
+
+/// Returns whether `word` starts with a letter or digit, and has only letters, digits and `punctuation`.
+fn is_cdi_word(word: &str, punctuation: &str) -> bool {
+    word.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && word
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || punctuation.contains(c))
 }
 
 /// Parses the value of [`DEVICES`].
@@ -164,13 +179,15 @@ pub fn devices(text: &str) -> Result<Vec<Device>, HostAccessError> {
     let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
     let devices = entries.map(str::parse).collect::<Result<Vec<Device>, _>>()?;
     let mut keys = std::collections::BTreeSet::new();
-    if let Some(key) = devices.iter().map(Device::key).find(|key| !keys.insert(*key)) {
-        return Err(HostAccessError::DuplicateDevice(key.to_owned()));
+    for device in &devices {
+        if !keys.insert(device.key()) {
+            return Err(HostAccessError::DuplicateDevice(device.key().to_owned()));
+        }
     }
     Ok(devices)
 }
 
-/// Parses a size in powers of 1024. As in Docker, zero selects the default.
+/// Parses a size in powers of 1024. As in Docker, zero selects the default size, which is returned as `None`.
 ///
 /// # Errors
 /// Fails if the text is not a number with an optional unit, or the size does not fit.

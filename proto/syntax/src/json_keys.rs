@@ -6,7 +6,8 @@ use serde_json::Value;
 
 /// Renames every key that differs from one of `fields` only in ASCII case to that field, at any depth.
 ///
-/// `maps` are fields too, but the keys inside them are data and keep their case. As in Go, a later duplicate wins.
+/// `maps` names the fields whose values are maps, such as `Labels`. These fields are renamed too, but the keys inside
+/// them are data and keep their case. The value of an unknown field is left as it is. As in Go, a later duplicate wins.
 pub fn normalize(value: &mut Value, fields: &[&str], maps: &[&str]) {
     match value {
         Value::Array(items) => {
@@ -16,11 +17,15 @@ pub fn normalize(value: &mut Value, fields: &[&str], maps: &[&str]) {
         }
         Value::Object(members) => {
             for (key, mut member) in std::mem::take(members) {
-                let field = fields.iter().chain(maps).find(|field| field.eq_ignore_ascii_case(&key));
-                if field.is_some_and(|field| !maps.contains(field)) {
+                let known_name = fields.iter().chain(maps).find(|field| field.eq_ignore_ascii_case(&key));
+                let Some(name) = known_name else {
+                    members.insert(key, member);
+                    continue;
+                };
+                if !maps.contains(name) {
                     normalize(&mut member, fields, maps);
                 }
-                members.insert(field.map_or(key, |field| (*field).to_owned()), member);
+                members.insert((*name).to_owned(), member);
             }
         }
         _ => {}

@@ -7,7 +7,7 @@ use crate::label::{LabelError, NAMESPACES};
 /// The namespaces that a service's tasks join. They get a new one of each kind that is `None`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Namespaces<'a> {
-    /// Never [`Owner::Host`], because a service joins the network `host` for that.
+    /// Never [`Owner::Host`], because a service uses the host's network by attaching to the network named `host`.
     pub network: Option<Owner<'a>>,
     pub pid: Option<Owner<'a>>,
     pub ipc: Option<Owner<'a>>,
@@ -22,7 +22,8 @@ pub enum Owner<'a> {
 }
 
 impl<'a> Namespaces<'a> {
-    /// Parses the labels of a service's container spec. Never pass an image's labels.
+    /// Parses the labels of a service's container spec. Never pass an image's labels, because an image must not be
+    /// able to enter the namespaces of the host or of another service.
     ///
     /// # Errors
     /// Fails if an entry is malformed, or repeats a kind.

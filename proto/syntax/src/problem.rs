@@ -122,7 +122,8 @@ pub enum ChannelKind {
     Heartbeat,
 }
 
-macro_rules! named {
+/// Implements `Display` and `FromStr` for enums, with the names that serde gives their variants.
+macro_rules! display_and_parse_by_serde_name {
     ($($name:ident),+) => {$(
         impl fmt::Display for $name {
             fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -130,7 +131,7 @@ macro_rules! named {
             }
         }
 
-        /// An enum with an `Unknown` variant accepts every name. The error of any other lists the valid ones.
+        /// An enum with an `Unknown` variant accepts every name. Other enums fail with a list of the valid names.
         impl FromStr for $name {
             type Err = Error;
 
@@ -140,4 +141,4 @@ macro_rules! named {
         }
     )+};
 }
-named!(Rule, Severity, SubjectKind, ProblemState, ChannelKind);
+display_and_parse_by_serde_name!(Rule, Severity, SubjectKind, ProblemState, ChannelKind);

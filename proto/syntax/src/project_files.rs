@@ -3,11 +3,11 @@
 /// The repository of every such image. No registry can have it, because the domain `invalid` never resolves (RFC 2606).
 pub const REPOSITORY: &str = "shoal.invalid/project-files";
 
-/// The size of one image's archive. Every node that runs the service stores it twice, and so does each revision that
-/// changes it.
+/// The maximum size of one image's archive. It is bounded because every node that runs the service stores the files
+/// twice, as an archive and unpacked, and each revision that changes them adds another image.
 pub const BYTES_MAX: u64 = 512 << 20;
 
-/// The files and directories in one image. Each takes an inode, however small it is.
+/// The maximum number of files and directories in one image. Each takes an inode, however small it is.
 pub const ENTRIES_MAX: usize = 200_000;
 
 /// Returns whether an image reference names project files.

@@ -28,12 +28,8 @@ impl<'a> Parts<'a> {
             Some((first, rest)) if is_host(first) => (Some(first), rest),
             _ => (None, text),
         };
-        let (rest, digest) = rest
-            .split_once('@')
-            .map_or((rest, None), |(rest, digest)| (rest, Some(digest)));
-        let (path, tag) = rest
-            .split_once(':')
-            .map_or((rest, None), |(path, tag)| (path, Some(tag)));
+        let (path_and_tag, digest) = split_suffix(rest, '@');
+        let (path, tag) = split_suffix(path_and_tag, ':');
         Self {
             registry,
             path,
@@ -52,11 +48,20 @@ impl<'a> Parts<'a> {
     }
 }
 
+/// Splits `text` at the first `separator`. Without a separator, there is no suffix.
+fn split_suffix(text: &str, separator: char) -> (&str, Option<&str>) {
+    match text.split_once(separator) {
+        Some((start, suffix)) => (start, Some(suffix)),
+        None => (text, None),
+    }
+}
+
 /// Returns whether `text` is a valid reference whose name, including the registry, is not too long.
 #[must_use]
 pub fn is_reference(text: &str) -> bool {
     let parts = Parts::split(text);
-    parts.is_valid() && parts.registry.map_or(0, |registry| registry.len() + 1) + parts.path.len() <= NAME_BYTES_MAX
+    let registry_and_slash_bytes = parts.registry.map_or(0, |registry| registry.len() + 1);
+    parts.is_valid() && registry_and_slash_bytes + parts.path.len() <= NAME_BYTES_MAX
 }
 
 /// Returns whether `text` is a SHA-256 or SHA-512 digest in the form `algorithm:hex`.
@@ -69,21 +74,16 @@ pub fn is_digest(text: &str) -> bool {
         && hex.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
+/// Accepts `HOST[:PORT]`, where the host is a name or an IPv6 address in brackets.
 fn is_registry(text: &str) -> bool {
-    let (host, port) = match text.strip_prefix('[') {
-        Some(rest) => match rest.split_once(']') {
-            Some((address, port)) => {
-                return !address.is_empty()
-                    && address.bytes().all(|b| b.is_ascii_hexdigit() || b == b':')
-                    && (port.is_empty() || port.strip_prefix(':').is_some_and(is_port));
-            }
-            None => return false,
-        },
-        None => match text.split_once(':') {
-            Some((host, port)) => (host, Some(port)),
-            None => (text, None),
-        },
-    };
+    if let Some(after_bracket) = text.strip_prefix('[') {
+        let Some((address, port)) = after_bracket.split_once(']') else {
+            return false;
+        };
+        let is_ipv6 = !address.is_empty() && address.bytes().all(|b| b.is_ascii_hexdigit() || b == b':');
+        return is_ipv6 && (port.is_empty() || port.strip_prefix(':').is_some_and(is_port));
+    }
+    let (host, port) = split_suffix(text, ':');
     port.is_none_or(is_port) && host.split('.').all(is_host_component)
 }
 
@@ -107,13 +107,10 @@ fn is_path_component(text: &str) -> bool {
     let is_word = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = text.as_bytes();
     let has_valid_ends = bytes.first().copied().is_some_and(is_word) && bytes.last().copied().is_some_and(is_word);
-    let separators = text
+    let mut separators = text
         .split(|c: char| c.is_ascii() && is_word(c as u8))
         .filter(|run| !run.is_empty());
-    has_valid_ends
-        && separators
-            .into_iter()
-            .all(|run| matches!(run, "." | "_" | "__") || run.bytes().all(|b| b == b'-'))
+    has_valid_ends && separators.all(|run| matches!(run, "." | "_" | "__") || run.bytes().all(|b| b == b'-'))
 }
 
 /// Returns whether `text` is a valid tag.

@@ -21,13 +21,15 @@ pub fn parse(text: &str) -> Result<u64, SizeError> {
         .ok()
         .filter(|number| *number >= 0.0)
         .ok_or(SizeError::Number)?;
-    let power = ["", "k", "m", "g", "t", "p"]
-        .iter()
-        .position(|known| *known == unit.trim_end_matches(['i', 'b']));
-    let unit: u64 = 1 << (10 * power.ok_or(SizeError::Unit(unit))?);
+    let prefix = unit.trim_end_matches(['i', 'b']);
+    let Some(power) = ["", "k", "m", "g", "t", "p"].iter().position(|known| *known == prefix) else {
+        return Err(SizeError::Unit(unit));
+    };
+    let unit_bytes: u64 = 1 << (10 * power);
+    // A whole number is parsed again as an integer, because an `f64` rounds large values.
     Ok(match digits.trim_end().parse::<u64>() {
-        Ok(exact) => exact.saturating_mul(unit),
-        Err(_) => (number * unit as f64) as u64,
+        Ok(whole) => whole.saturating_mul(unit_bytes),
+        Err(_) => (number * unit_bytes as f64) as u64,
     })
 }
 

@@ -35,8 +35,9 @@ pub fn decode_lossy(bytes: &[u8]) -> String {
     decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned())
 }
 
-/// Decodes PEM. It is often joined with `cat` from files that differ in their encodings or lack a last newline. PEM is
-/// ASCII, so dropping all other bytes decodes each part.
+/// Decodes PEM, which users often join with `cat` from files that differ in their encodings or lack a final newline.
+///
+/// PEM is ASCII, so dropping byte order marks and the zero bytes of UTF-16 decodes each part, whatever its encoding.
 #[must_use]
 pub fn pem(bytes: &[u8]) -> String {
     let ascii: String = bytes
@@ -44,6 +45,7 @@ pub fn pem(bytes: &[u8]) -> String {
         .filter(|byte| matches!(byte, 1..=0x7f))
         .map(|byte| char::from(*byte))
         .collect();
+    // Restore the newline between one block's `-----END ...-----` and the next block's `-----BEGIN`.
     ascii.replace("----------BEGIN ", "-----\n-----BEGIN ")
 }
 

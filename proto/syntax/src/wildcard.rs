@@ -19,7 +19,7 @@ enum Token {
     One(Set),
     /// Zero or more characters.
     Many(Set),
-    /// Makes the next two tokens optional.
+    /// Makes the next two tokens optional. `**/` needs this, because it also matches no directory at all.
     SkipTwo,
 }
 
@@ -100,7 +100,10 @@ impl Pattern {
         lengths
     }
 
-    /// Calls `matched` for each matching prefix. Returns whether any state is still active at the end of the text.
+    /// Runs the automaton, and calls `matched` with the length of each matching prefix. Returns whether any state is
+    /// still active at the end of the text, which means that the text or a continuation of it may match.
+    ///
+    /// State `n` is active if token `n` may come next. The state after the last token means a match.
     fn run(&self, text: &str, mut matched: impl FnMut(usize)) -> bool {
         let end = self.tokens.len();
         let mut active = vec![false; end + 1];
@@ -108,7 +111,8 @@ impl Pattern {
         active[0] = true;
         let mut chars = text.chars();
         loop {
-            // Empty transitions only lead forward, so one pass finds them all.
+            // `Many` and `SkipTwo` can be passed without consuming a character. Such transitions only lead forward, so
+            // one pass finds them all.
             for (state, token) in self.tokens.iter().enumerate() {
                 if active[state] && !matches!(token, Token::One(_)) {
                     active[state + 1] = true;
@@ -160,18 +164,25 @@ impl Set {
 fn class(chars: &mut Chars<'_>) -> Option<Set> {
     let negated = eat(chars, '^');
     let mut ranges = Vec::new();
-    let member = |chars: &mut Chars<'_>| match chars.next()? {
-        '\\' => chars.next(),
-        ']' => None,
-        other => Some(other),
-    };
+    // A class needs at least one range, so `[]` is malformed.
     while ranges.is_empty() || !eat(chars, ']') {
-        let low = member(chars)?;
-        ranges.push((low, if eat(chars, '-') { member(chars)? } else { low }));
+        let low = class_member(chars)?;
+        let high = if eat(chars, '-') { class_member(chars)? } else { low };
+        ranges.push((low, high));
     }
     Some(Set::Class { negated, ranges })
 }
 
+/// Consumes one character of a class, which may be escaped. Returns `None` for `]` and at the end of the pattern.
+fn class_member(chars: &mut Chars<'_>) -> Option<char> {
+    match chars.next()? {
+        '\\' => chars.next(),
+        ']' => None,
+        other => Some(other),
+    }
+}
+
+/// Consumes the next character if it is `expected`, and returns whether it was.
 fn eat(chars: &mut Chars<'_>, expected: char) -> bool {
     chars.as_str().starts_with(expected) && chars.next().is_some()
 }

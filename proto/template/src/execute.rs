@@ -1,8 +1,14 @@
 //! Executes a syntax tree: control flow, variable scopes and the accounting of work.
+//!
+//! The *host* is the program that uses the engine, represented by its [`Environment`]. As in Go, the *dot* is the
+//! current value, which a template writes as `.`.
 
 use crate::lex::excerpt;
 use crate::tree::{Block, Expression, Literal, Node, PIPELINE, Target, Template};
 use crate::{Dialect, Error};
+
+/// The name of the variable `$`. Names are stored without their `$`, so this one is empty.
+const ROOT_VARIABLE: &str = "";
 
 /// Supplies the values and functions of a template, and receives its output. Any error stops the execution.
 pub trait Environment {
@@ -58,7 +64,7 @@ impl Template {
     /// # Errors
     /// Fails if the host does, if a variable or template is undefined, or if calls are nested too deeply.
     pub fn execute<H: Environment>(&self, host: &mut H, root: &H::Value) -> Result<(), H::Error> {
-        let variables = vec![("", root.clone())];
+        let variables = vec![(ROOT_VARIABLE, root.clone())];
         let mut walk = Walk {
             template: self,
             host,
@@ -146,6 +152,7 @@ impl<'a, H: Environment> Walk<'a, H> {
         Ok(Flow::Next)
     }
 
+    /// Executes an `if` or a `with`, including its `else` branches.
     fn branch(&mut self, mut block: &'a Block, mut kind: Branch, dot: &H::Value) -> Result<Flow, H::Error> {
         let is_format = self.template.dialect == Dialect::Format;
         let scope = self.variables.len();
@@ -153,7 +160,9 @@ impl<'a, H: Environment> Walk<'a, H> {
             let value = self.evaluate(&block.value, dot)?;
             let is_true = H::is_true(&value);
             let is_with = kind == Branch::With;
-            if is_true || !is_with || !is_format {
+            // In the format dialect, the variable of a `with` is not set in its `else` branch.
+            let skips_assignment = is_format && is_with && !is_true;
+            if !skips_assignment {
                 self.assign(&block.target, &[&value])?;
             }
             if is_true {
@@ -199,7 +208,7 @@ impl<'a, H: Environment> Walk<'a, H> {
             .defined
             .get(name)
             .ok_or_else(|| Error::UnknownTemplate(excerpt(name)))?;
-        let variables = std::mem::replace(&mut self.variables, vec![("", dot.clone())]);
+        let variables = std::mem::replace(&mut self.variables, vec![(ROOT_VARIABLE, dot.clone())]);
         let is_outermost = std::mem::replace(&mut self.is_outermost, false);
         self.nodes(nodes, &dot)?;
         self.variables = variables;
@@ -228,8 +237,12 @@ impl<'a, H: Environment> Walk<'a, H> {
 
     fn evaluate(&mut self, expression: &Expression, dot: &H::Value) -> Result<H::Value, H::Error> {
         // Grouping is free, so that it does not matter to the budget how an expression is written.
-        self.host
-            .spend(usize::from(!matches!(expression, Expression::Group(_))))?;
+        let cost = if matches!(expression, Expression::Group(_)) {
+            0
+        } else {
+            1
+        };
+        self.host.spend(cost)?;
         match expression {
             Expression::Literal(literal) => {
                 if let Literal::Text(text) = literal {
@@ -240,13 +253,14 @@ impl<'a, H: Environment> Walk<'a, H> {
             Expression::Dot => Ok(dot.clone()),
             Expression::Variable(name) => {
                 let at = self.find_variable(name)?;
-                self.host.spend(self.variables.len() - at)?;
+                let variables_searched = self.variables.len() - at;
+                self.host.spend(variables_searched)?;
                 Ok(self.variables[at].1.clone())
             }
             Expression::Fields(base, path) => {
                 let is_root = match &**base {
                     Expression::Dot => std::ptr::eq(dot, self.root),
-                    Expression::Variable(name) => name.is_empty() && self.is_outermost,
+                    Expression::Variable(name) => name == ROOT_VARIABLE && self.is_outermost,
                     _ => false,
                 };
                 let base = self.evaluate(base, dot)?;
@@ -258,24 +272,23 @@ impl<'a, H: Environment> Walk<'a, H> {
         }
     }
 
+    /// Evaluates a pipeline of the format dialect. Each command's result is the last argument of the next command.
     fn pipeline(&mut self, commands: &[Expression], dot: &H::Value) -> Result<H::Value, H::Error> {
-        let mut value = None;
-        for command in commands {
-            value = Some(match (command, value) {
-                (_, None) => self.evaluate(command, dot)?,
-                (Expression::Call(function, arguments), piped) => {
-                    self.call_function(function, arguments, piped, dot)?
+        let Some((first, rest)) = commands.split_first() else {
+            return Ok(H::literal(&Literal::Nil));
+        };
+        let mut value = self.evaluate(first, dot)?;
+        for command in rest {
+            let Expression::Call(function, arguments) = command else {
+                return Err(Error::Misplaced {
+                    keyword: PIPELINE,
+                    reason: "a function must follow it",
                 }
-                _ => {
-                    return Err(Error::Misplaced {
-                        keyword: PIPELINE,
-                        reason: "a function must follow it",
-                    }
-                    .into());
-                }
-            });
+                .into());
+            };
+            value = self.call_function(function, arguments, Some(value), dot)?;
         }
-        Ok(value.unwrap_or_else(|| H::literal(&Literal::Nil)))
+        Ok(value)
     }
 
     fn call_function(
@@ -288,16 +301,19 @@ impl<'a, H: Environment> Walk<'a, H> {
         let mut values = Vec::new();
         for argument in arguments {
             let value = self.evaluate(argument, dot)?;
-            let decides = matches!((function, H::is_true(&value)), ("and", false) | ("or", true));
+            let short_circuits = matches!((function, H::is_true(&value)), ("and", false) | ("or", true));
             values.push(self.converted(argument, value, Some((function, &values))));
-            if decides {
+            if short_circuits {
                 break;
             }
         }
-        values.extend(piped);
+        if let Some(piped) = piped {
+            values.push(piped);
+        }
         self.host.call(function, &values)
     }
 
+    /// Passes the value to [`Environment::convert_field`] if its expression is a chain of fields.
     fn converted(&self, expression: &Expression, value: H::Value, call: Option<(&str, &[H::Value])>) -> H::Value {
         match expression {
             Expression::Fields(_, path) => self.host.convert_field(value, path, call),

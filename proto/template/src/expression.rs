@@ -51,7 +51,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Consumes up to `most` variables and the `:=` or `=` after them, if the action has an assignment.
+    /// Consumes up to `most` variables and the `:=` or `=` after them. If the action has no assignment, this consumes
+    /// nothing and returns a target without names.
     pub(crate) fn target(&mut self, most: usize) -> Result<Target, Error> {
         let mut ahead = self.tokens.clone();
         let mut names = Vec::new();
@@ -67,6 +68,7 @@ impl<'a> Reader<'a> {
             _ => return Ok(Target::default()),
         };
         self.tokens = ahead;
+        // The empty name is `$` itself, which only the format dialect may assign.
         let are_assignable = self.dialect == Dialect::Format || names.iter().all(|name| !name.is_empty());
         if are_assignable && (1..=most).contains(&names.len()) {
             Ok(Target { names, declares })
@@ -90,6 +92,7 @@ impl<'a> Reader<'a> {
         self.end().map(|()| expression)
     }
 
+    /// Parses commands that are separated by `|`. In the task dialect, `a | f` becomes the nested call `f (a)`.
     fn pipeline(&mut self) -> Result<Expression, Error> {
         let mut value = self.command(None)?;
         if self.dialect == Dialect::Format && self.tokens.peek() == Some(&Token::Pipe) {
@@ -104,6 +107,8 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
+    /// Parses the rest of a pipeline in the format dialect, which stores the commands as a list under [`PIPELINE`].
+    ///
     /// As in Go, a constant after `|` is a syntax error, and any other value there fails only if it is executed.
     fn flat_pipeline(&mut self, first: Expression) -> Result<Expression, Error> {
         let mut commands = vec![first];
@@ -116,6 +121,7 @@ impl<'a> Reader<'a> {
         Ok(Expression::Call(PIPELINE, commands))
     }
 
+    /// Parses a function call, or else a single operand. `piped` becomes the last argument, so it requires a function.
     fn command(&mut self, piped: Option<Expression>) -> Result<Expression, Error> {
         let Some(Token::Word(name)) = self.tokens.next_if(|token| matches!(token, Token::Word(_))) else {
             return if piped.is_some() {
@@ -129,7 +135,9 @@ impl<'a> Reader<'a> {
         while !matches!(self.tokens.peek(), None | Some(Token::Pipe | Token::Close)) {
             arguments.push(self.operand()?);
         }
-        arguments.extend(piped);
+        if let Some(piped) = piped {
+            arguments.push(piped);
+        }
         Ok(Expression::Call(function, arguments))
     }
 
@@ -137,6 +145,7 @@ impl<'a> Reader<'a> {
         (self.functions)(name).ok_or_else(|| Error::UnknownFunction(excerpt(name)))
     }
 
+    /// Parses one value and the chain of fields that directly follows it, as in `$x.Spec.Name`.
     fn operand(&mut self) -> Result<Expression, Error> {
         let mut path = Vec::new();
         let base = match self.tokens.next() {
@@ -146,7 +155,10 @@ impl<'a> Reader<'a> {
                 Expression::Call(self.function(&name)?, Vec::new())
             }
             Some(Token::Field { name, .. }) => {
-                path.extend((!name.is_empty()).then_some(name));
+                // The name is empty for the dot itself.
+                if !name.is_empty() {
+                    path.push(name);
+                }
                 Expression::Dot
             }
             Some(Token::Open) => {
@@ -172,7 +184,8 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Parentheses and the pipeline commands of a task template both nest the tree, which is walked recursively.
+    /// Fails if an expression is nested too deeply. The tree is walked recursively, so its depth must be bounded. Each
+    /// parenthesis adds a level, and in the task dialect so does each command of a pipeline.
     fn check_depth(&self, depth: usize) -> Result<(), Error> {
         let limit = match self.dialect {
             Dialect::Task => TASK_DEPTH_MAX,

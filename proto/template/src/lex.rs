@@ -1,5 +1,7 @@
 //! Splits a template into text and actions, and each action into tokens.
 
+use std::str::CharIndices;
+
 use crate::tree::Literal;
 use crate::{Dialect, Error};
 
@@ -40,26 +42,30 @@ pub(crate) enum Token {
 /// Splits a template, applies its trim markers and drops its comments.
 pub(crate) fn parts(mut text: &str, dialect: Dialect) -> Result<Vec<Part>, Error> {
     let mut parts = Vec::new();
-    // Whether the previous action ended with a trim marker.
-    let mut trims = false;
+    let mut previous_action_trims = false;
     while let Some(at) = text.find("{{") {
-        let before = &text[..at];
         let rest = &text[at + 2..];
         let end = end_of_action(rest)?;
         let (action, trims_before, trims_after) = without_trim_markers(&rest[..end], dialect);
-        let before = if trims { before.trim_start() } else { before };
-        let before = if trims_before { before.trim_end() } else { before };
-        parts.push(Part::Text(before.to_owned()));
+        let mut leading_text = &text[..at];
+        if previous_action_trims {
+            leading_text = leading_text.trim_start();
+        }
+        if trims_before {
+            leading_text = leading_text.trim_end();
+        }
+        parts.push(Part::Text(leading_text.to_owned()));
         if !is_comment(action) {
             parts.push(Part::Action(Action {
                 text: excerpt(action),
                 tokens: tokens(action, dialect)?,
             }));
         }
-        trims = trims_after;
+        previous_action_trims = trims_after;
         text = &rest[end + 2..];
     }
-    parts.push(Part::Text(if trims { text.trim_start() } else { text }.to_owned()));
+    let trailing_text = if previous_action_trims { text.trim_start() } else { text };
+    parts.push(Part::Text(trailing_text.to_owned()));
     parts.retain(|part| !matches!(part, Part::Text(text) if text.is_empty()));
     Ok(parts)
 }
@@ -71,10 +77,9 @@ fn end_of_action(action: &str) -> Result<usize, Error> {
         in_string,
     };
     if is_comment(action.strip_prefix('-').unwrap_or(action).trim_start()) {
-        let end = action
-            .find("*/")
-            .and_then(|closed| Some(closed + action[closed..].find("}}")?));
-        return end.ok_or_else(|| unclosed(false));
+        let comment_end = action.find("*/").ok_or_else(|| unclosed(false))?;
+        let distance = action[comment_end..].find("}}").ok_or_else(|| unclosed(false))?;
+        return Ok(comment_end + distance);
     }
     let mut quote = None;
     let mut escaped = false;
@@ -92,15 +97,19 @@ fn end_of_action(action: &str) -> Result<usize, Error> {
     Err(unclosed(quote.is_some()))
 }
 
-/// Returns the action, and whether it trims the text before it and after it.
+/// Returns the action without its trim markers, and whether it trims the text before it and after it.
+///
+/// A trim marker is the `-` in `{{- ` and ` -}}`. The white space distinguishes it from the sign in `{{-3}}`.
 fn without_trim_markers(action: &str, dialect: Dialect) -> (&str, bool, bool) {
-    let starts = action
+    let after_start_marker = action
         .strip_prefix('-')
         .filter(|rest| rest.starts_with(char::is_whitespace));
-    let rest = starts.unwrap_or(action);
+    let rest = after_start_marker.unwrap_or(action);
+    // The format dialect also accepts a marker directly after a comment's `*/`.
     let may_precede_marker = |char: char| char.is_whitespace() || (char == '/' && dialect == Dialect::Format);
-    let ends = rest.strip_suffix('-').filter(|rest| rest.ends_with(may_precede_marker));
-    (ends.unwrap_or(rest).trim(), starts.is_some(), ends.is_some())
+    let before_end_marker = rest.strip_suffix('-').filter(|rest| rest.ends_with(may_precede_marker));
+    let content = before_end_marker.unwrap_or(rest).trim();
+    (content, after_start_marker.is_some(), before_end_marker.is_some())
 }
 
 fn is_comment(action: &str) -> bool {
@@ -186,7 +195,10 @@ fn number(text: &str, dialect: Dialect) -> Option<(Token, &str)> {
         return Some((Token::Literal(Literal::Integer(integer)), remaining));
     }
     let float: f64 = digits.parse().ok()?;
-    (has_floats && float.is_finite()).then_some((Token::Literal(Literal::Float(float)), remaining))
+    if !has_floats || !float.is_finite() {
+        return None;
+    }
+    Some((Token::Literal(Literal::Float(float)), remaining))
 }
 
 /// Reads a string that starts after its opening quote, and returns it with the remaining text.
@@ -196,28 +208,38 @@ fn quoted(text: &str, dialect: Dialect) -> Option<(Token, &str)> {
     while let Some((at, char)) = chars.next() {
         match char {
             '"' => return Some((Token::Literal(Literal::Text(value)), &text[at + 1..])),
-            '\\' => {
-                let kind = chars.next()?.1;
-                let mut code = |digits| {
-                    let code: Option<String> = (0..digits).map(|_| chars.next().map(|(_, digit)| digit)).collect();
-                    char::from_u32(u32::from_str_radix(&code?, 16).ok()?)
-                };
-                value.push(match kind {
-                    'n' => '\n',
-                    't' => '\t',
-                    'r' => '\r',
-                    same if dialect == Dialect::Format => same,
-                    'x' => code(2)?,
-                    'u' => code(4)?,
-                    'U' => code(8)?,
-                    same @ ('"' | '\\' | '\'') => same,
-                    _ => return None,
-                });
-            }
+            '\\' => value.push(unescape(&mut chars, dialect)?),
             other => value.push(other),
         }
     }
     None
+}
+
+/// Consumes an escape sequence after its backslash, and returns the character that it stands for.
+fn unescape(chars: &mut CharIndices<'_>, dialect: Dialect) -> Option<char> {
+    let (_, escaped) = chars.next()?;
+    match escaped {
+        'n' => Some('\n'),
+        't' => Some('\t'),
+        'r' => Some('\r'),
+        // The format dialect has no other escapes, and drops the backslash.
+        _ if dialect == Dialect::Format => Some(escaped),
+        'x' => hex_code_point(chars, 2),
+        'u' => hex_code_point(chars, 4),
+        'U' => hex_code_point(chars, 8),
+        '"' | '\\' | '\'' => Some(escaped),
+        _ => None,
+    }
+}
+
+/// Consumes `digit_count` hexadecimal digits, and returns the character with that code point.
+fn hex_code_point(chars: &mut CharIndices<'_>, digit_count: usize) -> Option<char> {
+    let mut digits = String::new();
+    for _ in 0..digit_count {
+        let (_, digit) = chars.next()?;
+        digits.push(digit);
+    }
+    char::from_u32(u32::from_str_radix(&digits, 16).ok()?)
 }
 
 /// Enough to recognize an action in an error message.

@@ -1,9 +1,9 @@
 //! Go's `text/template` language, generic over the value type.
 //!
 //! This crate owns the syntax and the control flow: actions, pipelines, variables, `if`, `with`, `range`, nested
-//! templates, comments and trim markers. A [`Environment`] supplies the values, the functions and the work limit. The daemon
-//! expands task templates with one host, and the CLI formats JSON with another. Each turns an [`Error`] into its own
-//! user-facing message.
+//! templates, comments and trim markers. The program that uses it, called the *host*, implements [`Environment`] to
+//! supply the values, the functions and the work limit. There are two hosts: the daemon expands task templates, and the
+//! CLI formats JSON. Each turns an [`Error`] into its own user-facing message.
 
 #![forbid(unsafe_code)]
 

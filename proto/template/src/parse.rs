@@ -70,6 +70,7 @@ impl<'a> Parser<'a> {
                 Some(Part::Action(action)) => Reader::new(action, self.dialect, self.functions),
             };
             match action.keyword(KEYWORDS) {
+                // The format dialect ignores any words after `end`.
                 Some("end") if self.dialect == Dialect::Format => break Stop::End,
                 Some("end") => break action.end().map(|()| Stop::End)?,
                 Some("else") => break Stop::Else(action),
@@ -106,6 +107,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Parses an action that starts with any keyword except `end`, `else` and `define`.
     fn statement(&mut self, keyword: &'static str, mut action: Reader<'a>) -> Result<Node, Error> {
         match keyword {
             "if" | "with" | "range" => self.block(keyword, action),
@@ -121,28 +123,25 @@ impl<'a> Parser<'a> {
                 }
                 Ok(Node::Call { template, dot })
             }
+            // Only `break` and `continue` remain.
             _ if self.loops == 0 => Err(misplaced(keyword, "it is only allowed inside a range")),
-            _ => action.end().map(|()| {
-                if keyword == "break" {
-                    Node::Break
-                } else {
-                    Node::Continue
-                }
-            }),
+            "break" => action.end().map(|()| Node::Break),
+            _ => action.end().map(|()| Node::Continue),
         }
     }
 
     /// Parses a block and its `else` branches. An `else if` shares its `end` with the outer block.
     fn block(&mut self, mut keyword: &'static str, mut action: Reader<'a>) -> Result<Node, Error> {
         let depth = self.depth;
-        let mut earlier = Vec::new();
-        let last = loop {
+        let mut earlier_branches = Vec::new();
+        let last_branch = loop {
             let (block, stop) = self.branch(keyword, action)?;
             action = match stop {
                 Stop::EndOfText => return Err(Error::MissingEnd(keyword)),
                 Stop::End => break block,
                 Stop::Else(action) => action,
             };
+            // `else if` and `else with` continue the chain, except after a `range`. A plain `else` ends it.
             let chained: &[&'static str] = if keyword == "range" { &[] } else { &["if", "with"] };
             let Some(next) = action.keyword(chained) else {
                 action.end()?;
@@ -151,23 +150,21 @@ impl<'a> Parser<'a> {
                     ..block
                 };
             };
+            // The task dialect executes an `else if` recursively, so each counts as a level of nesting.
             if self.dialect == Dialect::Task {
                 self.descend()?;
             }
-            earlier.push((keyword, block));
+            earlier_branches.push((keyword, block));
             keyword = next;
         };
         self.depth = depth;
-        let nest = |inner, (keyword, block): (&str, Block)| {
-            block_node(
-                keyword,
-                Block {
-                    otherwise: vec![inner],
-                    ..block
-                },
-            )
-        };
-        Ok(earlier.into_iter().rev().fold(block_node(keyword, last), nest))
+        // Each branch becomes the `else` of the branch before it.
+        let mut node = block_node(keyword, last_branch);
+        for (keyword, mut block) in earlier_branches.into_iter().rev() {
+            block.otherwise = vec![node];
+            node = block_node(keyword, block);
+        }
+        Ok(node)
     }
 
     /// Parses a condition and the nodes up to the next `else` or `end`.
@@ -189,7 +186,9 @@ impl<'a> Parser<'a> {
         ))
     }
 
+    /// Parses the body of a `define` or a `block`, and stores it as the template `name`.
     fn define(&mut self, name: String, keyword: &'static str) -> Result<(), Error> {
+        // A `break` in the body cannot leave a `range` that surrounds the definition.
         let loops = std::mem::take(&mut self.loops);
         let nodes = self.nodes_to_end(keyword, "no if, with or range is open here")?;
         self.loops = loops;
@@ -199,6 +198,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Parses nodes up to the `end` of the block that `keyword` opened. An `else` fails with the reason `why_no_else`.
     fn nodes_to_end(&mut self, keyword: &'static str, why_no_else: &'static str) -> Result<Vec<Node>, Error> {
         match self.nodes()? {
             (nodes, Stop::End) => Ok(nodes),

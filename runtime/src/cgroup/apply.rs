@@ -1,4 +1,5 @@
-//! Executes cgroup plans. It makes no decisions.
+//! Changes the host's cgroups: executes the steps of a plan, moves and signals processes, and removes cgroups. Which
+//! limits to write is decided by `plan` and `oci_limits`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -26,10 +27,10 @@ pub(crate) struct CgroupError {
 /// Executes the steps in order and stops at the first failure of a non-optional step.
 pub(crate) fn apply<'a>(steps: impl IntoIterator<Item = &'a Step>) -> Result<(), CgroupError> {
     // Reuse the open file, because rule lists are written to one file with one write per rule.
-    let mut last: Option<(&Path, File)> = None;
+    let mut open_file: Option<(&Path, File)> = None;
     for step in steps {
         let outcome = match step {
-            Step::Write { file, value, .. } => write_reusing(&mut last, file, value),
+            Step::Write { file, value, .. } => write_reusing(&mut open_file, file, value),
             other => do_step(other),
         };
         let is_optional = matches!(step, Step::Write { optional: true, .. });
@@ -45,15 +46,15 @@ pub(crate) fn apply<'a>(steps: impl IntoIterator<Item = &'a Step>) -> Result<(),
     Ok(())
 }
 
-/// Writes through the handle in `last` if that is for the same file. Otherwise opens the file, and leaves it in `last`.
-fn write_reusing<'a>(last: &mut Option<(&'a Path, File)>, file: &'a Path, value: &str) -> io::Result<()> {
-    if let Some((open, handle)) = last
-        && *open == file
+/// Writes through `open_file` if that is the same file. Otherwise opens the file, and leaves it in `open_file`.
+fn write_reusing<'a>(open_file: &mut Option<(&'a Path, File)>, file: &'a Path, value: &str) -> io::Result<()> {
+    if let Some((open_path, handle)) = open_file
+        && *open_path == file
     {
         return handle.write_all(value.as_bytes());
     }
     let handle = OpenOptions::new().write(true).open(file)?;
-    let (_, handle) = last.insert((file, handle));
+    let (_, handle) = open_file.insert((file, handle));
     handle.write_all(value.as_bytes())
 }
 
@@ -62,8 +63,10 @@ fn write_reusing<'a>(last: &mut Option<(&'a Path, File)>, file: &'a Path, value:
 pub(crate) fn apply_or_revert<'a>(steps: impl IntoIterator<Item = &'a Step>) -> Result<(), CgroupError> {
     let mut previous = Vec::new();
     for step in steps {
-        if let Step::Write { file, .. } = step {
-            previous.extend(fs::read_to_string(file).map(|value| (file, value)));
+        if let Step::Write { file, .. } = step
+            && let Ok(value) = fs::read_to_string(file)
+        {
+            previous.push((file, value));
         }
         if let Err(error) = apply([step]) {
             // In reverse order, each write restores a state that the kernel has accepted before.
@@ -136,6 +139,7 @@ pub(crate) fn enter(location: &CgroupLocation) -> Result<(), CgroupError> {
     // A thread that moves itself skips the kernel's global lock, which waits about 10 ms for an RCU grace period.
     let file = if location.v2 { "cgroup.procs" } else { "tasks" };
     for (directory, _) in &location.directories {
+        // The ID 0 stands for the writer itself.
         write(&directory.join(file), "0").map_err(|source| CgroupError {
             what: format!("enter {}", directory.display()),
             source,
@@ -146,15 +150,15 @@ pub(crate) fn enter(location: &CgroupLocation) -> Result<(), CgroupError> {
 
 /// Moves another process into the cgroup in every hierarchy.
 pub(crate) fn attach(location: &CgroupLocation, pid: u32) -> Result<(), CgroupError> {
-    let step = |directory: &Path| Step::Write {
-        file: directory.join("cgroup.procs"),
-        value: pid.to_string(),
-        optional: false,
-    };
-    location
-        .directories
-        .iter()
-        .try_for_each(|(directory, _)| apply([&step(directory)]))
+    for (directory, _) in &location.directories {
+        let step = Step::Write {
+            file: directory.join("cgroup.procs"),
+            value: pid.to_string(),
+            optional: false,
+        };
+        apply([&step])?;
+    }
+    Ok(())
 }
 
 /// Renames a v1 cgroup, including its processes.
@@ -192,7 +196,7 @@ fn remove_tree(directory: &Path) -> io::Result<()> {
         Ok(()) => return Ok(()),
         Err(_) => {}
     }
-    // Depth is bounded by the kernel's path length; children first.
+    // The cgroup may have children, so remove them and try again. The kernel's maximum path length bounds the depth.
     for child in child_directories(directory)? {
         remove_tree(&child)?;
     }
@@ -240,13 +244,14 @@ pub(crate) fn kill(location: &CgroupLocation) -> io::Result<()> {
 /// Sends a signal to every process in the cgroup and its descendants.
 pub(crate) fn signal_all(location: &CgroupLocation, signal: Signal) {
     for batch in Vec::from_iter(all_pids(location)).chunks(PIDFDS_MAX) {
-        let open = |pid: &u32| {
-            Some((
-                *pid,
-                pidfd_open(Pid::from_raw(pid.cast_signed())?, PidfdFlags::empty()).ok()?,
-            ))
-        };
-        let opened: Vec<_> = batch.iter().filter_map(open).collect();
+        let mut opened = Vec::new();
+        for &pid in batch {
+            if let Some(process) = Pid::from_raw(pid.cast_signed())
+                && let Ok(pidfd) = pidfd_open(process, PidfdFlags::empty())
+            {
+                opened.push((pid, pidfd));
+            }
+        }
         // A PID may have been reused between reading the list and opening the pidfd, so check membership again.
         let members = all_pids(location);
         for (_, pidfd) in opened.iter().filter(|(pid, _)| members.contains(pid)) {
@@ -257,13 +262,12 @@ pub(crate) fn signal_all(location: &CgroupLocation, signal: Signal) {
 
 /// Returns the host PIDs of the processes in the cgroup and its descendants.
 pub(crate) fn all_pids(location: &CgroupLocation) -> BTreeSet<u32> {
-    let mut pending: Vec<PathBuf> = location
-        .directories
-        .iter()
-        .take(1)
-        .map(|(path, _)| path.clone())
-        .collect();
     let mut pids = BTreeSet::new();
+    // Every hierarchy has the same processes, so the first is enough.
+    let Some((top_directory, _)) = location.directories.first() else {
+        return pids;
+    };
+    let mut pending = vec![top_directory.clone()];
     while let Some(directory) = pending.pop() {
         // A cgroup that was removed meanwhile has no processes.
         let list = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();

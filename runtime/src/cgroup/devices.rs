@@ -65,36 +65,50 @@ pub(super) fn extra_rules(resources: &Resources) -> Option<Vec<DeviceRule>> {
 /// Builds the v2 eBPF program from rules that are paired with whether they allow. For each of reading, writing and
 /// mknod, the last rule that covers it decides. Without one, it is denied.
 pub(crate) fn program(rules: &[(DeviceRule, bool)]) -> Vec<u64> {
-    // r2 = kind (low half of access_type), r3 = the access that is not yet allowed, r4 = major, r5 = minor
+    // r1 points to `struct bpf_cgroup_dev_ctx`, whose words are `access_type`, `major` and `minor`. The low half of
+    // `access_type` is the kind of device, and the high half is the requested access.
     let mut code = vec![
-        insn(LOAD_WORD, 2, 1, 0, 0),
-        insn(AND_IMMEDIATE, 2, 0, 0, 0xffff),
-        insn(LOAD_WORD, 3, 1, 0, 0),
-        insn(SHIFT_RIGHT_IMMEDIATE, 3, 0, 0, 16),
-        insn(LOAD_WORD, 4, 1, 4, 0),
-        insn(LOAD_WORD, 5, 1, 8, 0),
+        insn(LOAD_WORD, KIND, CONTEXT, 0, 0),
+        insn(AND_IMMEDIATE, KIND, 0, 0, 0xffff),
+        insn(LOAD_WORD, UNDECIDED_ACCESS, CONTEXT, 0, 0),
+        insn(SHIFT_RIGHT_IMMEDIATE, UNDECIDED_ACCESS, 0, 0, 16),
+        insn(LOAD_WORD, MAJOR, CONTEXT, 4, 0),
+        insn(LOAD_WORD, MINOR, CONTEXT, 8, 0),
     ];
+    // The first block that decides returns, so the last rule comes first.
     for (rule, allow) in rules.iter().rev() {
         code.extend(block(rule, *allow));
     }
-    code.extend([insn(MOVE_IMMEDIATE, 0, 0, 0, 0), insn(EXIT, 0, 0, 0, 0)]);
+    code.extend(return_verdict(false));
     code
 }
 
 /// Emits instructions that return if the rule decides the access, and fall through otherwise.
 fn block(rule: &DeviceRule, allow: bool) -> Vec<u64> {
+    // The bits are the kernel's `BPF_DEVCG_ACC_*`.
     let access = i32::from(rule.access.mknod) | i32::from(rule.access.read) << 1 | i32::from(rule.access.write) << 2;
     let mut body = if allow {
+        // Clear the bits that this rule allows. If any remain, skip the two instructions that return.
         vec![
-            insn(AND_IMMEDIATE, 3, 0, 0, 7 & !access),
-            insn(JUMP_ANY_BIT, 3, 0, 2, 7),
+            insn(AND_IMMEDIATE, UNDECIDED_ACCESS, 0, 0, ALL_ACCESS & !access),
+            insn(JUMP_ANY_BIT, UNDECIDED_ACCESS, 0, 2, ALL_ACCESS),
         ]
     } else {
-        vec![insn(JUMP_ANY_BIT, 3, 0, 1, access), insn(JUMP, 0, 0, 2, 0)]
+        // If this rule denies an undecided bit, jump to the two instructions that return. Otherwise skip them.
+        vec![
+            insn(JUMP_ANY_BIT, UNDECIDED_ACCESS, 0, 1, access),
+            insn(JUMP, 0, 0, 2, 0),
+        ]
     };
-    body.extend([insn(MOVE_IMMEDIATE, 0, 0, 0, allow.into()), insn(EXIT, 0, 0, 0, 0)]);
-    let kind = rule.kind.map(|kind| if kind == Block { 1 } else { 2 });
-    for (register, number) in [(5, rule.minor), (4, rule.major), (2, kind)] {
+    body.extend(return_verdict(allow));
+    let kind = rule.kind.map(|kind| {
+        if kind == Block {
+            BPF_DEVCG_DEV_BLOCK
+        } else {
+            BPF_DEVCG_DEV_CHAR
+        }
+    });
+    for (register, number) in [(MINOR, rule.minor), (MAJOR, rule.major), (KIND, kind)] {
         if let Some(number) = number {
             // Skip the rest of the block for another device.
             body.insert(
@@ -106,6 +120,14 @@ fn block(rule: &DeviceRule, allow: bool) -> Vec<u64> {
     body
 }
 
+/// Emits the two instructions that end the program, and allow or deny the access.
+fn return_verdict(allow: bool) -> [u64; 2] {
+    [
+        insn(MOVE_IMMEDIATE, VERDICT, 0, 0, allow.into()),
+        insn(EXIT, 0, 0, 0, 0),
+    ]
+}
+
 /// One eBPF instruction (struct bpf_insn) as a little-endian word.
 fn insn(code: u8, destination: u8, source: u8, offset: i16, immediate: i32) -> u64 {
     u64::from(code)
@@ -114,6 +136,21 @@ fn insn(code: u8, destination: u8, source: u8, offset: i16, immediate: i32) -> u
         | u64::from(immediate.cast_unsigned()) << 32
 }
 
+// The program's registers.
+const VERDICT: u8 = 0;
+const CONTEXT: u8 = 1;
+const KIND: u8 = 2;
+/// The bits of the requested access that no rule has allowed yet.
+const UNDECIDED_ACCESS: u8 = 3;
+const MAJOR: u8 = 4;
+const MINOR: u8 = 5;
+
+/// The bits of mknod, reading and writing.
+const ALL_ACCESS: i32 = 0b111;
+const BPF_DEVCG_DEV_BLOCK: u32 = 1;
+const BPF_DEVCG_DEV_CHAR: u32 = 2;
+
+// Operation codes.
 const LOAD_WORD: u8 = 0x61;
 const AND_IMMEDIATE: u8 = 0x54;
 const SHIFT_RIGHT_IMMEDIATE: u8 = 0x74;

@@ -35,7 +35,7 @@ pub(crate) struct NoHierarchy;
 impl Hierarchy {
     /// Detects this host's hierarchies.
     pub(crate) fn of_host() -> io::Result<Self> {
-        // The mount table of a host with many containers is slow to read.
+        // Try the usual place of cgroup v2 first, because the mount table is slow to read with many containers.
         if let Ok(names) = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers") {
             let controllers = names.split_whitespace().map(str::to_owned).collect();
             return Ok(Self::V2 {
@@ -51,6 +51,7 @@ impl Hierarchy {
     fn detect(mounts: Vec<MountEntry>, read_controllers: impl Fn(&Path) -> String) -> Result<Self, NoHierarchy> {
         let mut v1: Vec<Controllers> = Vec::new();
         let mut v2 = None;
+        // The table lists the latest mount first. Reverse it, so that a hierarchy's original mount is chosen.
         for mount in mounts.into_iter().rev() {
             match mount.file_system.as_str() {
                 "cgroup" if mount.root == Path::new("/") => {
@@ -105,14 +106,9 @@ impl Hierarchy {
         match self {
             Self::V1(_) => self.has_file("memory.memsw.limit_in_bytes"),
             Self::V2 { mount, .. } => {
-                // The root has no limit files, so ask one of its children. Without any, assume the kernel's default.
-                let mut children = fs::read_dir(mount)
-                    .into_iter()
-                    .flatten()
-                    .flatten()
-                    .map(|entry| entry.path());
-                let sample = children.find(|child| child.join("memory.max").exists());
-                let evidence = match sample {
+                // The root has no limit files, so look for the swap limit in a child that has a memory limit. Without
+                // such a child, assume that swap is accounted if the kernel supports swap at all.
+                let evidence = match child_with_memory_controller(mount) {
                     Some(child) => child.join("memory.swap.max"),
                     None => PathBuf::from("/proc/swaps"),
                 };
@@ -120,6 +116,13 @@ impl Hierarchy {
             }
         }
     }
+}
+
+/// Returns any child of a v2 cgroup in which the memory controller is enabled.
+fn child_with_memory_controller(cgroup: &Path) -> Option<PathBuf> {
+    let entries = fs::read_dir(cgroup).ok()?;
+    let mut children = entries.flatten().map(|entry| entry.path());
+    children.find(|child| child.join("memory.max").exists())
 }
 
 /// Returns whether a cgroup mount option names a controller.

@@ -101,6 +101,7 @@ impl KernelFile {
         std::str::from_utf8(&buffer[..length]).map_err(io::Error::other)
     }
 
+    /// Reads the file if it is wanted. Otherwise returns an empty text, as for a missing file, without opening it.
     fn read_if<'a>(&mut self, is_wanted: bool, buffer: &'a mut Vec<u8>) -> io::Result<&'a str> {
         if is_wanted { self.read(buffer) } else { Ok("") }
     }
@@ -143,7 +144,8 @@ impl Cgroups {
     }
 }
 
-/// Returns the path of the cgroup named `id` in `/proc/PID/cgroup`. A process such as systemd moves itself below it.
+/// Returns the path of the cgroup named `id` in `/proc/PID/cgroup`. It may be an ancestor of the listed cgroup,
+/// because a process such as systemd moves itself into a child cgroup.
 fn container_path<'a>(memberships: &'a str, id: &str) -> Option<&'a str> {
     memberships.lines().find_map(|line| {
         let path = line.splitn(3, ':').nth(2)?;
@@ -167,6 +169,8 @@ enum Files {
 
 impl CgroupMeter {
     fn new(location: &CgroupLocation) -> Self {
+        // A file's name begins with its controller. If the host lacks that, the file gets an empty path, and so reads
+        // as missing.
         let file = |name: &str| {
             let directory = name
                 .split_once('.')
@@ -190,8 +194,8 @@ impl CgroupMeter {
         self.read_files(true, buffer)
     }
 
-    /// Like [`Self::read`], but keeps only four files open. The processes and the CPU quota are zero, and on v1
-    /// also the I/O operations and the CPU's modes.
+    /// Like [`Self::read`], but keeps only four files open. It leaves `pids` and the CPU limit's quota and period
+    /// zero, and on v1 also `reads`, `writes`, `cpu_user` and `cpu_kernel`.
     pub fn read_main(&mut self, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
         self.read_files(false, buffer)
     }
@@ -212,7 +216,10 @@ impl CgroupMeter {
     }
 }
 
-/// Without `all`, it reads what [`CgroupMeter::read_main`] describes.
+/// The quota and period that [`CgroupMeter::read_main`] reports for a cgroup with a CPU limit, whose size it skips.
+const UNREAD_CPU_LIMIT: (u64, u64) = (0, 0);
+
+/// Samples a v1 cgroup. Without `all`, it reads only what [`CgroupMeter::read_main`] describes.
 fn read_v1(files: &mut [KernelFile; V1_FILES.len()], all: bool, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
     let [
         memory,
@@ -242,7 +249,7 @@ fn read_v1(files: &mut [KernelFile; V1_FILES.len()], all: bool, buffer: &mut Vec
     let limit = match periods {
         0 => None,
         _ if all => number(quota.read(buffer)?).zip(number(period.read(buffer)?)),
-        _ => Some((0, 0)),
+        _ => Some(UNREAD_CPU_LIMIT),
     };
     let [cpu_user, cpu_kernel] =
         values(cpu_modes.read_if(all, buffer)?, ["user", "system"]).map(|ticks| ticks * NANOS_PER_TICK);
@@ -266,12 +273,13 @@ fn read_v1(files: &mut [KernelFile; V1_FILES.len()], all: bool, buffer: &mut Vec
         reads,
         writes,
         pids: number(pids.read_if(all, buffer)?).unwrap_or(0),
-        // Last, to notice a cgroup that was removed before its other files were opened.
+        // Missing files read as zero. This file is required and is read last, so that a cgroup that was removed before
+        // its other files were opened gives an error instead of a sample of zeros.
         cpu_total: number(cpu.read(buffer)?).ok_or(io::ErrorKind::NotFound)?,
     })
 }
 
-/// Like [`read_v1`].
+/// Samples a v2 cgroup. Without `all`, it reads only what [`CgroupMeter::read_main`] describes.
 fn read_v2(files: &mut [KernelFile; V2_FILES.len()], all: bool, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
     let [memory, memory_stat, memory_events, io_stat, pids, cpu_max, cpu_stat] = files;
     let io_stat = io_stat.read(buffer)?;
@@ -284,7 +292,7 @@ fn read_v2(files: &mut [KernelFile; V2_FILES.len()], all: bool, buffer: &mut Vec
     let pids = number(pids.read_if(all, buffer)?).unwrap_or(0);
     let cpu_max = cpu_max.read_if(all, buffer)?.split_once(' ');
     let mut limit = cpu_max.and_then(|(quota, period)| number(quota).zip(number(period)));
-    // Last, as on v1. This file exists even without the CPU controller.
+    // This file is read last, to detect a removed cgroup as `read_v1` does. It exists even without the CPU controller.
     let cpu_stat = cpu_stat.read(buffer)?;
     let [user, kernel, periods, throttled_periods, throttled] = values(
         cpu_stat,
@@ -298,7 +306,7 @@ fn read_v2(files: &mut [KernelFile; V2_FILES.len()], all: bool, buffer: &mut Vec
     );
     let throttled_time = throttled * 1000;
     if !all && periods > 0 {
-        limit = Some((0, 0));
+        limit = Some(UNREAD_CPU_LIMIT);
     }
     Ok(CgroupUsage {
         cpu_total: keyed(cpu_stat, "usage_usec").ok_or(io::ErrorKind::NotFound)? * 1000,

@@ -43,9 +43,13 @@ impl DevicePolicy {
                 .filter(|kind| rule.kind.is_none() || rule.kind == *kind)
             {
                 let rule = DeviceRule { kind, ..rule };
-                // v1 keeps a list of exceptions to the default, and can only remove one with exactly the same numbers.
-                let is_cut = |(earlier, allows): &(DeviceRule, bool)| *allows != allow && cuts(&rule, earlier);
-                if !v2 && allow == policy.allow_others && policy.rules.iter().any(is_cut) {
+                // v1 keeps a list of exceptions to the default. A rule that agrees with the default removes an
+                // exception, but only if their device numbers are exactly the same.
+                let removes_exception = allow == policy.allow_others;
+                let is_partly_overridden = |(earlier, earlier_allows): &(DeviceRule, bool)| {
+                    *earlier_allows != allow && overlap_partly(&rule, earlier)
+                };
+                if !v2 && removes_exception && policy.rules.iter().any(is_partly_overridden) {
                     return Err(refuse(
                         "devices",
                         entry,
@@ -55,8 +59,8 @@ impl DevicePolicy {
                 policy.rules.push((rule, allow));
             }
         }
-        if !policy.allow_others || !policy.rules.is_empty() {
-            // 5:1 is the host's console. A container's /dev/console is a pseudo-terminal.
+        if !policy.allows_everything() {
+            // Leave out 5:1, the host's console. A container does not need it: its /dev/console is a pseudo-terminal.
             let defaults = DEVICE_RULES
                 .iter()
                 .filter(|rule| (rule.major, rule.minor) != (Some(5), Some(1)));
@@ -65,12 +69,16 @@ impl DevicePolicy {
         Ok(policy)
     }
 
+    pub(super) fn allows_everything(&self) -> bool {
+        self.allow_others && self.rules.is_empty()
+    }
+
     /// Returns the steps that apply the policy to a new cgroup.
     ///
     /// # Errors
     /// Fails on a v1 host without the devices controller, unless everything is allowed.
     pub(crate) fn settings(&self, location: &CgroupLocation) -> Result<Vec<Setting>, Failure> {
-        if self.allow_others && self.rules.is_empty() {
+        if self.allows_everything() {
             return Ok(Vec::new());
         }
         let Some(directory) = location.directory("devices") else {
@@ -80,29 +88,28 @@ impl DevicePolicy {
                 "this host has no devices controller; enable it",
             ));
         };
-        let others = std::iter::once((DeviceRule::ALL, self.allow_others));
+        let mut rules = Vec::new();
+        // A new v1 cgroup already allows what its parent allows, so there the default is written only if it denies.
+        if location.v2 || !self.allow_others {
+            rules.push((DeviceRule::ALL, self.allow_others));
+        }
+        rules.extend(self.rules.iter().copied());
         let setting = |step| Setting {
             field: qualified("devices"),
             step,
         };
         if location.v2 {
-            let rules = others.chain(self.rules.iter().copied()).collect();
             return Ok(vec![setting(Step::DeviceProgram(directory.to_owned(), rules))]);
         }
-        let write = |(rule, allow): (DeviceRule, bool)| {
-            let file = directory.join(if allow { "devices.allow" } else { "devices.deny" });
-            setting(Step::Write {
-                file,
+        let mut settings = Vec::new();
+        for (rule, allow) in rules {
+            settings.push(setting(Step::Write {
+                file: directory.join(if allow { "devices.allow" } else { "devices.deny" }),
                 value: rule.to_string(),
                 optional: false,
-            })
-        };
-        // A new cgroup already allows what its parent allows.
-        Ok(others
-            .filter(|(_, allow)| !allow)
-            .chain(self.rules.iter().copied())
-            .map(write)
-            .collect())
+            }));
+        }
+        Ok(settings)
     }
 }
 
@@ -114,6 +121,7 @@ fn parse(entry: &LinuxDeviceCgroup) -> Result<DeviceRule, Failure> {
             "use a type (a, b or c), device numbers and an access such as rwm",
         )
     };
+    // An absent number and -1 both stand for every number.
     let number = |number: Option<i64>| match number {
         None | Some(-1) => Ok(None),
         Some(number) => i32::try_from(number)
@@ -127,11 +135,10 @@ fn parse(entry: &LinuxDeviceCgroup) -> Result<DeviceRule, Failure> {
         LinuxDeviceType::C | LinuxDeviceType::U => Some(DeviceKind::Character),
         LinuxDeviceType::P => return Err(invalid()),
     };
-    let access = entry
-        .access()
-        .as_deref()
-        .map_or(Some(DeviceAccess::ALL), DeviceAccess::parse)
-        .ok_or_else(invalid)?;
+    let access = match entry.access().as_deref() {
+        Some(letters) => DeviceAccess::parse(letters).ok_or_else(invalid)?,
+        None => DeviceAccess::ALL,
+    };
     Ok(DeviceRule {
         kind,
         major: number(entry.major())?,
@@ -141,7 +148,7 @@ fn parse(entry: &LinuxDeviceCgroup) -> Result<DeviceRule, Failure> {
 }
 
 /// Returns whether two rules with different numbers cover a common access.
-fn cuts(left: &DeviceRule, right: &DeviceRule) -> bool {
+fn overlap_partly(left: &DeviceRule, right: &DeviceRule) -> bool {
     // `None` stands for every number.
     let overlap = |left: Option<u32>, right: Option<u32>| left.is_none() || right.is_none() || left == right;
     let has_same_numbers = left.major == right.major && left.minor == right.minor;

@@ -7,7 +7,7 @@ use std::fmt::Display;
 use oci_spec::runtime::{LinuxBlockIo, LinuxCpu, LinuxMemory, LinuxResources, LinuxThrottleDevice};
 use shoal_syntax::human::byte_size;
 
-use crate::cgroup::resources::{CPU_PERIOD_US, Writes, invalid, weight};
+use crate::cgroup::resources::{CPU_PERIOD_US, UNLIMITED_CPU_QUOTA, Writes, invalid, weight};
 use crate::cgroup::{CgroupLocation, Hierarchy, Step};
 use crate::failure::Failure;
 use crate::spec::{Blkio, DeviceValue, Resources};
@@ -19,7 +19,8 @@ pub(crate) struct Setting {
     pub(crate) step: Step,
 }
 
-/// The values of an existing cgroup that an update needs if it sets only one of a pair.
+/// The values of an existing cgroup that an update depends on. For example, swap is computed from the memory limit, and
+/// the CPU quota is written together with its period, even if the update sets only one of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CurrentLimits {
     pub(crate) memory: Option<u64>,
@@ -69,8 +70,11 @@ struct Planner<'a> {
     settings: Vec<Setting>,
 }
 
-/// The names of a file on cgroup v1 and v2. An empty name means that the version has no such setting.
+/// The names of a setting's file: first on cgroup v1, then on v2.
 type Files<'a> = [&'a str; 2];
+
+/// Stands in [`Files`] for a cgroup version that has no such setting.
+const NO_FILE: &str = "";
 
 impl Planner<'_> {
     /// Plans a write, if there is a value.
@@ -93,8 +97,9 @@ impl Planner<'_> {
         let Some(value) = value.map(|value| value.to_string()) else {
             return Ok(());
         };
-        let name = files[usize::from(self.location.v2)];
-        if name.is_empty() {
+        let [v1_name, v2_name] = files;
+        let name = if self.location.v2 { v2_name } else { v1_name };
+        if name == NO_FILE {
             let version = if self.location.v2 { 2 } else { 1 };
             return Err(refuse(
                 field,
@@ -102,9 +107,8 @@ impl Planner<'_> {
                 &format!("cgroup v{version} has no such setting; remove it"),
             ));
         }
-        let file = self
-            .directory(field, &value, name.split('.').next().unwrap_or(name))?
-            .join(name);
+        let controller = name.split('.').next().unwrap_or(name);
+        let file = self.directory(field, &value, controller)?.join(name);
         self.settings.push(Setting {
             field: qualified(field),
             step: Step::Write { file, value, optional },
@@ -133,20 +137,13 @@ impl Planner<'_> {
 
     fn memory(&mut self, memory: &LinuxMemory) -> Result<(), Failure> {
         let limit = nonzero(memory.limit());
-        if memory.check_before_update() == Some(true)
-            && let Some(limit) = limit
-            && let Some(current) = self.current
-            && u64::try_from(limit).is_ok_and(|limit| limit <= current.memory_usage)
-        {
-            return Err(refuse(
-                "memory.limit",
-                limit,
-                &format!("the container uses {}", byte_size(current.memory_usage)),
-            ));
+        if memory.check_before_update() == Some(true) {
+            self.check_above_usage(limit)?;
         }
         let swap = self.swap(limit, nonzero(memory.swap()))?;
         let swap_files = ["memory.memsw.limit_in_bytes", "memory.swap.max"];
-        // v1 keeps memory below memory+swap, so the order of an update depends on the current values.
+        // v1 keeps memory below memory+swap, so which must be written first depends on the current values. An update
+        // therefore tries the swap limit both before and after the memory limit.
         if self.current.is_some() {
             self.try_set("memory.swap", swap_files, swap.as_ref())?;
         }
@@ -155,7 +152,7 @@ impl Planner<'_> {
             ["memory.limit_in_bytes", "memory.max"],
             limit.map(|limit| self.limit(limit)),
         )?;
-        // A kernel without swap accounting has no such file, and these values need none.
+        // A kernel without swap accounting has no such file, so the write may fail if it asks for unlimited or no swap.
         let optional = matches!(swap.as_deref(), Some("-1" | "max" | "0"));
         self.push("memory.swap", swap_files, swap, optional)?;
         let reservation = nonzero(memory.reservation()).map(|bytes| self.limit(bytes));
@@ -164,12 +161,13 @@ impl Planner<'_> {
             ["memory.soft_limit_in_bytes", "memory.low"],
             reservation,
         )?;
+        // The field is unsigned, so -1, which means unset, arrives as the maximum.
         let swappiness = memory.swappiness().filter(|swappiness| *swappiness != u64::MAX);
-        self.set("memory.swappiness", ["memory.swappiness", ""], swappiness)?;
+        self.set("memory.swappiness", ["memory.swappiness", NO_FILE], swappiness)?;
         let disable = (memory.disable_oom_killer() == Some(true)).then_some(1);
-        self.set("memory.disableOOMKiller", ["memory.oom_control", ""], disable)?;
+        self.set("memory.disableOOMKiller", ["memory.oom_control", NO_FILE], disable)?;
         let tcp = memory.kernel_tcp().filter(|bytes| *bytes > 0);
-        self.set("memory.kernelTCP", ["memory.kmem.tcp.limit_in_bytes", ""], tcp)?;
+        self.set("memory.kernelTCP", ["memory.kmem.tcp.limit_in_bytes", NO_FILE], tcp)?;
         if let Some(bytes) = memory.kernel().filter(|bytes| *bytes > 0) {
             return Err(refuse(
                 "memory.kernel",
@@ -187,10 +185,26 @@ impl Planner<'_> {
         Ok(())
     }
 
+    /// Fails if an update would set the memory limit to the container's current usage or below.
+    fn check_above_usage(&self, limit: Option<i64>) -> Result<(), Failure> {
+        let (Some(limit), Some(current)) = (limit, self.current) else {
+            return Ok(());
+        };
+        let is_unlimited = limit < 0;
+        if is_unlimited || limit.cast_unsigned() > current.memory_usage {
+            return Ok(());
+        }
+        let remedy = format!("the container uses {}", byte_size(current.memory_usage));
+        Err(refuse("memory.limit", limit, &remedy))
+    }
+
     /// Returns the value of the swap file. The field and v1 count memory plus swap, and v2 counts only swap.
     fn swap(&self, limit: Option<i64>, swap: Option<i64>) -> Result<Option<String>, Failure> {
-        let Some(swap) = swap.or(limit.filter(|limit| *limit < 0)) else {
-            return Ok(None);
+        let swap = match (swap, limit) {
+            (Some(swap), _) => swap,
+            // Unlimited memory implies unlimited swap.
+            (None, Some(limit)) if limit < 0 => limit,
+            (None, _) => return Ok(None),
         };
         if swap < 0 {
             return Ok(Some(self.limit(swap)));
@@ -208,7 +222,7 @@ impl Planner<'_> {
 
     fn cpu(&mut self, cpu: &LinuxCpu) -> Result<(), Failure> {
         let is_update = self.current.is_some();
-        // The weight of an idle cgroup cannot be changed.
+        // The weight of an idle cgroup cannot be changed, so `cpu.idle` is cleared before the weight and set after it.
         self.set(
             "cpu.idle",
             ["cpu.idle"; 2],
@@ -223,17 +237,18 @@ impl Planner<'_> {
         }
         self.set("cpu.idle", ["cpu.idle"; 2], nonzero(cpu.idle()))?;
         self.bandwidth(nonzero(cpu.quota()), nonzero(cpu.period()))?;
+        // In an update, a burst of zero removes the current burst.
         let burst = cpu.burst().filter(|burst| *burst != 0 || is_update);
         self.set("cpu.burst", ["cpu.cfs_burst_us", "cpu.max.burst"], burst)?;
         let runtime = nonzero(cpu.realtime_runtime());
-        let files = ["cpu.rt_runtime_us", ""];
+        let files = ["cpu.rt_runtime_us", NO_FILE];
         // The runtime must stay below the period, so an update tries it both before and after the period.
         if is_update {
             self.try_set("cpu.realtimeRuntime", files, runtime)?;
         }
         self.set(
             "cpu.realtimePeriod",
-            ["cpu.rt_period_us", ""],
+            ["cpu.rt_period_us", NO_FILE],
             nonzero(cpu.realtime_period()),
         )?;
         self.set("cpu.realtimeRuntime", files, runtime)?;
@@ -245,7 +260,11 @@ impl Planner<'_> {
         if quota.is_none() && period.is_none() {
             return Ok(());
         }
-        let quota = self.limit(quota.or(self.current.map(|current| current.cpu_quota)).unwrap_or(-1));
+        let quota = self.limit(
+            quota
+                .or(self.current.map(|current| current.cpu_quota))
+                .unwrap_or(UNLIMITED_CPU_QUOTA),
+        );
         let period = period
             .or(self.current.map(|current| current.cpu_period))
             .unwrap_or(CPU_PERIOD_US);
@@ -260,33 +279,18 @@ impl Planner<'_> {
         if self.location.v2 {
             return self.set("cpu.quota", files, Some(format!("{quota} {period}")));
         }
-        // The old quota in the new period may exceed the parent's limit.
+        // The kernel refuses a new period if the old quota would then exceed the parent's limit. An update therefore
+        // tries the quota both before and after the period.
         if self.current.is_some() {
             self.try_set("cpu.quota", files, Some(&quota))?;
         }
-        self.set("cpu.period", ["cpu.cfs_period_us", ""], Some(period))?;
+        self.set("cpu.period", ["cpu.cfs_period_us", NO_FILE], Some(period))?;
         self.set("cpu.quota", files, Some(quota))
     }
 
     fn block_io(&mut self, block_io: &LinuxBlockIo) -> Result<(), Failure> {
-        let weighted = || block_io.weight_device().iter().flatten();
-        let mut leaf_weights = weighted()
-            .map(|device| device.leaf_weight())
-            .chain([block_io.leaf_weight()]);
-        if let Some(weight) = leaf_weights.find_map(nonzero) {
-            return Err(refuse(
-                "blockIO.leafWeight",
-                weight,
-                "Linux 5.0 removed it with the CFQ scheduler; remove it",
-            ));
-        }
-        let mut weights = weighted()
-            .map(|device| device.weight())
-            .chain([block_io.weight()])
-            .filter_map(nonzero);
-        if let Some(weight) = weights.find(|weight| !(10..=1000).contains(weight)) {
-            return Err(refuse("blockIO.weight", weight, "use a value from 10 to 1000"));
-        }
+        let weight_devices = block_io.weight_device().as_deref().unwrap_or_default();
+        check_io_weights(block_io)?;
         let throttles = |devices: &Option<Vec<LinuxThrottleDevice>>| -> Result<_, Failure> {
             devices
                 .iter()
@@ -296,7 +300,8 @@ impl Planner<'_> {
         };
         let blkio = Blkio {
             weight: nonzero(block_io.weight()),
-            weight_devices: weighted()
+            weight_devices: weight_devices
+                .iter()
                 .filter_map(|device| Some(device_value(device.major(), device.minor(), device.weight()?.into())))
                 .collect::<Result<_, _>>()?,
             read_bps: throttles(block_io.throttle_read_bps_device())?,
@@ -310,6 +315,7 @@ impl Planner<'_> {
         let directory = self
             .directory("blockIO", "set", if self.location.v2 { "io" } else { "blkio" })?
             .to_owned();
+        // The files and values are the same as for Docker's limits, so reuse their conversion.
         let mut writes = Writes::new(&directory);
         let resources = Resources {
             blkio,
@@ -333,7 +339,7 @@ impl Planner<'_> {
             if !size.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
                 return Err(refuse("hugepageLimits.pageSize", size, "use a size such as 2MB"));
             }
-            // Limiting reservations makes mmap fail, instead of a later page fault.
+            // Also limit reservations (`.rsvd`) if the kernel can, so that mmap fails instead of a later page fault.
             for (kind, optional) in [("", false), (".rsvd", true)] {
                 let [v1, v2] = ["limit_in_bytes", "max"].map(|suffix| format!("hugetlb.{size}{kind}.{suffix}"));
                 self.push("hugepageLimits", [&v1, &v2], Some(self.limit(pages.limit())), optional)?;
@@ -344,10 +350,14 @@ impl Planner<'_> {
 
     fn network_and_rdma(&mut self, resources: &LinuxResources) -> Result<(), Failure> {
         if let Some(network) = resources.network() {
-            self.set("network.classID", ["net_cls.classid", ""], nonzero(network.class_id()))?;
+            self.set(
+                "network.classID",
+                ["net_cls.classid", NO_FILE],
+                nonzero(network.class_id()),
+            )?;
             for interface in network.priorities().iter().flatten() {
                 let line = format!("{} {}", interface.name(), interface.priority());
-                self.set("network.priorities", ["net_prio.ifpriomap", ""], Some(line))?;
+                self.set("network.priorities", ["net_prio.ifpriomap", NO_FILE], Some(line))?;
             }
         }
         for (device, limits) in resources.rdma().iter().flatten().collect::<BTreeMap<_, _>>() {
@@ -365,6 +375,7 @@ impl Planner<'_> {
         Ok(())
     }
 
+    /// Plans the writes of the field `unified`, which names cgroup v2 files directly.
     fn unified(&mut self, resources: &LinuxResources) -> Result<(), Failure> {
         const NOT_SETTINGS: [&str; 4] = ["cgroup.procs", "cgroup.threads", "cgroup.kill", "cgroup.freeze"];
         for (name, value) in resources.unified().iter().flatten().collect::<BTreeMap<_, _>>() {
@@ -378,11 +389,36 @@ impl Planner<'_> {
             }
             // The kernel parses one line per write.
             for line in value.lines().filter(|line| !line.is_empty()) {
-                self.set(&format!("unified[{name:?}]"), ["", name], Some(line))?;
+                self.set(&format!("unified[{name:?}]"), [NO_FILE, name], Some(line))?;
             }
         }
         Ok(())
     }
+}
+
+/// Fails if a leaf weight is set, or if a weight is out of range.
+fn check_io_weights(block_io: &LinuxBlockIo) -> Result<(), Failure> {
+    let devices = block_io.weight_device().as_deref().unwrap_or_default();
+    let mut leaf_weights = devices
+        .iter()
+        .map(|device| device.leaf_weight())
+        .chain([block_io.leaf_weight()]);
+    if let Some(weight) = leaf_weights.find_map(nonzero) {
+        return Err(refuse(
+            "blockIO.leafWeight",
+            weight,
+            "Linux 5.0 removed it with the CFQ scheduler; remove it",
+        ));
+    }
+    let mut weights = devices
+        .iter()
+        .map(|device| device.weight())
+        .chain([block_io.weight()])
+        .filter_map(nonzero);
+    if let Some(weight) = weights.find(|weight| !(10..=1000).contains(weight)) {
+        return Err(refuse("blockIO.weight", weight, "use a value from 10 to 1000"));
+    }
+    Ok(())
 }
 
 fn device_value(major: i64, minor: i64, value: u64) -> Result<DeviceValue, Failure> {
@@ -396,7 +432,7 @@ fn device_value(major: i64, minor: i64, value: u64) -> Result<DeviceValue, Failu
     }
 }
 
-/// Engines send zero or an empty string for a field that the user has not set.
+/// Treats zero and the empty string as absent, because engines send them for a field that the user has not set.
 fn nonzero<T: Default + PartialEq>(value: Option<T>) -> Option<T> {
     value.filter(|value| *value != T::default())
 }

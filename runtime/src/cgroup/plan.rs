@@ -68,13 +68,9 @@ impl CgroupPlan {
         Ok(match host {
             Hierarchy::V1(trees) => v1(trees, &path, resources),
             Hierarchy::V2 { mount, controllers } => {
-                let known = |name: &&str| controllers.contains(*name);
-                v2(
-                    mount,
-                    &V2_CONTROLLERS.iter().copied().filter(known).collect::<Vec<_>>(),
-                    &path,
-                    resources,
-                )
+                let mut available = V2_CONTROLLERS.to_vec();
+                available.retain(|name| controllers.contains(*name));
+                v2(mount, &available, &path, resources)
             }
         })
     }
@@ -97,6 +93,7 @@ impl CgroupPlan {
         match host {
             Hierarchy::V1(trees) => check(host, resources).map(|()| v1_limits(trees, path, resources, true)),
             Hierarchy::V2 { .. } => {
+                // An update writes the same as a creation. The slash keeps the parent absolute if it is the root.
                 let (parent, name) = path.rsplit_once('/').unwrap_or_default();
                 Ok(Self::new(host, &format!("{parent}/"), name, resources)?.limits)
             }
@@ -132,10 +129,10 @@ impl CgroupLocation {
 
     /// Returns the directory of a v1 controller, or the single v2 directory.
     pub(crate) fn directory(&self, controller: &str) -> Option<&Path> {
-        let found = |names: &Vec<String>| self.v2 || names.iter().any(|name| name == controller);
+        let has_controller = |names: &Vec<String>| self.v2 || names.iter().any(|name| name == controller);
         self.directories
             .iter()
-            .find(|(_, names)| found(names))
+            .find(|(_, names)| has_controller(names))
             .map(|(path, _)| path.as_path())
     }
 }
@@ -155,19 +152,13 @@ fn v1(trees: &[Controllers], path: &str, resources: &Resources) -> CgroupPlan {
 }
 
 fn v1_directories(trees: &[Controllers], path: &str) -> CgroupPlan {
-    let create_steps = |tree: &Controllers, path: &str| {
-        let directory = tree.mount.join(path.trim_start_matches('/'));
-        let cpuset = tree.names.iter().any(|name| name == "cpuset");
-        let inherit = cpuset.then(|| Step::InheritCpuset(directory.clone()));
-        [Some(Step::MakeDirectory(directory)), inherit].into_iter().flatten()
-    };
     let mut ancestors = Vec::new();
     for tree in trees {
         for ancestor in prefixes(parent_of(path)) {
-            ancestors.extend(create_steps(tree, &ancestor));
+            ancestors.extend(v1_create_directory(tree, &ancestor));
         }
     }
-    let own = trees.iter().flat_map(|tree| create_steps(tree, path)).collect();
+    let own = trees.iter().flat_map(|tree| v1_create_directory(tree, path)).collect();
     let location = CgroupLocation::new(&Hierarchy::V1(trees.to_vec()), path);
     CgroupPlan {
         ancestors,
@@ -177,11 +168,23 @@ fn v1_directories(trees: &[Controllers], path: &str) -> CgroupPlan {
     }
 }
 
+/// Returns the steps that create the cgroup `path` in one v1 hierarchy.
+fn v1_create_directory(tree: &Controllers, path: &str) -> Vec<Step> {
+    let directory = tree.mount.join(path.trim_start_matches('/'));
+    if tree.names.iter().any(|name| name == "cpuset") {
+        vec![Step::MakeDirectory(directory.clone()), Step::InheritCpuset(directory)]
+    } else {
+        vec![Step::MakeDirectory(directory)]
+    }
+}
+
+/// Returns the writes that set the limits in every v1 hierarchy. `update` means that the cgroup already has limits.
 fn v1_limits(trees: &[Controllers], path: &str, resources: &Resources, update: bool) -> Vec<Step> {
     let mut steps = Vec::new();
     for tree in trees {
         let below = |path: &str| tree.mount.join(path.trim_start_matches('/'));
         let realtime = &resources.realtime;
+        // A cgroup's real-time budget comes out of its parent's, so every ancestor needs a budget first.
         if realtime.runtime.is_some() && tree.names.iter().any(|name| name == "cpu") {
             for ancestor in prefixes(parent_of(path)).iter().map(|ancestor| below(ancestor)) {
                 let mut writes = Writes::new(&ancestor);

@@ -30,6 +30,16 @@ impl<'a> Writes<'a> {
         self.push(file, value, true);
     }
 
+    /// Sets a swap limit. A kernel without swap accounting lacks the file, which is an error only if the user has asked
+    /// for a swap limit, and not if the limit is the default.
+    fn set_swap(&mut self, file: &str, value: Option<impl fmt::Display>, resources: &Resources) {
+        if resources.memory_swap.is_some() {
+            self.set(file, value);
+        } else {
+            self.try_set(file, value);
+        }
+    }
+
     fn push(&mut self, file: &str, value: Option<impl fmt::Display>, optional: bool) {
         let Some(value) = value else { return };
         self.steps.push(Step::Write {
@@ -41,27 +51,31 @@ impl<'a> Writes<'a> {
 
     /// Adds the limits of a v1 controller.
     ///
-    /// The kernel keeps memory below memory+swap, and the real-time runtime below its period. Which one of a pair must
-    /// change first depends on the current values, so an `update` tries the second one both before and after the first.
+    /// The kernel refuses a memory limit above the memory+swap limit, and a real-time runtime above its period. In an
+    /// `update`, the order that works depends on the current values. So `memory.memsw.limit_in_bytes` is tried before
+    /// `memory.limit_in_bytes` and written again after it, and likewise `cpu.rt_runtime_us` around `cpu.rt_period_us`.
     pub(super) fn v1_limits(&mut self, controller: &str, resources: &Resources, update: bool) {
         match controller {
             "memory" => {
-                let both = memory_and_swap(resources);
+                let total_limit = memory_and_swap(resources);
                 if update {
-                    self.try_set("memory.memsw.limit_in_bytes", both);
+                    self.try_set("memory.memsw.limit_in_bytes", total_limit);
                 }
                 self.set("memory.limit_in_bytes", resources.memory);
                 self.set("memory.soft_limit_in_bytes", resources.memory_reservation);
-                self.push("memory.memsw.limit_in_bytes", both, resources.memory_swap.is_none());
+                self.set_swap("memory.memsw.limit_in_bytes", total_limit, resources);
                 self.try_set("memory.swappiness", resources.memory_swappiness);
-                self.set("memory.oom_control", resources.oom_kill_disable.then_some(1));
+                if resources.oom_kill_disable {
+                    self.set("memory.oom_control", Some(1));
+                }
             }
             "cpu" => {
-                let quota = cpu_quota(resources);
                 let realtime = &resources.realtime;
                 self.set("cpu.shares", resources.cpu_shares);
-                self.set("cpu.cfs_period_us", quota.map(|(_, period)| period));
-                self.set("cpu.cfs_quota_us", quota.map(|(quota, _)| quota));
+                if let Some(bandwidth) = cpu_bandwidth(resources) {
+                    self.set("cpu.cfs_period_us", Some(bandwidth.period_us));
+                    self.set("cpu.cfs_quota_us", Some(bandwidth.quota_us));
+                }
                 if update {
                     self.try_set("cpu.rt_runtime_us", realtime.runtime);
                 }
@@ -96,29 +110,28 @@ impl<'a> Writes<'a> {
             self.set("memory.low", resources.memory_reservation);
         }
         self.set("cpu.weight", resources.cpu_shares.map(weight));
-        let cpu_max = |(quota, period)| {
-            if quota < 0 {
-                format!("max {period}")
-            } else {
-                format!("{quota} {period}")
-            }
-        };
-        self.set("cpu.max", cpu_quota(resources).map(cpu_max));
+        self.set("cpu.max", cpu_bandwidth(resources).map(CpuBandwidth::to_cpu_max));
         self.set("cpuset.cpus", resources.cpuset_cpus.as_ref());
         self.set("cpuset.mems", resources.cpuset_mems.as_ref());
         if controllers.contains(&"pids") {
             self.set("pids.max", pids(resources));
         }
-        if let (Some(both), Some(memory)) = (memory_and_swap(resources), resources.memory) {
-            let value = u64::try_from(both).map_or_else(|_| "max".to_owned(), |both| text(both.saturating_sub(memory)));
-            self.push("memory.swap.max", Some(value), resources.memory_swap.is_none());
+        if let (Some(total_limit), Some(memory)) = (memory_and_swap(resources), resources.memory) {
+            // Docker's limit counts memory plus swap, but v2 counts only swap.
+            let is_unlimited = total_limit < 0;
+            let swap = if is_unlimited {
+                "max".to_owned()
+            } else {
+                text(total_limit.cast_unsigned().saturating_sub(memory))
+            };
+            self.set_swap("memory.swap.max", Some(swap), resources);
         }
         let blkio = &resources.blkio;
         if let Some(weight) = blkio.weight {
-            self.v2_io_weight("", weight.into());
+            self.v2_io_weight(None, weight.into());
         }
         for device in &blkio.weight_devices {
-            self.v2_io_weight(&for_device(device, ""), device.value);
+            self.v2_io_weight(Some(device), device.value);
         }
         for (_, key, device) in throttles(blkio) {
             let limit = if device.value == 0 {
@@ -130,13 +143,19 @@ impl<'a> Writes<'a> {
         }
     }
 
-    /// Sets the weight of the device that `prefix` names, or the default weight. A disk obeys the BFQ scheduler's weight or
-    /// iocost's, whose range is 1 to 10000 instead of 10 to 1000.
-    fn v2_io_weight(&mut self, prefix: &str, weight: u64) {
-        let scaled = 1 + (weight.clamp(10, 1000) - 10) * 9999 / 990;
+    /// Sets the I/O weight for one device or, without a device, the default weight.
+    ///
+    /// A disk obeys either the BFQ scheduler or iocost, so both files are written, and one success is enough. BFQ takes
+    /// Docker's range of 10 to 1000 as it is, and iocost needs it scaled to the range of 1 to 10000.
+    fn v2_io_weight(&mut self, device: Option<&DeviceValue>, weight: u64) {
+        let iocost_weight = 1 + (weight.clamp(10, 1000) - 10) * 9999 / 990;
+        let line = |weight: u64| match device {
+            Some(device) => for_device(device, weight),
+            None => text(weight),
+        };
         self.steps.push(Step::WriteAny(vec![
-            (self.directory.join("io.bfq.weight"), format!("{prefix}{weight}")),
-            (self.directory.join("io.weight"), format!("{prefix}{scaled}")),
+            (self.directory.join("io.bfq.weight"), line(weight)),
+            (self.directory.join("io.weight"), line(iocost_weight)),
         ]));
     }
 }
@@ -167,37 +186,58 @@ fn memory_and_swap(resources: &Resources) -> Option<i64> {
     }
 }
 
-/// Returns the CFS quota and period in microseconds.
-fn cpu_quota(resources: &Resources) -> Option<(i64, u64)> {
-    let period = resources
-        .cpu_period
-        .filter(|period| *period != 0)
-        .unwrap_or(CPU_PERIOD_US);
-    if let Some(quota) = resources.cpu_quota.filter(|quota| *quota != 0) {
-        return Some((quota, period));
+/// A CFS bandwidth limit: the cgroup may run for `quota_us` in every `period_us`.
+#[derive(Clone, Copy)]
+struct CpuBandwidth {
+    /// Negative if there is no limit.
+    quota_us: i64,
+    period_us: u64,
+}
+
+impl CpuBandwidth {
+    fn is_unlimited(self) -> bool {
+        self.quota_us < 0
     }
-    match resources.nano_cpus.filter(|cpus| *cpus != 0) {
-        // The kernel rejects a quota below one millisecond.
-        Some(cpus) => {
-            let quota = u128::from(cpus) * u128::from(period) / 1_000_000_000;
-            Some((i64::try_from(quota).unwrap_or(i64::MAX).max(1000), period))
+
+    /// Returns the content of v2's `cpu.max`.
+    fn to_cpu_max(self) -> String {
+        if self.is_unlimited() {
+            format!("max {}", self.period_us)
+        } else {
+            format!("{} {}", self.quota_us, self.period_us)
         }
-        None => resources
-            .cpu_period
-            .filter(|period| *period != 0)
-            .map(|period| (-1, period)),
     }
+}
+
+/// Returns the CFS quota and period, or `None` if neither is set. An explicit quota takes precedence over `nano_cpus`.
+/// As in Docker, zero means that a field is not set.
+fn cpu_bandwidth(resources: &Resources) -> Option<CpuBandwidth> {
+    let requested_period = resources.cpu_period.filter(|period| *period != 0);
+    let period_us = requested_period.unwrap_or(CPU_PERIOD_US);
+    let quota_us = if let Some(quota) = resources.cpu_quota.filter(|quota| *quota != 0) {
+        quota
+    } else if let Some(nano_cpus) = resources.nano_cpus.filter(|cpus| *cpus != 0) {
+        let quota = u128::from(nano_cpus) * u128::from(period_us) / 1_000_000_000;
+        i64::try_from(quota).unwrap_or(i64::MAX).max(CPU_QUOTA_MIN_US)
+    } else if requested_period.is_some() {
+        UNLIMITED_CPU_QUOTA
+    } else {
+        return None;
+    };
+    Some(CpuBandwidth { quota_us, period_us })
 }
 
 /// Returns the CPU limit in thousandths of a CPU, which is at least 1, or `None` if there is no limit.
 pub(crate) fn milli_cpus(resources: &Resources) -> Option<u32> {
-    let (quota, period) = cpu_quota(resources)?;
-    // A negative quota means no limit.
-    let quota = u64::try_from(quota).ok()?;
-    let milli_cpus = quota.saturating_mul(1000) / period;
+    let bandwidth = cpu_bandwidth(resources)?;
+    if bandwidth.is_unlimited() {
+        return None;
+    }
+    let milli_cpus = bandwidth.quota_us.cast_unsigned().saturating_mul(1000) / bandwidth.period_us;
     u32::try_from(milli_cpus.max(1)).ok()
 }
 
+/// Returns the content of `pids.max`. As in Docker, zero or a negative number means unlimited.
 fn pids(resources: &Resources) -> Option<String> {
     resources
         .pids
@@ -225,6 +265,7 @@ pub(super) fn check(host: &Hierarchy, resources: &Resources) -> Result<(), Failu
 fn check_host_support(host: &Hierarchy, resources: &Resources) -> Result<(), Failure> {
     let is_v2 = matches!(host, Hierarchy::V2 { .. });
     let blkio = &resources.blkio;
+    // Each row has a controller, a field that needs it, and the field's value if it is set.
     let wanted = [
         ("memory", "resources.memory", resources.memory.map(text)),
         ("cpu", "resources.nano_cpus", resources.nano_cpus.map(text)),
@@ -329,6 +370,10 @@ pub(super) fn invalid(field: &str, value: &str, remedy: &str) -> Failure {
 
 /// The kernel's own default period.
 pub(super) const CPU_PERIOD_US: u64 = 100_000;
+/// The kernel rejects a smaller quota.
+const CPU_QUOTA_MIN_US: i64 = 1000;
+/// The quota with which v1 expresses that there is no limit.
+pub(super) const UNLIMITED_CPU_QUOTA: i64 = -1;
 /// Docker's minimum memory limit. A process cannot run in less.
 const MEMORY_MIN: u64 = 6 << 20;
 

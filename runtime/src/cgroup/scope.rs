@@ -3,6 +3,8 @@
 //!
 //! systemd rewrites the files that it manages when it reloads, so a limit that is not also a property would be lost.
 
+use std::path::Path;
+
 use serde::{Deserialize, Serialize};
 
 use crate::cgroup::oci_limits::refuse;
@@ -54,7 +56,8 @@ impl Scope {
         })
     }
 
-    /// Returns the cgroup's path. Each dash in a slice's name adds a level.
+    /// Returns the cgroup's path. Each dash in a slice's name adds a level: `a-b.slice` is `/a.slice/a-b.slice`. The
+    /// slice `-.slice` is the root.
     pub(crate) fn path(&self) -> String {
         let stem = self
             .slice
@@ -82,29 +85,22 @@ pub(crate) fn property(name: &str, signature: &str, value: impl IntoIterator<Ite
 
 /// Returns the properties that make systemd write the same values as `settings`.
 pub(crate) fn limit_properties(settings: &[Setting], v2: bool) -> Vec<Property> {
-    let writes = settings.iter().flat_map(|setting| match &setting.step {
-        Step::Write { file, value, .. } => vec![(file, value.as_str())],
-        Step::WriteAny(writes) => writes.iter().map(|(file, value)| (file, value.as_str())).collect(),
-        _ => Vec::new(),
-    });
-    let writes: Vec<_> = writes.collect();
-    let written = |name: &'static str| writes.iter().rev().filter(move |(file, _)| file.ends_with(name));
-    let last = |name| written(name).next().map(|(_, value)| *value);
+    let writes = PlannedWrites::of(settings);
     let mut properties = Vec::new();
     for (file, name) in NUMBERS {
-        // A weight for one device is not a number, and systemd leaves it alone.
-        let value = written(file).find_map(|(_, value)| number(value.trim_start_matches("default ")));
-        properties.extend(value.map(|value| property(name, "t", [value])));
+        if let Some(value) = writes.last_number(file) {
+            properties.push(property(name, "t", [value]));
+        }
     }
-    if v2 && last("cpu.idle") == Some("1") {
+    if v2 && writes.last_value("cpu.idle") == Some("1") {
+        // systemd expresses an idle cgroup as a weight of zero.
         properties.push(property("CPUWeight", "t", [0]));
     }
-    let bandwidth = last("cpu.max").map(|both| both.split_once(' ').unwrap_or((both, "")));
-    if let Some((quota, period)) = bandwidth.or(last("cpu.cfs_quota_us").zip(last("cpu.cfs_period_us"))) {
+    if let Some((quota, period)) = writes.cpu_quota_and_period() {
         properties.extend(bandwidth_properties(quota, period));
     }
     for (file, name) in [("cpuset.cpus", "AllowedCPUs"), ("cpuset.mems", "AllowedMemoryNodes")] {
-        if v2 && let Some(mask) = last(file).and_then(bit_mask) {
+        if v2 && let Some(mask) = writes.last_value(file).and_then(bit_mask) {
             // A D-Bus array begins with its length.
             let mut words = vec![mask.len()];
             words.extend(mask.into_iter().map(usize::from));
@@ -112,6 +108,51 @@ pub(crate) fn limit_properties(settings: &[Setting], v2: bool) -> Vec<Property> 
         }
     }
     properties
+}
+
+/// The files that a list of settings writes and their values, in order.
+struct PlannedWrites<'a>(Vec<(&'a Path, &'a str)>);
+
+impl<'a> PlannedWrites<'a> {
+    fn of(settings: &'a [Setting]) -> Self {
+        let mut writes = Vec::new();
+        for setting in settings {
+            match &setting.step {
+                Step::Write { file, value, .. } => writes.push((file.as_path(), value.as_str())),
+                Step::WriteAny(alternatives) => {
+                    for (file, value) in alternatives {
+                        writes.push((file.as_path(), value.as_str()));
+                    }
+                }
+                Step::MakeDirectory(_) | Step::InheritCpuset(_) | Step::DeviceProgram(..) => {}
+            }
+        }
+        Self(writes)
+    }
+
+    /// Returns the last value that is written to the file `name`.
+    fn last_value(&self, name: &str) -> Option<&'a str> {
+        let (_, value) = self.0.iter().rfind(|(file, _)| file.ends_with(name))?;
+        Some(*value)
+    }
+
+    /// Returns the last number that is written to the file `name`. This skips the weight of a single device, which is
+    /// not a plain number. systemd leaves such a weight alone, so it needs no property.
+    fn last_number(&self, name: &str) -> Option<u64> {
+        let mut latest_first = self.0.iter().rev().filter(|(file, _)| file.ends_with(name));
+        latest_first.find_map(|(_, value)| number(value.trim_start_matches("default ")))
+    }
+
+    /// Returns the CFS quota and period, from v2's file or else from v1's. The period is empty if `cpu.max` omits it.
+    fn cpu_quota_and_period(&self) -> Option<(&'a str, &'a str)> {
+        if let Some(cpu_max) = self.last_value("cpu.max") {
+            return Some(cpu_max.split_once(' ').unwrap_or((cpu_max, "")));
+        }
+        Some((
+            self.last_value("cpu.cfs_quota_us")?,
+            self.last_value("cpu.cfs_period_us")?,
+        ))
+    }
 }
 
 /// Converts a CFS quota and period, as they are written to a cgroup's files.
@@ -136,9 +177,10 @@ fn bandwidth_properties(quota: &str, period: &str) -> [Property; 2] {
 /// # Errors
 /// Fails for a rule that systemd cannot express.
 pub(crate) fn device_properties(policy: &DevicePolicy) -> Result<Vec<Property>, Failure> {
-    if policy.allow_others && policy.rules.is_empty() {
+    if policy.allows_everything() {
         return Ok(Vec::new());
     }
+    // The D-Bus array is its length, followed by the devices and the access of each rule.
     let mut words = vec![policy.rules.len().to_string()];
     for (rule, allow) in &policy.rules {
         let kind = if rule.kind == Some(DeviceKind::Block) {
@@ -147,7 +189,9 @@ pub(crate) fn device_properties(policy: &DevicePolicy) -> Result<Vec<Property>, 
             "char"
         };
         let text = rule.to_string();
-        words.push(match (*allow && !policy.allow_others, rule.major, rule.minor) {
+        // systemd has only an allow-list, so it cannot deny a device or allow all other devices.
+        let fits_allow_list = *allow && !policy.allow_others;
+        words.push(match (fits_allow_list, rule.major, rule.minor) {
             (true, None, None) => format!("{kind}-*"),
             (true, Some(major), None) => format!("{kind}-{major}"),
             (true, Some(major), Some(minor)) => format!("/dev/{kind}/{major}:{minor}"),
@@ -159,7 +203,10 @@ pub(crate) fn device_properties(policy: &DevicePolicy) -> Result<Vec<Property>, 
                 ));
             }
         });
-        words.extend(text.rsplit(' ').next().map(str::to_owned));
+        // A rule's text ends with its access, as in `c 1:3 rwm`.
+        if let Some(access) = text.rsplit(' ').next() {
+            words.push(access.to_owned());
+        }
     }
     Ok(vec![
         property("DevicePolicy", "s", ["strict"]),
@@ -167,6 +214,7 @@ pub(crate) fn device_properties(policy: &DevicePolicy) -> Result<Vec<Property>, 
     ])
 }
 
+/// Parses a limit as it is written to a cgroup's file. No limit becomes `u64::MAX`, which is systemd's infinity.
 fn number(value: &str) -> Option<u64> {
     if matches!(value, "max" | "-1") {
         return Some(u64::MAX);
@@ -180,7 +228,8 @@ fn number(value: &str) -> Option<u64> {
     value.parse().ok()
 }
 
-/// Converts a list such as `0-3,7` to a little-endian bit mask. The kernel reports an invalid list when it is written.
+/// Converts a list such as `0-3,7` to a little-endian bit mask. Returns `None` for an invalid list, which needs no
+/// error here, because writing it to the cgroup's file fails.
 fn bit_mask(list: &str) -> Option<Vec<u8>> {
     let mut mask = Vec::new();
     for range in list.split(',').map(str::trim) {

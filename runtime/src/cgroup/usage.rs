@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use crate::cgroup::resources::CPU_PERIOD_US;
+use crate::cgroup::resources::{CPU_PERIOD_US, UNLIMITED_CPU_QUOTA};
 use crate::cgroup::{CgroupLocation, CurrentLimits};
 use crate::state::Stats;
 
@@ -45,17 +45,21 @@ pub(crate) fn current_limits(location: &CgroupLocation) -> CurrentLimits {
             .map(|directory| read(&directory.join(name)))
             .unwrap_or_default()
     };
-    let both = if location.v2 {
+    // v2 has both numbers in one file. Each of v1's files ends with a newline, which separates them.
+    let quota_and_period = if location.v2 {
         file("cpu.max")
     } else {
         file("cpu.cfs_quota_us") + &file("cpu.cfs_period_us")
     };
-    let mut words = both.split_whitespace();
+    let mut words = quota_and_period.split_whitespace();
     let stats = stats(location);
     CurrentLimits {
         memory: stats.memory_limit,
         memory_usage: stats.memory_usage.unwrap_or(0),
-        cpu_quota: words.next().and_then(|quota| quota.parse().ok()).unwrap_or(-1),
+        cpu_quota: words
+            .next()
+            .and_then(|quota| quota.parse().ok())
+            .unwrap_or(UNLIMITED_CPU_QUOTA),
         cpu_period: words
             .next()
             .and_then(|period| period.parse().ok())

@@ -22,10 +22,11 @@ use crate::wire::{Decoder, Frame, FrameError, KeeperRequest, Kind, Response, rec
 #[derive(Debug)]
 pub(super) struct Connection {
     socket: UnixStream,
+    /// Held while a request is sent, so that the frames of concurrent calls do not interleave.
     writing: Mutex<()>,
     pending: Mutex<PendingCalls>,
     sequence: AtomicU32,
-    /// From the handshake. A takeover ends the connection, so it cannot change.
+    /// The keeper's format version, from the handshake. Only a takeover changes it, and that ends the connection.
     format_version: OnceLock<u32>,
     /// The keeper's protocol version, if a mismatch ended the connection.
     unsupported_version: OnceLock<u8>,
@@ -133,6 +134,7 @@ impl Connection {
             self.unsupported_version.get_or_init(|| version);
         }
         self.close();
+        // Dropping the senders wakes every waiting call with a disconnection.
         self.pending.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
@@ -190,12 +192,12 @@ impl Connection {
         Ok(())
     }
 
+    /// Returns the error for a call on a lost connection, with the cause if that was a version mismatch.
     fn disconnected(&self) -> KeeperError {
-        self.unsupported_version
-            .get()
-            .map_or(KeeperError::Disconnected, |&version| KeeperError::UnsupportedVersion {
-                version,
-            })
+        match self.unsupported_version.get() {
+            Some(&version) => KeeperError::UnsupportedVersion { version },
+            None => KeeperError::Disconnected,
+        }
     }
 
     fn forget(&self, sequence: u32) {

@@ -1,4 +1,8 @@
-//! The requests that format version 4 and later ones added, and the checks that keep an older keeper from ignoring newer options.
+//! The requests that an older keeper may not know: pauses, freezes, updates of limits and user namespaces.
+//!
+//! After a failed takeover, the daemon talks to the keeper of an earlier release. Such a keeper rejects an unknown
+//! request, but would silently ignore an unknown option in a spec. The client therefore compares the spec with the
+//! keeper's *format version*, which numbers the requests and options that a keeper understands.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -42,7 +46,7 @@ impl Keeper {
     /// Ends a freeze.
     ///
     /// # Errors
-    /// Fails if the freeze has already ended, so that the container may have run meanwhile.
+    /// Fails if the freeze has already ended. This tells the caller that the container may have run meanwhile.
     pub fn thaw(&self, id: &ContainerId) -> Result<(), KeeperError> {
         self.call_if_known("thaw", &KeeperRequest::Thaw { id: id.clone() })
     }
@@ -78,8 +82,7 @@ impl Keeper {
 
     /// Fails if the keeper, left by a failed takeover, does not know all of the spec's options.
     pub(super) fn check_options(&self, spec: &ContainerSpec) -> Result<(), KeeperError> {
-        let needs_version_5 = spec.namespaces.user.is_some() || spec.namespaces.network == NetworkNamespace::New;
-        let needed = if needs_version_5 {
+        let needed = if needs_version_5(spec) {
             5
         } else if needs_version_4(spec) {
             4
@@ -100,6 +103,7 @@ impl Keeper {
         Ok(self.format_version()? >= 4)
     }
 
+    /// Sends a request. If the keeper does not know it, the error says that the keeper is too old for operation `name`.
     fn call_if_known(&self, name: &str, request: &KeeperRequest) -> Result<(), KeeperError> {
         match self.call_expecting_done(request) {
             Err(KeeperError::Rejected(failure)) if failure.is_unknown_request() => Err(too_old("operation", name)),
@@ -116,16 +120,22 @@ pub(super) fn too_old(field: &str, value: &str) -> KeeperError {
     })
 }
 
+/// Returns whether the spec uses an option that format version 5 added.
+fn needs_version_5(spec: &ContainerSpec) -> bool {
+    spec.namespaces.user.is_some() || spec.namespaces.network == NetworkNamespace::New
+}
+
+/// Returns whether the spec uses an option that format version 4 added.
 fn needs_version_4(spec: &ContainerSpec) -> bool {
     let resources = &spec.resources;
     let namespaces = &spec.namespaces;
-    let is_new_mount = |kind: &MountKind| match kind {
+    let mount_needs_version_4 = |kind: &MountKind| match kind {
         MountKind::Bind(bind) => bind.flags != BindFlags::default() || bind.beneath.is_some(),
         MountKind::Overlay(_) => true,
         MountKind::Tmpfs(_) => false,
     };
     !spec.devices.is_empty()
-        || spec.mounts.iter().any(|mount| is_new_mount(&mount.kind))
+        || spec.mounts.iter().any(|mount| mount_needs_version_4(&mount.kind))
         || spec.rootfs.volatile
         || spec.hooks.is_some()
         || spec.writable_sysfs

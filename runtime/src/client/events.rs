@@ -63,6 +63,7 @@ pub struct Closed;
 /// The subscribers of one handle. The lock guards senders only; it is never held while waiting.
 #[derive(Debug, Default)]
 pub(super) struct Subscribers {
+    /// Each subscriber's queue, and its flag that records that an event was dropped.
     senders: Mutex<Vec<(SyncSender<Event>, Arc<AtomicBool>)>>,
 }
 
@@ -77,7 +78,8 @@ impl Subscribers {
         Events { receiver, lagged }
     }
 
-    /// Sends the event to every subscriber. A subscriber whose queue is full is marked as lagged instead.
+    /// Sends the event to every subscriber. A subscriber whose queue is full is marked as lagged instead, and one that
+    /// has dropped its stream is removed.
     pub(super) fn publish(&self, event: &Event) {
         self.senders
             .lock()

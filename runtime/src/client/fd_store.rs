@@ -44,18 +44,24 @@ impl FdStore {
         self.lock().remove(&(id.clone(), what));
     }
 
-    /// Closes the duplicate of a container's stdin, also if it has yet to arrive: it comes on the connection for events.
+    /// Closes the duplicate of a container's stdin. The keeper sends duplicates asynchronously, so it may not have
+    /// arrived yet. This leaves a marker, which makes `insert` close a late one.
     pub(super) fn close_stdin(&self, id: &ContainerId) {
         self.lock().insert((id.clone(), StoredFdKind::Stdin), None);
     }
 
     /// Returns duplicates of the terminal masters, for a new keeper.
     pub(super) fn terminals(&self) -> Vec<(ContainerId, OwnedFd)> {
-        self.lock()
-            .iter()
-            .filter(|((_, what), _)| *what == StoredFdKind::Terminal)
-            .filter_map(|((id, _), descriptor)| Some((id.clone(), descriptor.as_ref()?.try_clone().ok()?)))
-            .collect()
+        let mut terminals = Vec::new();
+        for ((id, kind), descriptor) in self.lock().iter() {
+            if *kind == StoredFdKind::Terminal
+                && let Some(master) = descriptor
+                && let Ok(duplicate) = master.try_clone()
+            {
+                terminals.push((id.clone(), duplicate));
+            }
+        }
+        terminals
     }
 }
 

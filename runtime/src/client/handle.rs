@@ -17,7 +17,7 @@ use crate::limits::{GRACE_MAX, RECONNECT_BACKOFF, SPAWN_TIMEOUT};
 use crate::signal::Signal;
 use crate::spec::{AppArmorProfile, ContainerId, ContainerSpec, ExecSpec};
 use crate::state::{ContainerState, Event, ExecId, Stats, UnreadableRecord};
-use crate::wire::{KeeperRequest, Response, StoredFdKind, Streams, Welcome};
+use crate::wire::{KeeperRequest, Response, StoredFdKind, Welcome};
 
 /// Handle to the keeper. Clones share one connection. Every method may block and can be called from any thread.
 #[derive(Debug, Clone)]
@@ -58,7 +58,8 @@ impl Keeper {
         &self.link.target.takeover
     }
 
-    /// Returns the container records that the keeper cannot read. A version 1 keeper reports none.
+    /// Returns the container records that the keeper cannot read. A keeper that is too old to know this request
+    /// reports none.
     pub fn unreadable_records(&self) -> Result<Vec<UnreadableRecord>, KeeperError> {
         match self.call(&KeeperRequest::UnreadableRecords).map(|reply| reply.response) {
             Ok(Response::UnreadableRecords { records }) => Ok(records),
@@ -208,24 +209,15 @@ impl Keeper {
     pub fn attach(&self, id: &ContainerId, stdin: bool) -> Result<Attachment, KeeperError> {
         let connection = self.link.connection()?;
         let Reply { response, descriptors } = connection.call(&KeeperRequest::Attach { id: id.clone(), stdin })?;
-        let Response::Attached {
-            streams:
-                Streams {
-                    terminal,
-                    stdin,
-                    stderr,
-                    ..
-                },
-        } = response
-        else {
+        let Response::Attached { streams } = response else {
             return Err(unexpected(&response));
         };
         let mut descriptors = descriptors.into_iter();
         Ok(Attachment {
-            terminal,
-            stdin: next_if_sent(&mut descriptors, stdin)?,
+            terminal: streams.terminal,
+            stdin: next_if_sent(&mut descriptors, streams.stdin)?,
             stdout: expected(descriptors.next())?,
-            stderr: next_if_sent(&mut descriptors, stderr)?,
+            stderr: next_if_sent(&mut descriptors, streams.stderr)?,
             source: OutputSource(Arc::downgrade(&connection)),
         })
     }
@@ -328,7 +320,7 @@ impl Keeper {
         let Some(name) = profile.name(HostSupport::get().apparmor) else {
             return Ok(AppArmorProfile::Unconfined);
         };
-        // An older keeper, left by a failed takeover, would ignore the profile.
+        // An older keeper, left by a failed takeover, would ignore the profile. Choosing one needs format version 3.
         if *profile != AppArmorProfile::Default && self.format_version()? < 3 {
             return Err(too_old("AppArmor profile", name));
         }
@@ -466,6 +458,7 @@ impl Target {
                 socket: self.socket.clone(),
                 source,
             })?;
+        // A keeper that replaces a crashed one has lost the containers' terminals, so offer it this client's copies.
         for (id, master) in inbox.fd_store.terminals() {
             // The keeper rejects this if it already has the terminal or the container has exited. The copy is not
             // needed in either case.
@@ -510,6 +503,7 @@ fn reconnect(link: &Weak<KeeperLink>) -> Option<thread::JoinHandle<()>> {
             return None;
         }
         drop(state);
+        // Subscribers may miss events from now until the new connection exists, so they are told at both moments.
         link.inbox.subscribers.publish(&Event::Lagged);
         if let Ok(ConnectionAndReader { connection, reader }) = link.target.open(&link.inbox) {
             link.lock_state().connection = Some(connection);
@@ -541,6 +535,7 @@ fn next_if_sent(
     }
 }
 
+/// Fails if a descriptor that the response must carry is missing.
 fn expected(descriptor: Option<OwnedFd>) -> Result<OwnedFd, KeeperError> {
     descriptor.ok_or_else(|| KeeperError::Protocol("a response is missing a file descriptor".to_owned()))
 }

@@ -68,18 +68,15 @@ pub struct Attachment {
 pub struct OutputSource(pub(super) Weak<Connection>);
 
 impl OutputSource {
-    /// Tells why the output has ended: the pipes close when the container exits, but also when the keeper does.
+    /// Checks that the keeper is still alive. Call this when the output has ended: the pipes close when the container
+    /// exits, but also when the keeper does.
     ///
     /// # Errors
     /// Fails if that keeper is gone, in which case the output may be incomplete.
     pub fn check(&self) -> Result<(), KeeperError> {
+        let connection = self.0.upgrade().ok_or(KeeperError::Disconnected)?;
         // Any response will do, and this request is cheap and has no effect.
-        match self
-            .0
-            .upgrade()
-            .ok_or(KeeperError::Disconnected)?
-            .call(&KeeperRequest::UnreadableRecords)
-        {
+        match connection.call(&KeeperRequest::UnreadableRecords) {
             Ok(_) | Err(KeeperError::Rejected(_)) => Ok(()),
             Err(error) => Err(error),
         }

@@ -50,7 +50,8 @@ fn run(options: &KeeperOptions) -> std::io::Result<Output> {
         .arg("--state-dir")
         .arg(&options.state_directory);
     command.current_dir("/").stdin(Stdio::null());
-    // A process that hangs is left running: killing it while it traces the keeper could crash the keeper.
+    // The command runs on a thread of its own, so that the wait can time out without killing it. It may be attached to
+    // the keeper with ptrace, and killing it then could crash the keeper.
     let (sender, receiver) = sync_channel(1);
     thread::Builder::new()
         .name("keeper-takeover".to_owned())

@@ -49,6 +49,8 @@ pub const CGROUP_PARENT: &str = "/shoal";
 /// The `PATH` of a process whose environment has none.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
+// These functions exist because `#[serde(default = "...")]` takes a function, and not a constant.
+
 pub(crate) fn masked_paths() -> Vec<PathBuf> {
     MASKED_PATHS.iter().map(PathBuf::from).collect()
 }

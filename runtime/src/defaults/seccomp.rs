@@ -20,7 +20,7 @@ pub fn seccomp_profile(apparmor_filters_sockets: bool) -> Profile {
         &["socket"],
         ArgumentRule {
             index: 0,
-            value: 12,
+            value: AF_DECNET,
             value_two: 0,
             op: Comparison::Less,
         },
@@ -50,7 +50,7 @@ pub fn seccomp_profile(apparmor_filters_sockets: bool) -> Profile {
     };
     // Deny new namespaces without CAP_SYS_ADMIN. A filter cannot inspect clone3's flags, which are behind a pointer, so
     // return ENOSYS to make libraries fall back to clone.
-    let namespaces = ArgumentRule {
+    let creates_no_namespace = ArgumentRule {
         index: 0,
         value: CLONE_NEW,
         value_two: 0,
@@ -58,7 +58,7 @@ pub fn seccomp_profile(apparmor_filters_sockets: bool) -> Profile {
     };
     syscalls.push(Rule {
         excludes: no_admin(),
-        ..allow_if(&["clone"], namespaces)
+        ..allow_if(&["clone"], creates_no_namespace)
     });
     syscalls.push(Rule {
         action: Action::Errno,
@@ -101,18 +101,23 @@ fn equal(index: u32, value: u64) -> ArgumentRule {
     }
 }
 
-/// Address families from 12 up that a container may open: without DECnet, Econet, ATM, IrDA, WANPIPE, IUCV, CAIF, the
-/// kernel's crypto (AF_ALG) and AF_VSOCK. Those below 12 are allowed by one comparison.
+/// The lowest address family that is denied. One comparison allows all families below it.
+const AF_DECNET: u64 = 12;
+
+/// The address families above [`AF_DECNET`] that a container may open. The gaps deny Econet, ATM, IrDA, WANPIPE, ISDN,
+/// CAIF, the kernel's crypto (AF_ALG) and AF_VSOCK.
 const SOCKET_FAMILIES: &[u64] = &[
     13, 14, 15, 16, 17, 18, 21, 22, 24, 26, 27, 28, 29, 30, 31, 32, 33, 35, 36, 39, 41, 42, 43, 44, 45,
 ];
 
-/// Linux, uname26 and their variants, and the query.
+/// The allowed arguments of personality(2): PER_LINUX and PER_LINUX32, each without and with UNAME26, and the value
+/// that only queries the personality.
 const PERSONALITIES: &[u64] = &[0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
 /// CLONE_NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET.
 const CLONE_NEW: u64 = 0x7e02_0000;
 
+/// The system calls that are allowed on one architecture.
 const ON_ARCH: &[(&str, &[&str])] = &[
     ("amd64", &["arch_prctl", "modify_ldt"]),
     (
@@ -129,6 +134,7 @@ const ON_ARCH: &[(&str, &[&str])] = &[
     ),
 ];
 
+/// The system calls that are allowed if the container has a capability.
 #[rustfmt::skip]
 const WITH_CAPABILITY: &[(&str, &[&str])] = &[
     ("CAP_DAC_READ_SEARCH", &["open_by_handle_at"]),
@@ -155,8 +161,8 @@ const WITH_CAPABILITY: &[(&str, &[&str])] = &[
     ("CAP_PERFMON", &["perf_event_open"]),
 ];
 
-/// Grouped by subject. The list includes names from other architectures and older kernels; the compiler skips unknown
-/// ones.
+/// The system calls that are always allowed, grouped by subject. The list includes names from other architectures and
+/// older kernels; the filter's compiler skips unknown ones.
 #[rustfmt::skip]
 const ALWAYS: &[&str] = &[
     // files

@@ -72,7 +72,7 @@ fn cgroups(support: HostSupport) -> Vec<Finding> {
     const SUBJECT: &str = "cgroup controllers";
     let mut findings = vec![Finding::ok("cgroups", &format!("version {}", support.cgroup_version))];
     findings.extend(support.missing().map(|feature| Finding::warning(SUBJECT, feature)));
-    if findings.len() == 1 {
+    if support.missing().next().is_none() {
         findings.push(Finding::ok(
             SUBJECT,
             "memory with swap accounting, cpu, cpuset and pids",
@@ -98,7 +98,7 @@ fn overlayfs() -> Finding {
     let is_loaded = read("/proc/filesystems")
         .split_whitespace()
         .any(|name| name == "overlay");
-    // The first mount loads the module.
+    // An installed module is enough, because the first mount loads it.
     let has_module = || read(&format!("/lib/modules/{}/modules.dep", release.trim())).contains("/overlay.ko");
     if is_loaded || has_module() {
         return Finding::ok("overlayfs", "available");

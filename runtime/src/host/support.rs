@@ -34,7 +34,8 @@ impl HostSupport {
     /// Detects the support on the first call, and returns the same for the life of the process.
     pub fn get() -> Self {
         static DETECTED: OnceLock<HostSupport> = OnceLock::new();
-        // Without any hierarchy the keeper does not start, and reports why.
+        // A host without any hierarchy counts as having no controllers. The error can be dropped here, because the
+        // keeper then does not start, and reports why.
         *DETECTED.get_or_init(|| Self::of(&Hierarchy::of_host().unwrap_or(Hierarchy::V1(Vec::new()))))
     }
 
@@ -76,7 +77,8 @@ impl HostSupport {
                 warnings.push(format!("{} To enforce it, {}.", feature.discarded, feature.fix));
             }
         }
-        // Many hosts lack these, so they are reported only to those who ask for them.
+        // Many hosts lack the remaining features, so `missing` does not list them. They cause a warning only for a
+        // container that sets them.
         let mut warn_if = |was_set: bool, feature: &str, setting: &str| {
             if was_set {
                 warnings.push(format!(
@@ -133,10 +135,16 @@ impl HostSupport {
         warnings
     }
 
+    /// Returns the feature `apparmor_parser` if AppArmor is enabled but that program is not installed.
     pub(super) fn missing_parser(&self) -> Option<&'static Feature> {
-        (!self.apparmor && apparmor::is_enabled()).then_some(&APPARMOR_PARSER)
+        if !self.apparmor && apparmor::is_enabled() {
+            Some(&APPARMOR_PARSER)
+        } else {
+            None
+        }
     }
 
+    /// Returns the cgroup features that this host lacks, among those that every host is expected to have.
     pub(super) fn missing(&self) -> impl Iterator<Item = &'static Feature> + use<> {
         // A missing memory controller implies missing swap accounting, so only the former is reported.
         let swap = self.swap || !self.memory;
@@ -148,7 +156,8 @@ impl HostSupport {
             (self.pids, &PIDS),
         ]
         .into_iter()
-        .filter_map(|(present, feature)| (!present).then_some(feature))
+        .filter(|(is_present, _)| !is_present)
+        .map(|(_, feature)| feature)
     }
 }
 
@@ -222,6 +231,7 @@ static PIDS: Feature = Feature {
     discard: |resources| resources.pids.take().is_some_and(|pids| pids > 0),
 };
 
+/// No resource limit depends on this feature, so it has nothing to discard.
 static APPARMOR_PARSER: Feature = Feature {
     consequence: "containers run without an AppArmor profile, because apparmor_parser is missing",
     fix: "install the apparmor package and restart shoald",

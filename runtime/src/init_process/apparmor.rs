@@ -25,8 +25,9 @@ pub(super) fn prepare(process: &ProcessPlan, has_helpers: bool) -> Result<Option
     let Some(profile) = &process.apparmor else {
         return Ok(None);
     };
-    // The minimal init never execs, hooks would inherit a pending change, and an exec that changes the profile clears
-    // the parent-death signal.
+    // Changing the profile at exec does not work in three cases, so the profile changes immediately instead: the
+    // minimal init never execs, a hook would inherit the pending change, and an exec that changes the profile clears
+    // the parent-death signal, which `ends_with_keeper` relies on.
     let immediate = has_helpers || process.ends_with_keeper;
     let path = format!(
         "/proc/thread-self/attr/apparmor/{}",

@@ -1,8 +1,11 @@
 //! Opens the sources of a container's mounts (host paths, image layers and another container's `/dev/shm`) as detached
 //! mounts, while the process still has the host's privileges.
 //!
-//! Since Linux 6.8, `mountinfo` lists mounts in the order of their creation. A source is therefore opened as late as
-//! possible, which also lets it lie in an earlier mount.
+//! Since Linux 6.8, `mountinfo` lists mounts in the order of their creation. To keep that the order of the plan, a
+//! source is opened *late*, just before it is attached, wherever that gives the same result. A late source can also lie
+//! inside an earlier mount. All other sources are opened early, before the process leaves the host's namespaces.
+//!
+//! With a user namespace, the sources are also *staged*: [`BindSources::stage`] carries them into that namespace.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -31,7 +34,7 @@ pub(super) struct BindSources {
     is_staged: bool,
     /// `None` in a user namespace, from which the process cannot return.
     host: Option<HostMounts>,
-    /// The container's mount namespace does not have the host's mounts.
+    /// The container's mount namespace is a copy of the blank one (see `blank_namespace`), without the host's mounts.
     pub(super) is_blank: bool,
 }
 
@@ -83,6 +86,7 @@ impl BindSources {
         Ok(())
     }
 
+    /// Takes the source of the plan's mount at `index`. Returns `None` if it has none, or if it is to be opened late.
     pub(super) fn take(&mut self, index: usize) -> io::Result<Option<OwnedFd>> {
         match self.mounts.remove(&index) {
             Some(mount) if self.is_staged => clone_mount(mount, true).map(Some),
@@ -90,7 +94,7 @@ impl BindSources {
         }
     }
 
-    /// Opens a source that `open` has left for its turn.
+    /// Opens a source that `open` has skipped, just before it is attached.
     pub(super) fn open_late(
         &self,
         single: &SingleThread,
@@ -109,6 +113,9 @@ impl BindSources {
 
     /// Opens a source without the mount namespaces that are pinned below it, such as snapd's in `/run`. The kernel refuses
     /// to attach those. A copy of the host's namespace leaves them out, and keeps the peer groups.
+    ///
+    /// Returns `None` if that cannot be tried: the source is in the container's root, or the process is in a user
+    /// namespace and cannot return to the host's mounts.
     pub(super) fn reopen_without_namespaces(
         &self,
         single: &SingleThread,
@@ -165,25 +172,28 @@ impl Staged {
 
 /// Clones the `/dev/shm` of the container that `pidfd` belongs to. The kernel allows that only from its mount namespace.
 fn open_shm(single: &SingleThread, pidfd: &OwnedFd) -> io::Result<OwnedFd> {
-    let own = File::open("/proc/self/ns/mnt")?;
+    let original_namespace = File::open("/proc/self/ns/mnt")?;
     sys::join_namespaces(single, pidfd, libc::CLONE_NEWNS)?;
     let root = Root::new(open_directory("/")?);
     let mount = clone_mount(
         root.open_no_symlinks(Path::new("/dev/shm"), OFlags::PATH | OFlags::DIRECTORY)?,
         false,
     )?;
-    sys::join_namespaces(single, &own, libc::CLONE_NEWNS)?;
+    sys::join_namespaces(single, &original_namespace, libc::CLONE_NEWNS)?;
     sys::set_attributes(&mount, Propagate::Private.change(false))?;
     Ok(mount)
 }
 
 /// Returns whether the source looks the same from the container's mount namespace, whose mounts are slaves.
+///
+/// A source that is opened there is no longer a peer of the host's mount. That makes no difference only if the plan
+/// makes the whole bind mount private or a slave anyway.
 fn can_open_late(bind: &PlannedBind, plan: &StartPlan) -> bool {
     let leaves_peer_group = bind.changes.iter().any(|change| {
         let reaches_all = change.recursive || !bind.recursive;
         reaches_all && matches!(change.propagation, Some(Propagate::Private | Propagate::Slave))
     });
-    // A link in /proc leads to a mount of the host's namespace.
+    // A link in /proc leads to a mount of the host's namespace, which cannot be cloned from another namespace.
     if !leaves_peer_group || bind.source.starts_with("/proc") {
         return false;
     }
@@ -191,14 +201,13 @@ fn can_open_late(bind: &PlannedBind, plan: &StartPlan) -> bool {
         return true;
     }
     // A source that contains the root would expose the container's own mounts before they are masked.
-    let paths = bind
-        .source
-        .canonicalize()
-        .ok()
-        .zip(plan.rootfs.mountpoint.canonicalize().ok());
-    paths.is_some_and(|(source, root)| !root.starts_with(source))
+    match (bind.source.canonicalize(), plan.rootfs.mountpoint.canonicalize()) {
+        (Ok(source), Ok(root)) => !root.starts_with(source),
+        _ => false,
+    }
 }
 
+/// Opens a source on the host. If the mount is ID-mapped, it uses its own mappings, or else those of `user`.
 fn open_bind(single: &SingleThread, bind: &PlannedBind, user: Option<&OwnedFd>) -> Result<OwnedFd, StartFailure> {
     let mount = configure(bind, clone_source(bind))?;
     let Some(id_map) = &bind.id_map else { return Ok(mount) };
@@ -208,12 +217,11 @@ fn open_bind(single: &SingleThread, bind: &PlannedBind, user: Option<&OwnedFd>) 
             bind.source.display()
         )
     };
-    let own = id_map
-        .mappings
-        .as_ref()
-        .map(|mappings| user_namespace::create(single, mappings));
-    let own = own.transpose().at(Stage::Mount, detail)?;
-    let namespace = own
+    let mapping_namespace = match &id_map.mappings {
+        Some(mappings) => Some(user_namespace::create(single, mappings).at(Stage::Mount, detail)?),
+        None => None,
+    };
+    let namespace = mapping_namespace
         .as_ref()
         .or(user)
         .ok_or_else(|| stage_failure(Stage::Protocol, "a mount has no mappings"))?;
@@ -231,6 +239,7 @@ fn configure(bind: &PlannedBind, mount: io::Result<OwnedFd>) -> Result<OwnedFd, 
     Ok(mount)
 }
 
+/// Creates a detached mount of the source. With `beneath`, the path below that directory must not contain symlinks.
 fn clone_source(bind: &PlannedBind) -> io::Result<OwnedFd> {
     let Some(base) = &bind.beneath else {
         return clone_path(&bind.source, bind.recursive);

@@ -22,7 +22,7 @@ use crate::sys::{self, SingleThread};
 
 /// Creates the namespace, which exists as long as the descriptor is open.
 pub(crate) fn create_blank_namespace(single: &SingleThread) -> io::Result<OwnedFd> {
-    let enter = || {
+    let enter_new_namespace = || {
         sys::unshare_namespaces(single, libc::CLONE_NEWNS)?;
         mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
         let trees = ["/dev", "/proc", "/sys"].map(|path| (Path::new(path), clone_path(path, true)));
@@ -37,7 +37,9 @@ pub(crate) fn create_blank_namespace(single: &SingleThread) -> io::Result<OwnedF
         pivot_root(".", ".")?;
         Ok(unmount(".", UnmountFlags::DETACH)?)
     };
-    with_helper(single, enter, |process| Ok(File::open(process.join("ns/mnt"))?.into()))
+    with_helper(single, enter_new_namespace, |process| {
+        Ok(File::open(process.join("ns/mnt"))?.into())
+    })
 }
 
 /// Joins `namespaces` with a copy of `blank` as the mount namespace, and attaches the detached `root` in it.
@@ -53,7 +55,8 @@ pub(super) fn enter_copy(
     attach(root, open_directory(MOUNTPOINT).at(Stage::Rootfs, detail)?).at(Stage::Rootfs, detail)
 }
 
-/// The mount namespace and the root directory in which a child began. They differ if the keeper runs in a chroot.
+/// The mount namespace and the root directory in which a child began. The directory is kept too, because it is not the
+/// namespace's root if the keeper runs in a chroot.
 #[derive(Debug)]
 pub(super) struct HostMounts {
     namespace: File,
@@ -75,11 +78,11 @@ impl HostMounts {
         open: impl FnOnce() -> Result<OwnedFd, StartFailure>,
     ) -> Result<OwnedFd, StartFailure> {
         let detail = || "mount".to_owned();
-        let own = File::open("/proc/self/ns/mnt").at(Stage::Namespace, detail)?;
+        let original_namespace = File::open("/proc/self/ns/mnt").at(Stage::Namespace, detail)?;
         sys::join_namespaces(single, &self.namespace, libc::CLONE_NEWNS).at(Stage::Namespace, detail)?;
         rootfs::enter(&self.root).at(Stage::Namespace, detail)?;
         let opened = open();
-        sys::join_namespaces(single, &own, libc::CLONE_NEWNS).at(Stage::Namespace, detail)?;
+        sys::join_namespaces(single, &original_namespace, libc::CLONE_NEWNS).at(Stage::Namespace, detail)?;
         opened
     }
 }

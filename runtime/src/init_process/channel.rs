@@ -26,8 +26,9 @@ pub(crate) struct ChildTask {
 /// Creates a container, starts an exec process in one, or runs its hooks on the host.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Work {
-    /// After the streams come a pidfd for each container that the plan joins and, if it has hooks, the socket to their
-    /// runner. Otherwise, the blank mount namespace may come last.
+    /// The attached descriptors are, in order: the standard streams, a pidfd for each container that the plan joins,
+    /// and at most one more. That is the socket to the hook runner if the plan has hooks, and otherwise it may be the
+    /// blank mount namespace.
     Start { plan: Box<StartPlan>, entry: CgroupEntry },
     /// The last descriptor is the container's pidfd.
     Join(Box<ExecPlan>),
@@ -61,7 +62,8 @@ pub(crate) enum ToChild {
     Task(Box<ChildTask>),
     /// Execute the command.
     Go,
-    /// Outlive the parent, and wait for `Go` at the gate.
+    /// Outlive the parent, and wait for `Go` at the *gate*: the listening socket to which the OCI command `start`
+    /// connects.
     Detach,
 }
 
@@ -70,7 +72,7 @@ pub(crate) enum ToChild {
 pub(crate) enum FromChild {
     /// The pre-forked child is waiting in its own cgroup.
     Parked,
-    /// The child is exiting. This process, whose pidfd is attached, is the parent's child too and takes its place.
+    /// The child has forked a sibling and is exiting. The sibling `pid`, whose pidfd is attached, takes its place.
     Forked {
         pid: u32,
     },
@@ -135,6 +137,7 @@ impl Channel {
 
 /// Returns this process's PID as its parent sees it. Must run while `/proc` is still the host's.
 pub(super) fn host_pid() -> Result<u32, StartFailure> {
+    // The link's target is the PID in the namespace of whoever mounted this procfs.
     let parse = |link: std::path::PathBuf| link.to_string_lossy().parse().map_err(io::Error::other);
     std::fs::read_link("/proc/self")
         .and_then(parse)

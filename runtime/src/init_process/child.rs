@@ -83,7 +83,8 @@ pub(super) fn close_all_except(mut first: u32, mut keep: Vec<u32>) -> io::Result
     sys::close_descriptors_from(first)
 }
 
-/// Does `work`, with the descriptors that it describes. The start of a created container may come through `gate`.
+/// Does `work`, with the descriptors that it describes. `gate` is the socket on which a container that the OCI command
+/// `create` has made waits for the command `start`.
 pub(super) fn perform(
     single: &SingleThread,
     channel: &mut Channel,
@@ -91,18 +92,16 @@ pub(super) fn perform(
     mut descriptors: impl Iterator<Item = OwnedFd>,
     gate: Option<UnixListener>,
 ) -> Result<Never, StartFailure> {
-    // Outside a user namespace, only the host's root can give the pipes to the root inside.
-    let chown_pipes = |root: Option<(u32, u32)>| root.map_or(Ok(()), |(uid, gid)| stdio::chown_pipes(uid, Some(gid)));
     let mut prepared = match work {
         Work::Start { plan, entry } => {
-            chown_pipes(plan.namespaces.root_ids())?;
+            give_pipes_to_namespace_root(plan.namespaces.root_ids())?;
             start::start(single, channel, *plan, entry, descriptors)?
         }
         Work::Join(plan) => {
             let pidfd = descriptors
                 .next()
                 .ok_or_else(|| stage_failure(Stage::Protocol, "the task has no pidfd attached"))?;
-            chown_pipes(plan.root_ids)?;
+            give_pipes_to_namespace_root(plan.root_ids)?;
             join::join(single, *plan, &pidfd)?
         }
         Work::Hooks(work) => {
@@ -126,7 +125,8 @@ pub(super) fn perform(
     }
     let first_private = FIRST_DESCRIPTOR.saturating_add(prepared.process.options.preserved_descriptors);
     sys::close_on_exec_from(first_private).at(Stage::Execute, || "closing descriptors".to_owned())?;
-    // A seccomp listener expects its descriptor while the container is being created.
+    // A seccomp listener expects its descriptor while the container is being created, so with a listener the process
+    // is confined now. Otherwise that waits until just before the exec.
     let is_confined = prepared.listener.is_some();
     if is_confined {
         confine(&mut prepared)?;
@@ -138,6 +138,15 @@ pub(super) fn perform(
     drop(terminal);
     wait_for_start(channel, gate).at(Stage::Protocol, || "waiting for the start".to_owned())?;
     execute(single, channel, prepared, is_confined)
+}
+
+/// Gives the standard streams' pipes to the root of the container's user namespace, if it has one. `root_ids` are that
+/// root's UID and GID on the host. Only the host's root may do this, so it must happen before entering the namespace.
+fn give_pipes_to_namespace_root(root_ids: Option<(u32, u32)>) -> Result<(), StartFailure> {
+    match root_ids {
+        Some((uid, gid)) => stdio::chown_pipes(uid, Some(gid)),
+        None => Ok(()),
+    }
 }
 
 /// Returns when the parent, or whoever connects to the gate after the parent has detached, sends `Go`.
@@ -156,14 +165,16 @@ fn wait_for_start(channel: &mut Channel, gate: Option<UnixListener>) -> io::Resu
     }
 }
 
+/// Confines the process unless it `is_confined` already, runs the `startContainer` hooks and execs the command.
 fn execute(
     single: &SingleThread,
     channel: &Channel,
     mut prepared: PreparedProcess,
     is_confined: bool,
 ) -> Result<Never, StartFailure> {
-    // The seccomp filter may forbid the report, so it comes first, unless it has to confirm a later step: that the hooks
-    // have finished, or that the keeper outlived the setting of the parent-death signal.
+    // `Executing` is normally reported before the process is confined, because the seccomp filter may forbid that.
+    // It is reported afterwards if it has to confirm something: that the hooks have finished, or that the keeper was
+    // still alive when the parent-death signal was set.
     let stages = [HookStage::StartContainer];
     let has_hooks = prepared
         .hooks

@@ -17,11 +17,11 @@ use crate::sys;
 pub(super) fn execute(process: &ProcessPlan, identity: &ResolvedUser) -> Result<Never, StartFailure> {
     let environment = environment(&process.env, &identity.home);
     let arguments = c_strings(&process.args)?;
-    let strings = c_strings(&environment)?;
+    let variables = c_strings(&environment)?;
     let arguments: Vec<&CStr> = arguments.iter().map(CString::as_c_str).collect();
-    let strings: Vec<&CStr> = strings.iter().map(CString::as_c_str).collect();
+    let variables: Vec<&CStr> = variables.iter().map(CString::as_c_str).collect();
     search(process, |path| {
-        Err(sys::execute(&CString::new(path)?, &arguments, &strings))
+        Err(sys::execute(&CString::new(path)?, &arguments, &variables))
     })
 }
 
@@ -67,8 +67,10 @@ fn search<T>(process: &ProcessPlan, try_path: impl Fn(&str) -> io::Result<T>) ->
     if name.contains('/') {
         return try_path(name).map_err(|error| explicit_failure(name, &error));
     }
+    // If no candidate works, the error names the first that exists but lacks its interpreter, or else the first that
+    // may not be executed.
     let mut forbidden = None;
-    let mut incomplete = None;
+    let mut missing_interpreter = None;
     for candidate in candidates(name, &process.env) {
         let error = match try_path(&candidate) {
             Ok(found) => return Ok(found),
@@ -76,7 +78,9 @@ fn search<T>(process: &ProcessPlan, try_path: impl Fn(&str) -> io::Result<T>) ->
         };
         match error.raw_os_error() {
             // As with execvp(3), a later directory may have a file of this name that can be executed.
-            Some(libc::ENOENT | libc::ENOTDIR) => incomplete = incomplete.or_else(|| explain_missing(&candidate)),
+            Some(libc::ENOENT | libc::ENOTDIR) => {
+                missing_interpreter = missing_interpreter.or_else(|| explain_missing(&candidate));
+            }
             Some(libc::EACCES) => forbidden = forbidden.or(Some(candidate)),
             errno => {
                 return Err(StartFailure {
@@ -87,7 +91,7 @@ fn search<T>(process: &ProcessPlan, try_path: impl Fn(&str) -> io::Result<T>) ->
             }
         }
     }
-    Err(match (incomplete, forbidden) {
+    Err(match (missing_interpreter, forbidden) {
         (Some(reason), _) => stage_failure(Stage::CommandLookup, format!("exec: {name:?}: {reason}")),
         (None, Some(path)) => StartFailure {
             stage: Stage::Execute,
@@ -101,6 +105,7 @@ fn search<T>(process: &ProcessPlan, try_path: impl Fn(&str) -> io::Result<T>) ->
     })
 }
 
+/// Returns the failure for a command that was given as a path, and so was not searched in `PATH`.
 fn explicit_failure(path: &str, error: &io::Error) -> StartFailure {
     match error.raw_os_error() {
         Some(libc::ENOENT | libc::ENOTDIR) => {

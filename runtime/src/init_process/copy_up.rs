@@ -44,6 +44,8 @@ fn copy_entry(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &CStr, depth: usiz
             copy
         }
         FileType::RegularFile => {
+            // The entry may have been replaced since `statat`, for example by a FIFO. So open it without blocking, and
+            // check its type again.
             let original = open(from, name, OFlags::NONBLOCK | OFlags::NOCTTY)?;
             if !FileType::from_raw_mode(fstat(&original)?.st_mode).is_file() {
                 return Err(Errno::STALE.into());
@@ -65,7 +67,8 @@ fn copy_entry(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &CStr, depth: usiz
     Ok(fchmod(&copy, mode)?)
 }
 
-/// A file whose owner the user namespace does not map belongs to the container's root.
+/// Ignores the error of a chown to an owner that the user namespace does not map. The copy then belongs to the
+/// container's root.
 fn ignore_unmapped(outcome: rustix::io::Result<()>) -> io::Result<()> {
     if outcome == Err(Errno::INVAL) {
         Ok(())

@@ -30,7 +30,8 @@ pub(crate) fn own_capabilities() -> CapabilitySet {
 /// Applies the settings that need the host's `/proc` or its root user, before any namespace is entered. The rlimits are
 /// only raised, because low ones would hinder the setup.
 pub(super) fn use_host_privileges(process: &ProcessPlan) -> Result<(), StartFailure> {
-    // The keyring counts against the quota of its creator, which is small except for the host's root.
+    // Create the session keyring as the host's root: it counts against its creator's quota, and other users have a
+    // small one. ENOSYS means that the kernel has no keyrings.
     if !process.options.keeps_keyring
         && let Err(error) = sys::new_session_keyring()
         && error.raw_os_error() != Some(libc::ENOSYS)
@@ -38,10 +39,9 @@ pub(super) fn use_host_privileges(process: &ProcessPlan) -> Result<(), StartFail
         return Err(error).at(Stage::Namespace, || "creating a session keyring".to_owned());
     }
     for limit in &process.rlimits {
-        if getrlimit(resource(limit.kind))
-            .maximum
-            .is_some_and(|now| now < limit.hard)
-        {
+        // The maximum is `None` if it is unlimited.
+        let current_hard = getrlimit(resource(limit.kind)).maximum;
+        if current_hard.is_some_and(|current| current < limit.hard) {
             set_rlimit(limit, limit.hard)?;
         }
     }
@@ -63,7 +63,7 @@ fn set_oom_score_adj(score: i32) -> Result<(), StartFailure> {
 /// Applies the plan's rlimits.
 pub(super) fn set_rlimits(process: &ProcessPlan) -> Result<(), StartFailure> {
     if process.options.default_open_files && process.rlimits.iter().all(|limit| limit.kind != RlimitKind::Nofile) {
-        // Raising the hard limit needs a capability that root lacks on some hosts.
+        // The default never raises the hard limit, because that needs a capability that root lacks on some hosts.
         let hard = defaults::OPEN_FILES_HARD.min(getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX));
         let soft = defaults::OPEN_FILES_SOFT.min(hard);
         set_rlimit(
@@ -83,6 +83,7 @@ pub(super) fn set_rlimits(process: &ProcessPlan) -> Result<(), StartFailure> {
 
 /// Applies `limit`, but with this soft limit.
 fn set_rlimit(limit: &Rlimit, soft: u64) -> Result<(), StartFailure> {
+    // The plan expresses unlimited as `u64::MAX`, and rustix as `None`.
     let finite = |value: u64| (value != u64::MAX).then_some(value);
     let outcome = setrlimit(
         resource(limit.kind),
@@ -110,17 +111,7 @@ pub(super) fn drop_privileges(
     identity: &ResolvedUser,
     listener: Option<Listener>,
 ) -> Result<(), StartFailure> {
-    let sets = &process.capabilities;
-    for number in 0..u64::BITS {
-        let capability = CapabilitySet::from_number(number);
-        if !capability.is_empty() && !sets.bounding.contains(capability) {
-            match remove_capability_from_bounding_set(Bits::from_bits_retain(capability.bits())) {
-                // The kernel is too old to have this capability.
-                Err(rustix::io::Errno::INVAL) => {}
-                outcome => outcome.at(Stage::Capability, || format!("bounding set, capability {number}"))?,
-            }
-        }
-    }
+    restrict_bounding_set(process.capabilities.bounding)?;
     let detail = || format!("uid {} gid {}", identity.uid, identity.gid);
     let groups: Vec<Gid> = identity.groups.iter().map(|group| Gid::from_raw(*group)).collect();
     let uid = Uid::from_raw(identity.uid);
@@ -150,6 +141,21 @@ pub(super) fn drop_privileges(
         install_filter(process, listener)?;
     }
     set_capability_sets(process)
+}
+
+/// Removes every capability that is not in `allowed` from the bounding set.
+fn restrict_bounding_set(allowed: CapabilitySet) -> Result<(), StartFailure> {
+    for number in 0..u64::BITS {
+        let capability = CapabilitySet::from_number(number);
+        if !capability.is_empty() && !allowed.contains(capability) {
+            match remove_capability_from_bounding_set(Bits::from_bits_retain(capability.bits())) {
+                // The kernel is too old to have this capability.
+                Err(rustix::io::Errno::INVAL) => {}
+                outcome => outcome.at(Stage::Capability, || format!("bounding set, capability {number}"))?,
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Makes the permitted capabilities effective again after a change of user has cleared them.

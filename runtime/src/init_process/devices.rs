@@ -40,7 +40,7 @@ pub(super) fn populate(root: &Root, plan: &StartPlan) -> Result<OwnedFd, StartFa
             create_node(&dev, name.as_ref(), &node, plan).at(Stage::Device, || format!("/dev/{name}"))?;
         }
     }
-    // Not every kernel has the file. This runs before pivot_root, so the path resolves on the host.
+    // `/dev/core` is created only if the kernel has `/proc/kcore`. Before pivot_root, that path is the host's.
     let core = Path::new("/proc/kcore").exists().then_some(&("core", "/proc/kcore"));
     for (name, target) in LINKS.iter().chain(core) {
         match symlinkat(*target, &dev, *name) {
@@ -69,27 +69,34 @@ pub(super) fn create(root: &Root, plan: &StartPlan, identity: &ResolvedUser) -> 
         .try_for_each(|node| create(node).at(Stage::Device, || node.path.display().to_string()))
 }
 
-/// Returns whether the node is new. It may exist from an earlier run, or be the host's.
+/// Creates a node, or bind-mounts the host's if that is not permitted. Returns whether a new node was created. Only
+/// then may the caller change its owner: any other node exists from an earlier run, or is the host's.
 fn create_node(parent: &OwnedFd, name: &OsStr, node: &PlannedDevice, plan: &StartPlan) -> io::Result<bool> {
     let kind = FileType::from_raw_mode(node.mode);
-    if plan.namespaces.user.is_none() || kind == FileType::Fifo {
-        match mknodat(
-            parent,
-            name,
-            kind,
-            Mode::from_raw_mode(node.mode),
-            makedev(node.major, node.minor),
-        ) {
+    // In a user namespace, mknod(2) creates FIFOs but no devices.
+    let may_create = plan.namespaces.user.is_none() || kind == FileType::Fifo;
+    if may_create {
+        let device = makedev(node.major, node.minor);
+        match mknodat(parent, name, kind, Mode::from_raw_mode(node.mode), device) {
             Ok(()) => return Ok(true),
-            Err(Errno::EXIST)
-                if !node.exclusive || is_node(&statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?, node) =>
-            {
+            Err(Errno::EXIST) => {
+                // An exclusive node accepts an existing file only if that is the same device.
+                if node.exclusive && !is_node(&statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?, node) {
+                    return Err(Errno::EXIST.into());
+                }
                 return Ok(false);
             }
             Err(Errno::PERM) => {}
             Err(error) => return Err(error.into()),
         }
     }
+    bind_host_node(parent, name, node)?;
+    Ok(false)
+}
+
+/// Bind-mounts the host's node for the same device, which is looked for at the same path and then by its numbers.
+fn bind_host_node(parent: &OwnedFd, name: &OsStr, node: &PlannedDevice) -> io::Result<()> {
+    let kind = FileType::from_raw_mode(node.mode);
     let by_number = format!(
         "/dev/{}/{}:{}",
         if kind.is_block_device() { "block" } else { "char" },
@@ -102,8 +109,7 @@ fn create_node(parent: &OwnedFd, name: &OsStr, node: &PlannedDevice, plan: &Star
     let source = candidates.find(|source| fstat(source).is_ok_and(|stat| is_node(&stat, node)));
     let source = source.ok_or_else(|| io::Error::other("it cannot be created here, and the host has no such node"))?;
     sys::set_attributes(&source, Propagate::Private.change(false))?;
-    attach(source, mount_point(parent, name)?)?;
-    Ok(false)
+    attach(source, mount_point(parent, name)?)
 }
 
 /// Opens the file `name` without following a symlink, after creating it if it is missing.
@@ -126,6 +132,7 @@ fn is_node(stat: &Stat, node: &PlannedDevice) -> bool {
         && (kind == FileType::Fifo || stat.st_rdev == makedev(node.major, node.minor))
 }
 
+/// The name, major number and minor number of each standard node in `/dev`.
 const NODES: &[(&str, u32, u32)] = &[
     ("null", 1, 3),
     ("zero", 1, 5),

@@ -26,7 +26,7 @@ use crate::plan::HookPlan;
 use crate::spec::{Hook, HookStage};
 use crate::sys;
 
-/// Writes the bundle's `config.json`, unless it has its own.
+/// Writes the bundle's `config.json` for the hooks to read. Does nothing for an OCI bundle, which already has one.
 pub(super) fn write_config(plan: &HookPlan) -> Result<(), StartFailure> {
     let Some(config) = &plan.config else { return Ok(()) };
     let path = plan.config_path();
@@ -43,18 +43,13 @@ pub(super) fn write_config(plan: &HookPlan) -> Result<(), StartFailure> {
 
 /// Runs the hooks that precede pivot_root, in the init process. `runner` is its socket to the hook runner.
 pub(super) fn create(plan: &HookPlan, runner: OwnedFd, has_user_namespace: bool) -> Result<(), StartFailure> {
-    let pid = host_pid()?;
-    let wait = |mut runner: File| -> io::Result<Result<(), StartFailure>> {
-        runner.write_all(&pid.to_ne_bytes())?;
-        Ok(serde_json::from_str(&io::read_to_string(runner)?)?)
-    };
-    let outcome_on_host = wait(runner.into()).at(Stage::Hook, || "waiting for the hooks on the host".to_owned())?;
-    outcome_on_host?;
+    wait_for_hooks_on_host(runner.into())?;
     let stages = [HookStage::CreateContainer];
     if !has_user_namespace || plan.config.is_none() {
         return run(plan, &stages, std::process::id());
     }
-    // The namespace's root may not search the daemon's directories. The hooks inherit descriptors instead.
+    // The namespace's root may not search the daemon's directories. So the bundle is recreated in a tmpfs, and the
+    // hooks reach it and the container's root through descriptors that they inherit.
     let relocate = || -> io::Result<_> {
         let inherited = [dup(new_mount("tmpfs", &[], 0)?)?, dup(File::open(".")?)?];
         let [bundle, root] = inherited
@@ -67,7 +62,20 @@ pub(super) fn create(plan: &HookPlan, runner: OwnedFd, has_user_namespace: bool)
     run(&plan, &stages, std::process::id())
 }
 
-/// Does the work of a hook runner. With a socket to the init process, it waits for that first and reports to it.
+/// Sends this process's host PID to the hook runner, which then runs its hooks, and returns their outcome.
+fn wait_for_hooks_on_host(mut runner: File) -> Result<(), StartFailure> {
+    let pid = host_pid()?;
+    let detail = || "waiting for the hooks on the host".to_owned();
+    runner.write_all(&pid.to_ne_bytes()).at(Stage::Hook, detail)?;
+    let answer = io::read_to_string(runner).at(Stage::Hook, detail)?;
+    let outcome: Result<(), StartFailure> = serde_json::from_str(&answer)
+        .map_err(io::Error::from)
+        .at(Stage::Hook, detail)?;
+    outcome
+}
+
+/// Does the work of a hook runner. With a socket to the init process, it waits for that process's PID, runs the hooks
+/// and sends the outcome back. Without a socket, it runs all hooks and prints their failures.
 pub(super) fn run_on_host(work: &HookRun, init: Option<OwnedFd>) {
     let Some(mut init) = init.map(File::from) else {
         let failures = work
@@ -132,7 +140,7 @@ fn execute(hook: &Hook, state: &str) -> io::Result<(Option<ExitStatus>, String)>
         .stdout(output.try_clone()?)
         .stderr(output.try_clone()?);
     sys::unblock_signals_of(&mut command);
-    // The init process has no umask while it sets up a container.
+    // The init process has no umask while it sets up a container, so set the usual one for the hook to inherit.
     let own_umask = umask(Mode::from_raw_mode(0o022));
     let spawned = command.spawn();
     umask(own_umask);

@@ -33,7 +33,7 @@ pub(super) fn supervise(single: &SingleThread, terminal: bool) -> Result<(), Sta
             sys::reset_signals().at(Stage::Execute, || "unblocking signals".to_owned())
         }
         Cloned::Parent { pid, pidfd } => {
-            // The descriptor is closed by number with all the others below.
+            // `reap_until` closes this descriptor by number with all the others, so it must not be closed again.
             std::mem::forget(pidfd);
             sys::exit_now(match reap_until(pid) {
                 Some(WaitStatus::Exited(code)) => code,
@@ -44,6 +44,7 @@ pub(super) fn supervise(single: &SingleThread, terminal: bool) -> Result<(), Sta
     }
 }
 
+/// Reaps children and forwards signals until the process `command` exits. Returns `None` if a system call fails.
 fn reap_until(command: u32) -> Option<WaitStatus> {
     // This also closes the control socket, whose EOF tells the keeper that exec succeeded.
     sys::close_descriptors_from(3).ok()?;

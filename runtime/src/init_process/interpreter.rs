@@ -64,29 +64,29 @@ fn script_interpreter(header: &[u8]) -> Option<String> {
     Some(String::from_utf8_lossy(word).into_owned())
 }
 
+/// Reads a number of `size` bytes at the offset `at`. Returns `None` if the header is too short.
+fn read_little_endian(header: &[u8], at: usize, size: usize) -> Option<usize> {
+    let field = header.get(at..)?.get(..size)?;
+    Some(field.iter().rfold(0, |value, byte| (value << 8) | usize::from(*byte)))
+}
+
 /// Returns the path in the `PT_INTERP` segment of a little-endian ELF file; see elf(5).
 fn elf_loader(header: &[u8]) -> Option<String> {
     const PT_INTERP: usize = 3;
-    let word = match header.strip_prefix(b"\x7fELF")? {
+    // The size of an address depends on the next byte: 1 for a 32-bit file, 2 for 64-bit. Then 1 means little-endian.
+    let address_bytes = match header.strip_prefix(b"\x7fELF")? {
         [1, 1, ..] => 4,
         [2, 1, ..] => 8,
         _ => return None,
     };
-    let number = |at: usize, bytes: usize| {
-        let field = header.get(at..)?.get(..bytes)?;
-        Some(field.iter().rfold(0, |value, byte| (value << 8) | usize::from(*byte)))
-    };
-    // e_phoff, e_phentsize and e_phnum
-    let table = number(24 + word, word)?;
-    let size = number(30 + 3 * word, 2)?;
-    let count = number(32 + 3 * word, 2)?;
-    let mut segments = (0..count).map(|index| table.saturating_add(index * size));
-    let segment = segments.find(|at| number(*at, 4) == Some(PT_INTERP))?;
-    // p_offset
-    let path = header
-        .get(number(segment + word, word)?..)?
-        .split(|byte| *byte == 0)
-        .next()?;
+    let e_phoff = read_little_endian(header, 24 + address_bytes, address_bytes)?;
+    let e_phentsize = read_little_endian(header, 30 + 3 * address_bytes, 2)?;
+    let e_phnum = read_little_endian(header, 32 + 3 * address_bytes, 2)?;
+    // Each program header begins with its type, and `p_offset` follows one address later.
+    let mut program_headers = (0..e_phnum).map(|index| e_phoff.saturating_add(index * e_phentsize));
+    let interp_header = program_headers.find(|at| read_little_endian(header, *at, 4) == Some(PT_INTERP))?;
+    let p_offset = read_little_endian(header, interp_header + address_bytes, address_bytes)?;
+    let path = header.get(p_offset..)?.split(|byte| *byte == 0).next()?;
     Some(String::from_utf8_lossy(path).into_owned())
 }
 

@@ -33,8 +33,12 @@ pub(super) fn join(single: &SingleThread, plan: ExecPlan, pidfd: &OwnedFd) -> Re
     }
     set_affinity(&plan.final_cpus)?;
     let detail = || "the container's root".to_owned();
-    let chroot = plan.root_of.map(|pid| open_directory(format!("/proc/{pid}/root")));
-    let chroot = chroot.transpose().at(Stage::Rootfs, detail)?;
+    // Joining the mount namespace does not lead to the root of a container that entered it with chroot(2). Open such a
+    // root now, through the host's /proc.
+    let chroot = match plan.root_of {
+        Some(pid) => Some(open_directory(format!("/proc/{pid}/root")).at(Stage::Rootfs, detail)?),
+        None => None,
+    };
     // One call joins all namespaces. It fails if the process has exited, so the PID above has not been reused.
     sys::join_namespaces(single, pidfd, plan.namespaces)
         .at(Stage::Namespace, || "the container's namespaces".to_owned())?;

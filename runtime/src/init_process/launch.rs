@@ -1,5 +1,8 @@
 //! The parent's side of a start for the OCI commands, which can block where the keeper cannot. The child gets its plan
 //! by inheriting the parent's memory, and inherits the standard streams.
+//!
+//! The commands `create` and `start` are separate processes. Between them, the child is *detached* from its parent and
+//! waits at its *gate*, a listening socket to which `start` connects.
 
 use std::fs::File;
 use std::io;
@@ -123,7 +126,7 @@ fn fork(
     pid_namespace: Option<BorrowedFd<'_>>,
 ) -> io::Result<Launched> {
     let (ours, theirs) = UnixStream::pair()?;
-    // The child may be visible in a container before its first instruction.
+    // The child may be visible in a container before its first instruction, so it must inherit being undumpable.
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     match sys::clone_in(single, flags as u64, cgroup, pid_namespace)? {
         Cloned::Parent { pid, pidfd } => Ok(Launched {
@@ -136,22 +139,20 @@ fn fork(
         Cloned::Child => {
             drop(ours);
             sys::default_signals();
-            let own = job
+            let mut keep_open: Vec<u32> = job
                 .descriptors
                 .iter()
-                .map(AsRawFd::as_raw_fd)
-                .chain(job.gate.as_ref().map(AsRawFd::as_raw_fd));
-            run_child(
-                theirs.into(),
-                job.preserved,
-                own.map(i32::cast_unsigned).collect(),
-                |channel| {
-                    if job.is_held {
-                        channel.wait().at(Stage::Cgroup, || "waiting to be moved".to_owned())?;
-                    }
-                    perform(single, channel, job.work, job.descriptors.into_iter(), job.gate)
-                },
-            )
+                .map(|descriptor| descriptor.as_raw_fd().cast_unsigned())
+                .collect();
+            if let Some(gate) = &job.gate {
+                keep_open.push(gate.as_raw_fd().cast_unsigned());
+            }
+            run_child(theirs.into(), job.preserved, keep_open, |channel| {
+                if job.is_held {
+                    channel.wait().at(Stage::Cgroup, || "waiting to be moved".to_owned())?;
+                }
+                perform(single, channel, job.work, job.descriptors.into_iter(), job.gate)
+            })
         }
     }
 }
@@ -227,6 +228,7 @@ pub(crate) fn start_created(gate: UnixStream) -> Result<(), StartFailure> {
 
 fn start(channel: &mut Channel) -> Result<(), StartFailure> {
     send(channel, &ToChild::Go)?;
+    // On success the child reports `Executing`, and then its exec closes the socket.
     match (receive(channel)?, receive(channel)?) {
         (Some((FromChild::Executing, _)), None) => Ok(()),
         _ => Err(ended_early()),

@@ -30,7 +30,8 @@ pub(super) fn read_only(root: &Root, paths: &[PathBuf]) -> Result<(), StartFailu
 /// Masks directories with an empty read-only tmpfs and files with the host's `/dev/null` (the container's is
 /// untrusted). Missing paths are skipped.
 pub(super) fn mask(root: &Root, paths: &[PathBuf]) -> Result<(), StartFailure> {
-    let mut empty: Option<OwnedFd> = None;
+    // Both masks are made when they are first needed, and cloned for later paths.
+    let mut empty_tmpfs: Option<OwnedFd> = None;
     let mut null: Option<OwnedFd> = None;
     for path in paths {
         let detail = || path.display().to_string();
@@ -39,9 +40,10 @@ pub(super) fn mask(root: &Root, paths: &[PathBuf]) -> Result<(), StartFailure> {
         };
         let is_directory = FileType::from_raw_mode(fstat(&target).at(Stage::Mask, detail)?.st_mode).is_dir();
         let mount = if is_directory {
-            match &empty {
+            match &empty_tmpfs {
                 Some(first) => clone_mount(first, false).at(Stage::Mask, detail)?,
-                None => new_mount("tmpfs", &[("nr_inodes", "1"), ("size", "0")], EMPTY).at(Stage::Mask, detail)?,
+                None => new_mount("tmpfs", &[("nr_inodes", "1"), ("size", "0")], TMPFS_ATTRIBUTES)
+                    .at(Stage::Mask, detail)?,
             }
         } else {
             let null = match &null {
@@ -55,7 +57,7 @@ pub(super) fn mask(root: &Root, paths: &[PathBuf]) -> Result<(), StartFailure> {
         };
         attach(&mount, &target).at(Stage::Mask, detail)?;
         if is_directory {
-            empty = Some(mount);
+            empty_tmpfs = Some(mount);
         }
     }
     Ok(())
@@ -82,4 +84,5 @@ fn host_null() -> Result<OwnedFd, StartFailure> {
     Ok(null)
 }
 
-const EMPTY: u64 = sys::ATTR_RDONLY | sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC;
+/// The mount attributes of the tmpfs that masks directories.
+const TMPFS_ATTRIBUTES: u64 = sys::ATTR_RDONLY | sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC;

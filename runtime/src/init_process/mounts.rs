@@ -18,7 +18,8 @@ use crate::init_process::root::Root;
 use crate::plan::{PlannedFilesystem, PlannedKind, PlannedMount, StartPlan};
 use crate::sys::{self, MountAttributes, SingleThread};
 
-/// The mounts that have `last_changes`.
+/// The mounts whose `last_changes` are still to be applied. Such changes, like making a mount read-only, wait until the
+/// setup has created its files in them.
 pub(super) struct Unfinished<'a>(Vec<(&'a PlannedMount, OwnedFd)>);
 
 impl Unfinished<'_> {
@@ -43,15 +44,15 @@ pub(super) fn mount_all<'a>(
             .take(index)
             .at(Stage::Mount, || planned.target.display().to_string())?;
         let mount = match (&planned.kind, source) {
-            (PlannedKind::Bind(source), opened) => {
+            (PlannedKind::Bind(planned_bind), opened) => {
                 let opened = match opened {
                     Some(opened) => opened,
-                    None => sources.open_late(single, root, source)?,
+                    None => sources.open_late(single, root, planned_bind)?,
                 };
                 let mount = match bind(root, &planned.target, opened) {
-                    // The kernel refuses a tree in which a mount namespace is mounted.
+                    // The kernel refuses a tree in which a mount namespace is mounted, so try again without those.
                     Err(failure) if failure.errno == libc::ELOOP => {
-                        let Some(reopened) = sources.reopen_without_namespaces(single, source) else {
+                        let Some(reopened) = sources.reopen_without_namespaces(single, planned_bind) else {
                             return Err(failure);
                         };
                         bind(root, &planned.target, reopened?)?
@@ -60,6 +61,7 @@ pub(super) fn mount_all<'a>(
                 };
                 Some(mount)
             }
+            // An overlay mount or another container's `/dev/shm`, which is already open.
             (_, Some(source)) => Some(bind(root, &planned.target, source)?),
             (PlannedKind::Filesystem(filesystem), None) => {
                 mount_filesystem(root, planned, filesystem, plan.namespaces.user.is_some())?
@@ -108,7 +110,7 @@ fn mount_filesystem(
         flags,
         data.as_c_str(),
     ) {
-        // Only the user namespace that owns the network namespace may mount a sysfs.
+        // Only the user namespace that owns the network namespace may mount a sysfs, so use the host's instead.
         Err(Errno::PERM) if kind == "sysfs" && in_user_namespace => {
             bind_host_sysfs(&target, filesystem.flags).at(Stage::Mount, detail)?;
         }
@@ -129,11 +131,9 @@ fn open_target(root: &Root, path: &Path, filesystem: &PlannedFilesystem) -> io::
     let kind = filesystem.kind.as_str();
     let mut data = filesystem.data.clone();
     let is_remount = filesystem.flags & libc::MS_REMOUNT != 0;
-    if kind == "tmpfs"
-        && !is_remount
-        && !data.split(',').any(|option| option.starts_with("mode="))
-        && let Ok(covered) = root.open(path, OFlags::PATH | OFlags::DIRECTORY)
-    {
+    let has_mode = data.split(',').any(|option| option.starts_with("mode="));
+    let inherits_mode = kind == "tmpfs" && !is_remount && !has_mode;
+    if inherits_mode && let Ok(covered) = root.open(path, OFlags::PATH | OFlags::DIRECTORY) {
         data = format!("mode={:o},{data}", fstat(covered)?.st_mode & 0o7777);
     }
     let target = if is_remount {
@@ -193,8 +193,8 @@ fn bind(root: &Root, path: &Path, source: OwnedFd) -> Result<OwnedFd, StartFailu
 
 /// Rejects a target that a symlink redirects into /proc. The plan checks only the literal path.
 ///
-/// Another procfs may be covered, such as the host's below a bind mount of `/`. A path that has neither symlinks nor
-/// `..` and does not begin with /proc cannot end in the container's own.
+/// A target in another procfs is allowed, such as the host's below a bind mount of `/`. To be sure that it is not the
+/// container's own, its path must have neither symlinks nor `..`, because only these could lead it into /proc.
 fn checked_target(root: &Root, path: &Path, target: OwnedFd) -> Result<OwnedFd, StartFailure> {
     let inside_proc = is_proc(&target).at(Stage::Mount, || path.display().to_string())?;
     if !inside_proc || path.starts_with("/proc") {

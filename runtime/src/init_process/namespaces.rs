@@ -24,7 +24,7 @@ use crate::sys::{self, Cloned, SingleThread};
 pub(super) struct Namespaces<'a> {
     single: &'a SingleThread,
     plan: &'a NamespacePlan,
-    /// Namespace files, or the pidfds of containers.
+    /// The `CLONE_NEW*` flag of each namespace to join, with its file or the pidfd of the container that has it.
     joins: Vec<(i32, OwnedFd)>,
     pub(super) user: Option<OwnedFd>,
 }
@@ -45,7 +45,8 @@ impl<'a> Namespaces<'a> {
                 JoinSource::Path(path) => {
                     let detail = || format!("{} {}", namespace_name(*flag), path.display());
                     let file = File::open(path).at(Stage::Namespace, detail)?.into();
-                    if plan.modified & flag != 0 && is_own(*flag, &file).at(Stage::Namespace, detail)? {
+                    let changes_settings = plan.modified & flag != 0;
+                    if changes_settings && is_current_namespace(*flag, &file).at(Stage::Namespace, detail)? {
                         let text = format!(
                             "{} is the host's namespace, whose settings cannot be changed",
                             path.display()
@@ -57,9 +58,12 @@ impl<'a> Namespaces<'a> {
             };
             joins.push((*flag, descriptor));
         }
-        if plan.entered() & libc::CLONE_NEWNS == 0 {
-            let own = File::open("/proc/self/ns/mnt").at(Stage::Namespace, || "the runtime's mounts".to_owned())?;
-            joins.push((libc::CLONE_NEWNS, own.into()));
+        // The root is always assembled in a new mount namespace. A container that inherits the runtime's must therefore
+        // join that one again afterwards.
+        let inherits_mount_namespace = plan.entered() & libc::CLONE_NEWNS == 0;
+        if inherits_mount_namespace {
+            let current = File::open("/proc/self/ns/mnt").at(Stage::Namespace, || "the runtime's mounts".to_owned())?;
+            joins.push((libc::CLONE_NEWNS, current.into()));
         }
         let user = plan.user.as_ref().map(|user| match &user.path {
             Some(path) => File::open(path)
@@ -76,6 +80,7 @@ impl<'a> Namespaces<'a> {
         })
     }
 
+    /// Returns the descriptor of the namespace with this `CLONE_NEW*` flag, if the container joins an existing one.
     pub(super) fn joined(&self, flag: i32) -> Option<&OwnedFd> {
         self.joins
             .iter()
@@ -100,10 +105,13 @@ impl<'a> Namespaces<'a> {
     /// Creates the namespaces that clone has not. The cgroup namespace's root is the cgroup that the process is in now.
     /// With a user namespace, this returns in a new process, and the caller has exited.
     pub(super) fn create(&self, channel: &Channel) -> Result<(), StartFailure> {
-        let mut flags = self.plan.new & !(self.plan.clone_flags() | libc::CLONE_NEWNS | libc::CLONE_NEWPID);
+        // `join` has created the mount namespace, and only a clone can put a process into a new PID namespace.
+        let created_elsewhere = self.plan.clone_flags() | libc::CLONE_NEWNS | libc::CLONE_NEWPID;
+        let mut flags = self.plan.new & !created_elsewhere;
         if let Some(user) = &self.user {
             sys::join_namespaces(self.single, user, libc::CLONE_NEWUSER)
                 .at(Stage::Namespace, || "joining the user namespace".to_owned())?;
+            // Copy the mount namespace once more, so that the user namespace owns it.
             flags |= libc::CLONE_NEWNS;
         }
         if flags != 0 {
@@ -124,7 +132,7 @@ impl<'a> Namespaces<'a> {
         Ok(())
     }
 
-    /// The offsets can be set only while no process is in the namespace.
+    /// Sets the offsets of the new time namespace and then enters it. They can be set only while it has no process.
     fn enter_time(&self) -> io::Result<()> {
         fs::write("/proc/self/timens_offsets", &self.plan.time_offsets)?;
         sys::join_namespaces(
@@ -134,18 +142,18 @@ impl<'a> Namespaces<'a> {
         )
     }
 
-    /// Replaces this process with a sibling, which the parent hears of before anything else from it.
+    /// Replaces this process with a sibling in the container's PID namespace. Returns only in the sibling.
     fn fork(&self, channel: &Channel) -> io::Result<()> {
-        // The sibling waits on this pipe until the parent has been told about it.
-        let (mut reported, mut report) = io::pipe()?;
+        // The sibling waits on this pipe, so that it sends no message before the parent has been told about it.
+        let (mut pipe_reader, mut pipe_writer) = io::pipe()?;
         let flags = libc::CLONE_PARENT | (self.plan.new & libc::CLONE_NEWPID);
         let Cloned::Parent { pid, pidfd } = sys::clone_process(self.single, flags as u64, None)? else {
-            drop(report);
-            return reported.read_exact(&mut [0]);
+            drop(pipe_writer);
+            return pipe_reader.read_exact(&mut [0]);
         };
         let outcome = channel
             .report(&FromChild::Forked { pid }, Some(pidfd.as_fd()))
-            .and_then(|()| report.write(&[0]));
+            .and_then(|()| pipe_writer.write(&[0]));
         sys::exit_now(i32::from(outcome.is_err()))
     }
 }
@@ -159,7 +167,8 @@ pub(super) fn become_root() -> Result<(), StartFailure> {
         .at(Stage::User, || "the root of the user namespace".to_owned())
 }
 
-fn is_own(flag: i32, namespace: &OwnedFd) -> io::Result<bool> {
+/// Returns whether this process is in `namespace`.
+fn is_current_namespace(flag: i32, namespace: &OwnedFd) -> io::Result<bool> {
     let own = fs::metadata(format!("/proc/self/ns/{}", namespace_name(flag)))?;
     Ok(own.ino() == fstat(namespace)?.st_ino)
 }

@@ -42,7 +42,7 @@ impl Overlay<'_> {
     /// Returns a detached mount whose files have the IDs of `remap`. It is assembled on the directory `scratch`.
     pub(super) fn open_remapped(&self, scratch: &Path, remap: Remap<'_>) -> io::Result<OwnedFd> {
         Scratch::with(scratch, Some(remap), |scratch| {
-            // Overlayfs needs these two on one mount.
+            // Overlayfs needs the upper and work directories on one mount, so their common ancestor is ID-mapped.
             let shared = self
                 .upper
                 .ancestors()
@@ -67,8 +67,9 @@ impl Overlay<'_> {
         })
     }
 
+    /// Creates the file system as a detached mount. Fails with `NOSYS` or `INVAL` if the kernel is too old for that.
     pub(super) fn detached(&self) -> rustix::io::Result<OwnedFd> {
-        // Before Linux 6.5, each failed attempt would also write an error to the kernel's log.
+        // Do not even try before Linux 6.5, where each failed attempt would also write an error to the kernel's log.
         let names = rustix::system::uname();
         let release = names.release().to_string_lossy();
         let version = release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok());
@@ -104,11 +105,12 @@ impl Overlay<'_> {
         fsmount(&fs, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())
     }
 
+    /// Mounts the file system with mount(2). Each directory is named by its descriptor's number in `/proc/self/fd`.
     fn legacy(&self, mountpoint: &Path) -> io::Result<OwnedFd> {
         // Mount options must fit in one page. Descriptor numbers are short enough for overlayfs's maximum number of layers
         // and contain no colons or commas.
         let mut held: Vec<OwnedFd> = Vec::new();
-        let mut short = |path: &Path| -> io::Result<String> {
+        let mut open_as_number = |path: &Path| -> io::Result<String> {
             let directory = open_directory(path)?;
             let number = directory.as_raw_fd().to_string();
             held.push(directory);
@@ -117,13 +119,13 @@ impl Overlay<'_> {
         let layers = self
             .lower
             .iter()
-            .map(|layer| short(layer))
+            .map(|layer| open_as_number(layer))
             .collect::<io::Result<Vec<_>>>()?
             .join(":");
         let mut options = vec![format!(
             "lowerdir={layers},upperdir={},workdir={}",
-            short(self.upper)?,
-            short(self.work)?
+            open_as_number(self.upper)?,
+            open_as_number(self.work)?
         )];
         options.extend(self.options.iter().map(|(name, value)| match value {
             Some(value) => format!("{name}={value}"),
@@ -178,6 +180,7 @@ struct Scratch<'a> {
 }
 
 impl<'a> Scratch<'a> {
+    /// Mounts the tmpfs on `path`, calls `work`, and unmounts it. With `remap`, `work` runs as the container's root.
     fn with<T>(path: &'a Path, remap: Option<Remap<'a>>, work: impl FnOnce(&Self) -> io::Result<T>) -> io::Result<T> {
         let scratch = Self {
             path,
@@ -197,7 +200,8 @@ impl<'a> Scratch<'a> {
         self.tmpfs.directory(Path::new(name)).map(|_| self.path.join(name))
     }
 
-    /// Returns the path at which `directory` has the container's IDs.
+    /// Returns a path at which `directory` has the container's IDs. That is an ID-mapped mount called `name` in the
+    /// tmpfs or, if no IDs are remapped, the directory itself.
     fn layer(&self, name: &str, directory: &Path) -> io::Result<PathBuf> {
         let Some(remap) = self.remap else {
             return Ok(directory.to_owned());

@@ -45,12 +45,13 @@ pub(super) fn mount(plan: &StartPlan, remap: Option<Remap<'_>>) -> Result<Root, 
     Ok(Root::new(mount))
 }
 
-/// Returns the root as a detached mount, if it is an overlay that the kernel can create so. [`mount`] explains a failure.
+/// Returns the root as a detached mount, or `None` if it is not an overlay or cannot be created that way. The caller
+/// then falls back to [`mount`], which reports any real error.
 pub(super) fn open_detached(plan: &StartPlan) -> Option<Root> {
     let Layers::Overlay { lower, upper, work } = &plan.rootfs.layers else {
         return None;
     };
-    // The mountpoint goes unused, but a spec must not be valid on some kernels only.
+    // This path does not use the mountpoint. Check it anyway, so that a spec without one fails on every kernel.
     open_directory(&plan.rootfs.mountpoint).ok()?;
     let overlay = Overlay {
         lower,
@@ -61,7 +62,8 @@ pub(super) fn open_detached(plan: &StartPlan) -> Option<Root> {
     overlay.detached().ok().map(Root::new)
 }
 
-/// The copy is a slave, like all mounts of this namespace, unless the plan makes it private.
+/// Returns a detached bind mount of a root directory. It is a slave, like all mounts of this namespace, unless the
+/// plan makes it private.
 fn clone_directory(path: &Path, plan: &StartPlan, remap: Option<Remap<'_>>) -> io::Result<OwnedFd> {
     let mount = clone_path(path, true)?;
     if plan.root.propagation.propagation == Some(Propagate::Private) {
@@ -73,7 +75,8 @@ fn clone_directory(path: &Path, plan: &StartPlan, remap: Option<Remap<'_>>) -> i
     Ok(mount)
 }
 
-/// Makes `root` the process's root, and returns it. `namespace` is the mount namespace, unless that is new.
+/// Makes `root` the process's root, and returns it. `namespace` is an existing mount namespace to join, or `None` if
+/// the container has its own.
 pub(super) fn change_root(
     single: &SingleThread,
     channel: &Channel,
@@ -90,7 +93,8 @@ pub(super) fn change_root(
         sys::set_attributes(&root, change).at(Stage::Rootfs, || "making it read-only".to_owned())?;
     }
     if let Some(namespace) = namespace {
-        // The namespace is not the container's to change. A detached tree is invisible there, and cannot leak.
+        // Other processes use that namespace, so nothing may be mounted in it. Enter a detached copy of the root with
+        // chroot instead: it is invisible there, and cannot be left behind.
         root = Root::new(clone_mount(&root, true).at(Stage::Rootfs, || "detaching the root".to_owned())?);
         channel
             .report(&FromChild::HoldRoot, Some(root.as_fd()))
@@ -108,7 +112,8 @@ pub(super) fn change_root(
         pivot_root(".", ".").at(Stage::Rootfs, || "pivot_root".to_owned())?;
         unmount(".", UnmountFlags::DETACH).at(Stage::Rootfs, || "detaching the host's root".to_owned())?;
     }
-    // pivot_root refuses a shared root, and read-only paths cannot be bound from an unbindable one.
+    // These two kinds of propagation are set last, because pivot_root refuses a shared root, and read-only paths cannot
+    // be bound from an unbindable one.
     if matches!(
         plan.root.propagation.propagation,
         Some(Propagate::Shared | Propagate::Unbindable)
@@ -118,10 +123,11 @@ pub(super) fn change_root(
     Ok(root)
 }
 
+/// Changes the root without pivot_root, by mounting it over `/` and calling chroot.
 fn move_over_host_root(root: &Root) -> io::Result<()> {
     for path in ["/proc", "/sys"] {
-        // While these are in the namespace, a nested user namespace may mount unmasked ones. If the container has a
-        // user namespace itself, they are locked.
+        // While the host's are in the namespace, a nested user namespace could mount unmasked ones. The unmount fails
+        // if the container has a user namespace itself, because these mounts are then locked.
         let _locked = unmount(path, UnmountFlags::DETACH);
     }
     attach(root, open_directory("/")?)?;
@@ -154,6 +160,8 @@ fn describe(layers: &Layers) -> String {
     }
 }
 
+/// The overlay options of a volatile root. `volatile` skips every sync, and the others keep the upper directory usable
+/// as a layer.
 const VOLATILE: &[(&str, Option<&str>)] = &[
     ("volatile", None),
     ("index", Some("off")),

@@ -7,7 +7,7 @@ use crate::init_process::failure::AtStage;
 use crate::plan::ProcessPlan;
 use crate::sys;
 
-/// Must run before the capabilities are dropped.
+/// Sets the scheduling policy, I/O priority and personality. Must run before the capabilities are dropped.
 pub(super) fn apply(process: &ProcessPlan) -> Result<(), StartFailure> {
     let options = &process.options;
     if let Some(scheduler) = options.scheduler {
@@ -40,6 +40,6 @@ pub(super) fn reset_affinity() {
     for cpu in 0..CpuSet::MAX_CPU {
         set.set(cpu);
     }
-    // A parent that is not allowed to change its affinity can still run containers.
+    // A failure is ignored, so that containers also start where changing the affinity is not allowed.
     let _denied = sched_setaffinity(None, &set);
 }

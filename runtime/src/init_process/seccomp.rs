@@ -33,7 +33,8 @@ impl Listener {
         }))
     }
 
-    /// Names this process in the message, also as the container's unless that has one. Needs the host's `/proc`.
+    /// Puts this process's host PID into the message. If the container's state has no PID yet, which is written as 0,
+    /// this is its init process, and the state gets the same PID. Needs the host's `/proc`.
     pub(super) fn set_pid(&mut self) -> Result<(), StartFailure> {
         let pid = host_pid()?;
         self.message["pid"] = pid.into();
@@ -47,11 +48,12 @@ impl Listener {
 pub(super) fn install_filter(process: &ProcessPlan, listener: Option<Listener>) -> Result<(), StartFailure> {
     let Some(words) = &process.seccomp else { return Ok(()) };
     let program: Vec<Instruction> = words.iter().map(|word| Instruction::from_word(*word)).collect();
-    // Until the listener has the descriptor, a notified call would block forever. An allocation may be one.
+    // Serialize the message before installing the filter. Allocating may make a system call that the filter notifies,
+    // which would block forever while the listener does not yet have the descriptor.
     let listener = listener.map(|listener| (listener.socket, listener.message.to_string()));
     let notifications = sys::install_filter(&program, process.options.seccomp_flags, listener.is_some())
         .at(Stage::Seccomp, || format!("{} instructions", program.len()))?;
-    let Some(((socket, message), notifications)) = listener.zip(notifications) else {
+    let (Some((socket, message)), Some(notifications)) = (listener, notifications) else {
         return Ok(());
     };
     send_all(socket, message.as_bytes(), &[notifications.as_fd()]).at(Stage::Seccomp, || "the listener".to_owned())

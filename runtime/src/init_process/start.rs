@@ -47,7 +47,8 @@ pub(super) fn start(
         let missing = || stage_failure(Stage::Protocol, "the task is missing a descriptor");
         hook_runner = Some(descriptors.next().ok_or_else(missing)?);
     }
-    let (sources, root) = enter_namespaces(single, channel, &plan, &namespaces, descriptors.next())?;
+    let blank_mount_namespace = descriptors.next();
+    let (sources, root) = enter_namespaces(single, channel, &plan, &namespaces, blank_mount_namespace)?;
     let root = root.creating_link_targets(plan.root.creates_link_targets);
     let has_helpers = plan.init || plan.hooks.as_ref().is_some_and(|hooks| hooks.runs_in_container());
     let profile_change = apparmor::prepare(&plan.process, has_helpers)?;
@@ -68,6 +69,7 @@ pub(super) fn start(
         fchdir(&root).at(Stage::Rootfs, || "entering the root".to_owned())?;
         hooks::create(hooks, runner, namespaces.user.is_some())?;
     }
+    // Create the working directory while the mounts are still writable.
     let cwd = Path::new(&plan.process.cwd);
     root.directory(cwd)
         .at(Stage::WorkingDirectory, || plan.process.cwd.clone())?;
@@ -124,6 +126,9 @@ fn enter_cgroup(plan: &StartPlan, entry: CgroupEntry) -> Result<(), StartFailure
 }
 
 /// Enters all namespaces, and returns the sources of the mounts and the mounted root.
+///
+/// `blank` is the blank mount namespace, if the keeper has sent it. Copying it is faster than copying the host's, but
+/// works only if the root can be created as a detached mount.
 fn enter_namespaces(
     single: &SingleThread,
     channel: &Channel,
@@ -172,19 +177,19 @@ fn set_host_and_domain_name(plan: &StartPlan) -> Result<(), StartFailure> {
     Ok(())
 }
 
-/// Writes through a private procfs, because the container's may be missing, read-only or mounted over.
+/// Sets the sysctls through a private procfs, because the container's may be missing, read-only or mounted over.
 fn sysctls(plan: &StartPlan) -> Result<(), StartFailure> {
     if plan.sysctls.is_empty() {
         return Ok(());
     }
-    // A user namespace cannot mount the procfs of a PID namespace that it does not own.
+    // A user namespace cannot mount the procfs of a PID namespace that it does not own, so fall back to the host's.
     let proc = new_mount("proc", &[], sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC)
         .or_else(|_| open_directory("/proc").map_err(io::Error::from));
     let proc = Root::new(proc.at(Stage::Sysctl, || "/proc".to_owned())?);
     for (name, value) in &plan.sysctls {
         let detail = || format!("{name} = {value}");
         if name == "kernel/domainname" {
-            // Only the host's root may write to this file.
+            // Only the host's root may write to this file. The system call also works in a user namespace.
             sys::set_domain_name(value).at(Stage::Sysctl, detail)?;
             continue;
         }

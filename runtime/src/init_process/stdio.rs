@@ -1,4 +1,4 @@
-//! stdin, stdout and stderr of the command.
+//! Installs the command's stdin, stdout and stderr, and gives them to the command's user.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -45,6 +45,7 @@ fn replace_null_streams(root: &Root) -> io::Result<()> {
         Some(null) => null,
         None => new_null()?,
     };
+    // Clear `NONBLOCK`, which was needed only in case the untrusted path was a FIFO.
     rustix::fs::fcntl_setfl(&null, OFlags::empty())?;
     if stdin_is_null {
         dup2_stdin(&null)?;
@@ -83,8 +84,8 @@ pub(super) fn install_terminal(peer: &OwnedFd, uid: u32) -> Result<(), StartFail
     replace(peer, peer, peer)
 }
 
-/// Changes the owner of the streams that are pipes, so that the process can reopen them (`/dev/stdout`). Other kinds
-/// are the host's files.
+/// Changes the owner of the streams that are pipes, so that the process can reopen them (`/dev/stdout`). Streams of
+/// other kinds are the host's files, which must keep their owner.
 pub(super) fn chown_pipes(uid: u32, gid: Option<u32>) -> Result<(), StartFailure> {
     let stdin = io::stdin();
     let stdout = io::stdout();

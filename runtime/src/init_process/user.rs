@@ -89,7 +89,9 @@ fn read(root: &Root, path: &str) -> Result<String, StartFailure> {
 }
 
 /// Resolves `USER[:GROUP]` as Docker does: a numeric ID needs no entry, but a name does. The user's group memberships
-/// apply only if no group is given. An empty part has its default.
+/// apply only if no group is given. An empty user means root, and an empty group counts as not given.
+///
+/// `additional` names more supplementary groups. `passwd` and `group` are the contents of the two files.
 fn resolve_in(user: &str, additional: &[String], passwd: &str, group: &str) -> Result<ResolvedUser, String> {
     let (user, given_group) = match user.split_once(':') {
         Some((user, "")) => (user, None),
@@ -118,16 +120,9 @@ fn resolve_in(user: &str, additional: &[String], passwd: &str, group: &str) -> R
     match given_group {
         Some(name) => gid = find_group(name, group)?,
         None => {
-            let lists_user = |members: &str| {
-                entry
-                    .as_ref()
-                    .is_some_and(|entry| members.split(',').any(|member| member == entry.name))
-            };
-            groups.extend(
-                lines(group)
-                    .filter(|fields| fields.get(3).is_some_and(|list| lists_user(list)))
-                    .filter_map(|fields| gid_of(&fields)),
-            );
+            if let Some(account) = &entry {
+                groups = groups_with_member(account.name, group);
+            }
         }
     }
     for name in additional {
@@ -145,6 +140,20 @@ fn resolve_in(user: &str, additional: &[String], passwd: &str, group: &str) -> R
     }
     let home = if home.is_empty() { "/".to_owned() } else { home };
     Ok(ResolvedUser { uid, gid, groups, home })
+}
+
+/// Returns the GIDs of the entries in the group file whose list of members includes `user_name`.
+fn groups_with_member(user_name: &str, group: &str) -> Vec<u32> {
+    let mut gids = Vec::new();
+    for fields in lines(group) {
+        let Some(members) = fields.get(3) else { continue };
+        if members.split(',').any(|member| member == user_name)
+            && let Some(gid) = gid_of(&fields)
+        {
+            gids.push(gid);
+        }
+    }
+    gids
 }
 
 /// Resolves a group name or number to a GID.
@@ -177,10 +186,11 @@ struct Account<'a> {
     home: &'a str,
 }
 
+/// Parses a passwd file, whose lines are `NAME:PASSWORD:UID:GID:GECOS:HOME:SHELL`. Malformed lines are skipped.
 fn accounts(passwd: &str) -> impl Iterator<Item = Account<'_>> {
     lines(passwd).filter_map(|fields| {
-        let uid = parse_number(fields.get(2)?).ok()??;
-        let gid = parse_number(fields.get(3)?).ok()??;
+        let uid = numeric_field(&fields, 2)?;
+        let gid = numeric_field(&fields, 3)?;
         Some(Account {
             name: fields[0],
             uid,
@@ -190,10 +200,17 @@ fn accounts(passwd: &str) -> impl Iterator<Item = Account<'_>> {
     })
 }
 
+/// Returns the GID in a line of the group file, which is `NAME:PASSWORD:GID:MEMBERS`.
 fn gid_of(fields: &[&str]) -> Option<u32> {
-    parse_number(fields.get(2)?).ok()?
+    numeric_field(fields, 2)
 }
 
+/// Returns `None` if the field is missing or is not a valid ID.
+fn numeric_field(fields: &[&str], index: usize) -> Option<u32> {
+    parse_number(fields.get(index)?).unwrap_or(None)
+}
+
+/// Splits each line of a passwd or group file into its fields, and skips blank lines and comments.
 fn lines(text: &str) -> impl Iterator<Item = Vec<&str>> {
     text.lines()
         .map(str::trim)

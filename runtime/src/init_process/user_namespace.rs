@@ -55,7 +55,9 @@ pub(crate) fn create_network_namespace(single: &SingleThread, user: &UserNamespa
     }
     let mut namespace = OwnedFd::from(File::open(&user.path)?);
     if !has_magic(&namespace, NSFS_MAGIC)? {
-        let mountpoint = std::mem::replace(&mut namespace, create(single, &user.mappings)?);
+        // The path is still an ordinary file, so create the namespace and mount it there.
+        let mountpoint = namespace;
+        namespace = create(single, &user.mappings)?;
         attach(clone_mount(&namespace, false)?, mountpoint)?;
     }
     let enter = || {
@@ -72,12 +74,13 @@ pub(crate) fn create_network_namespace(single: &SingleThread, user: &UserNamespa
     })
 }
 
-/// The kernel pads the numbers, and sorts long maps.
+/// Parses an ID map for comparison. The text can differ, because the kernel pads the numbers and sorts long maps.
 fn ranges_in(map: &str) -> std::collections::BTreeSet<Vec<&str>> {
     map.lines().map(|line| line.split_whitespace().collect()).collect()
 }
 
-/// Forks a process that calls `enter`, and then calls `inspect` with its directory in /proc.
+/// Forks a helper process that calls `enter`. This process then calls `inspect` with the helper's directory in /proc,
+/// and ends the helper afterwards. The helper reports the outcome of `enter` as an errno, which is 0 for success.
 pub(super) fn with_helper<T>(
     single: &SingleThread,
     enter: impl FnOnce() -> io::Result<()>,
@@ -102,7 +105,7 @@ pub(super) fn with_helper<T>(
         if errno != [0; 4] {
             return Err(io::Error::from_raw_os_error(i32::from_ne_bytes(errno)));
         }
-        // This process may be in another PID namespace than /proc.
+        // This process may be in another PID namespace than /proc, so ask /proc under which PID it knows the helper.
         let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", pidfd.as_raw_fd()))?;
         let pid = info
             .lines()

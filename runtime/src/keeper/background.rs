@@ -1,5 +1,5 @@
 //! The keeper's background children, whose exits it does not report: the runners of OCI hooks, and the exec processes
-//! and pre-forked children of its previous program.
+//! and pre-forked children of its previous program, which is the binary that it ran before a takeover.
 //!
 //! They must still be reaped, because a container's init process cannot finish exiting while a zombie remains in its PID
 //! namespace. The keeper waits for them only when it shuts down.
@@ -119,7 +119,7 @@ impl BackgroundChildren {
             tv_nsec: 0,
         };
         for child in self.by_pid.values() {
-            // A child that remains is reported when the cgroup cannot be removed.
+            // The outcome is ignored: a child that remains keeps the cgroup from being removed, and that is reported.
             let _exited = poll(&mut [PollFd::new(&child.pidfd.descriptor, PollFlags::IN)], Some(&limit));
         }
     }

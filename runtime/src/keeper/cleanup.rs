@@ -32,9 +32,10 @@ use crate::wire::listener_pid;
 /// # Errors
 /// Fails if the directory cannot be read, or a cgroup or the profile cannot be removed.
 pub fn cleanup(directory: &Path, cgroup_parent: Option<&str>) -> Result<usize, KeepError> {
+    // Only the socket's path is needed, so the binary is left empty.
     let socket = KeeperOptions::in_directory("", directory).socket;
     let host = HostInfo::detect(&socket, cgroup_parent.unwrap_or(defaults::CGROUP_PARENT))?;
-    let own = host
+    let keeper_cgroup = host
         .own_cgroup()
         .map_err(io::Error::other)
         .map_err(KeepError::host("find the keeper's cgroup"))?;
@@ -44,6 +45,30 @@ pub fn cleanup(directory: &Path, cgroup_parent: Option<&str>) -> Result<usize, K
         source,
     })?;
 
+    stop_containers(&mut running, &cgroups);
+    if let Some(keeper) = find_keeper(&socket) {
+        // The keeper writes a container's last output before it records the exit, so waiting for the records ensures
+        // that the logs are complete.
+        wait_until(Instant::now() + KILL_TIMEOUT, || are_exits_recorded(&records, &running));
+        keeper.signal(Signal::KILL);
+        wait_until(Instant::now() + KILL_TIMEOUT, || keeper.has_exited());
+    }
+
+    cgroups.push(keeper_cgroup.location);
+    let removed = remove_cgroups(cgroups);
+    // The cgroups of pre-forked children are listed only now, because a child that was still in the keeper's cgroup may
+    // have been creating one.
+    let prefork_removed = remove_cgroups(host.prefork_cgroups());
+    removed?;
+    prefork_removed?;
+    cgroup::remove_empty(&host.locate(&host.facts.cgroup_parent));
+    apparmor::unload_default_profile().map_err(KeepError::host("unload the AppArmor profile"))?;
+    Ok(running.len())
+}
+
+/// Sends each init process its stop signal, and kills it after its grace period. All `cgroups` are thawed, so that
+/// paused containers receive the signals too.
+fn stop_containers(running: &mut [Process], cgroups: &[CgroupLocation]) {
     // Plugins stop last, because containers use their volumes until they exit.
     running.sort_by_key(|process| (process.is_plugin, process.grace));
     for group in running.chunk_by(|left, right| left.is_plugin == right.is_plugin) {
@@ -51,7 +76,7 @@ pub fn cleanup(directory: &Path, cgroup_parent: Option<&str>) -> Result<usize, K
         for process in group {
             process.signal(process.stop_signal);
         }
-        for location in &cgroups {
+        for location in cgroups {
             // A cgroup that stays frozen is reported when it cannot be removed.
             let _thawed = cgroup::thaw(location);
         }
@@ -60,25 +85,15 @@ pub fn cleanup(directory: &Path, cgroup_parent: Option<&str>) -> Result<usize, K
             process.signal(Signal::KILL);
         }
     }
-    if let Some(keeper) = find_keeper(&socket) {
-        // The keeper writes a container's last output before it records the exit.
-        let was_stopped = |pid| running.iter().any(|process| process.pid == pid);
-        let is_pending = |record: &Record| record.exit.is_none() && was_stopped(record.pid);
-        let all_recorded = || records.read_all().is_ok_and(|(all, _)| !all.iter().any(is_pending));
-        wait_until(Instant::now() + KILL_TIMEOUT, all_recorded);
-        keeper.signal(Signal::KILL);
-        wait_until(Instant::now() + KILL_TIMEOUT, || keeper.has_exited());
-    }
+}
 
-    cgroups.push(own.location);
-    let removed = remove_cgroups(cgroups);
-    // These come second, because a child that was still in the keeper's cgroup may have been creating one.
-    let prefork_removed = remove_cgroups(host.prefork_cgroups());
-    removed?;
-    prefork_removed?;
-    cgroup::remove_empty(&host.locate(&host.facts.cgroup_parent));
-    apparmor::unload_default_profile().map_err(KeepError::host("unload the AppArmor profile"))?;
-    Ok(running.len())
+/// Returns whether the keeper has recorded the exit of every process in `stopped`.
+fn are_exits_recorded(records: &Records, stopped: &[Process]) -> bool {
+    let Ok((readable, _)) = records.read_all() else {
+        return false;
+    };
+    let mut without_exit = readable.iter().filter(|record| record.exit.is_none());
+    !without_exit.any(|record| stopped.iter().any(|process| process.pid == record.pid))
 }
 
 /// A process to stop. It holds no pidfd, because there may be more containers than the caller may open files.
@@ -132,9 +147,12 @@ impl Process {
     }
 
     fn has_exited(&self) -> bool {
-        let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-        self.open()
-            .is_none_or(|pidfd| poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&now)) == Ok(1))
+        let Some(pidfd) = self.open() else {
+            return true;
+        };
+        // A process that has exited but has not been reaped can still be opened, and its pidfd is readable.
+        let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
+        poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&no_wait)) == Ok(1)
     }
 }
 
@@ -150,6 +168,7 @@ fn find_containers(host: &HostInfo, records: &Records) -> io::Result<(Vec<Proces
         processes.push(Process::of(record));
         cgroups.push(host.locate(&record.cgroup));
     }
+    // Without a readable record, assume the default cgroup, and that its lowest PID is the init process.
     for id in unreadable.iter().filter_map(|record| record.id()) {
         let location = host.default_cgroup_of(&id);
         if let Some(init_pid) = cgroup::member_pids(&location).into_iter().min() {
@@ -161,6 +180,7 @@ fn find_containers(host: &HostInfo, records: &Records) -> io::Result<(Vec<Proces
     Ok((processes, cgroups))
 }
 
+/// Returns the process that listens on the socket, if its command line shows that it is a keeper.
 fn find_keeper(socket: &Path) -> Option<Process> {
     let process = Process::with_defaults(listener_pid(socket)?);
     let command_line = fs::read(format!("/proc/{}/cmdline", process.pid)).ok()?;

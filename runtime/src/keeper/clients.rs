@@ -22,7 +22,7 @@ pub(super) struct ReplyTo {
 }
 
 impl ReplyTo {
-    /// Discards the response, because client keys start at 1.
+    /// For a request whose client is gone. Client keys start at 1, so this matches none and the response is discarded.
     pub(super) const DISCARD: Self = Self { client: 0, sequence: 0 };
 
     /// Returns the key of the client that sent the request.
@@ -186,7 +186,8 @@ impl Clients {
             Ok(None) => return None,
             Ok(Some(frame)) if frame.kind == Kind::Request => return Some(frame),
             Err(FrameError::Version(_)) => {
-                // Any frame's header carries this keeper's protocol version, so reply once before disconnecting.
+                // Reply once before disconnecting. The frame's header carries this keeper's protocol version, which
+                // lets the client report the mismatch.
                 let reply = ReplyTo {
                     client: key,
                     sequence: 0,

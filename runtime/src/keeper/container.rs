@@ -180,6 +180,7 @@ impl Container {
 
     /// Returns the state that is not in the record, for the keeper's next program.
     pub(super) fn handover(&self, base: &Base) -> ContainerHandover {
+        // Only the latest stop's timer counts.
         let remaining_grace = if self.stops > 0 {
             base.timers.remaining(TimerKind::Kill(self.serial, self.stops))
         } else {
@@ -205,7 +206,8 @@ impl Container {
         if self.record.started_at.is_none() {
             self.phase = Phase::Created;
         } else if self.control.is_some() {
-            // The previous program may already have read the child's `Executing` report.
+            // A start was in progress. The previous program may already have read the child's `Executing` report, so
+            // assume that it has arrived. The client that asked for the start is gone.
             self.executing = true;
             self.phase = Phase::Starting {
                 reply: ReplyTo::DISCARD,

@@ -41,6 +41,12 @@ pub fn keep(options: &KeepOptions) -> Result<(), KeepError> {
     if !options.detach {
         return serve(single, options, &mut None);
     }
+    serve_in_background(single, options)
+}
+
+/// Forks the keeper. In the parent, called the *launcher*, this returns once the child has reported through a pipe that
+/// it is serving, or why it has failed. In the child, it returns when the keeper ends.
+fn serve_in_background(single: SingleThread, options: &KeepOptions) -> Result<(), KeepError> {
     let (reader, writer) = pipe().map_err(KeepError::host("create a pipe"))?;
     match sys::clone_process(&single, 0, None).map_err(KeepError::host("fork the background process"))? {
         Cloned::Child => {
@@ -77,7 +83,7 @@ fn launch_error(line: &str) -> KeepError {
 }
 
 /// Re-executes this program from a detached read-only mount, so that a container that opens `/proc/PID/exe` of a
-/// process joining it cannot overwrite the binary (CVE-2019-5736).
+/// process joining it cannot overwrite the binary (CVE-2019-5736). Returns only if that fails.
 fn reexec_read_only() -> io::Error {
     let try_reexec = || -> io::Result<io::Error> {
         // Drop the launcher's descriptors along with its environment. An activation socket from systemd would otherwise
@@ -115,6 +121,8 @@ fn pipe() -> io::Result<(File, OwnedFd)> {
     Ok((File::from(reader), writer))
 }
 
+/// Starts a new keeper in this process and runs it. `ready` is the pipe to a waiting launcher. It is taken once the
+/// keeper serves, so after an earlier failure the caller can still report the error through it.
 fn serve(single: SingleThread, options: &KeepOptions, ready: &mut Option<File>) -> Result<(), KeepError> {
     let state = &options.state_directory;
     let bad_state = |source| KeepError::StateDirectory {
@@ -159,7 +167,7 @@ fn resume(single: SingleThread, options: &KeepOptions) -> Result<(), KeepError> 
     let lock = sys::inherit_descriptor(handover.lock).map_err(KeepError::host("inherit the lock"))?;
     let listener = sys::inherit_descriptor(handover.listener).map_err(KeepError::host("inherit the socket"))?;
     if let Err(error) = format::mark(state) {
-        // Exiting would kill the leased containers.
+        // Only log this, because exiting would kill the leased containers.
         eprintln!("write the format version in {}: {error}", state.display());
     }
     reset_signals_and_name()?;
@@ -255,6 +263,7 @@ fn enter_own_cgroup(host: &HostInfo) -> Result<(), KeepError> {
             source: error.source,
         })?;
     // On a hybrid host, systemd finds a unit's processes in the v2 hierarchy, which the keeper does not otherwise use.
+    // Leave the unit there too, by moving to the root. The PID 0 stands for the writer.
     let unified = Path::new("/sys/fs/cgroup/unified/cgroup.procs");
     if Path::new("/run/systemd/system").exists() && unified.exists() {
         std::fs::write(unified, "0").map_err(KeepError::host(format!("write {}", unified.display())))?;
@@ -272,9 +281,9 @@ fn listen(socket: &Path) -> Result<UnixListener, KeepError> {
             _ => {}
         }
         // Set the umask before bind so that the socket is never accessible to other users.
-        let before = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o177));
+        let previous_umask = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o177));
         let listener = UnixListener::bind(socket);
-        rustix::process::umask(before);
+        rustix::process::umask(previous_umask);
         let listener = listener?;
         listener.set_nonblocking(true)?;
         Ok(listener)

@@ -210,7 +210,8 @@ impl Execs {
     /// Sends a signal to an exec process and to the children that are still in its process group.
     pub(super) fn signal(&self, id: &ExecId, signal: Signal) -> Result<(), Failure> {
         let exec = self.find(id)?;
-        // The process leads its own session and has not been reaped, so no other group can have its ID.
+        // A negative PID addresses the process group. The process leads its own session and has not been reaped, so no
+        // other group can have its ID.
         sys::send_signal_to(-exec.pid.cast_signed(), signal).map_err(system_failure("send the signal"))
     }
 
@@ -254,7 +255,8 @@ impl Exec {
         control.descriptor.send(&ToChild::Go, &[])
     }
 
-    /// The control socket closes when the process executes its command or exits.
+    /// Answers the request. The control socket closes both when the process executes its command and when it exits, and
+    /// only the `Executing` report tells the two apart.
     fn control_closed(&mut self, base: &mut Base) {
         if let Some(control) = self.control.take() {
             control.close(&mut base.poller);
@@ -305,16 +307,17 @@ fn plan_exec(
 /// Returns the cgroup for a container's exec processes. A v2 cgroup whose children have controllers cannot hold
 /// processes, so a container that manages its own cgroups is joined where its init process is.
 fn exec_cgroup(base: &Base, container: &Container, spec: &ContainerSpec) -> CgroupLocation {
-    let top = container.cgroup(base);
-    let manages_own_cgroups = top.v2 && spec.writable_cgroups;
+    let container_cgroup = container.cgroup(base);
+    let manages_own_cgroups = container_cgroup.v2 && spec.writable_cgroups;
     if !manages_own_cgroups {
-        return top;
+        return container_cgroup;
     }
     let record = &container.record;
     let memberships = fs::read_to_string(format!("/proc/{}/cgroup", record.pid)).unwrap_or_default();
+    // The line of the v2 hierarchy is `0::PATH`.
     match memberships.lines().find_map(|line| line.strip_prefix("0::")) {
-        Some(of_init) if Path::new(of_init).starts_with(&record.cgroup) => base.host.locate(of_init),
-        _ => top,
+        Some(init_cgroup) if Path::new(init_cgroup).starts_with(&record.cgroup) => base.host.locate(init_cgroup),
+        _ => container_cgroup,
     }
 }
 

@@ -13,15 +13,17 @@ const FILE: &str = "format-version";
 /// Fails, naming the version file, unless this program can read the directory.
 pub(super) fn check(directory: &Path) -> io::Result<()> {
     let path = directory.join(FILE);
-    let problem = match fs::read_to_string(&path).map(|text| text.trim().parse::<u32>()) {
+    let problem = match fs::read_to_string(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Ok(Ok(version)) if version <= VERSION => return Ok(()),
-        Ok(Ok(version)) => format!(
-            "the state has format version {version}, but this shoal-runtime supports up to version {VERSION}; \
-             install a newer release"
-        ),
-        Ok(Err(error)) => format!("invalid format version: {error}"),
         Err(error) => error.to_string(),
+        Ok(text) => match text.trim().parse::<u32>() {
+            Ok(version) if version <= VERSION => return Ok(()),
+            Ok(version) => format!(
+                "the state has format version {version}, but this shoal-runtime supports up to version {VERSION}; \
+                 install a newer release"
+            ),
+            Err(error) => format!("invalid format version: {error}"),
+        },
     };
     Err(io::Error::other(format!("{}: {problem}", path.display())))
 }

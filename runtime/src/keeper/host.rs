@@ -20,7 +20,7 @@ pub(super) struct HostInfo {
     pub(super) facts: HostFacts,
     /// Changes on every boot. PIDs recorded under another boot ID are invalid.
     pub(super) boot_id: String,
-    /// Distinguishes this keeper's cgroups from those of other keepers.
+    /// A hash of the socket's path, which distinguishes this keeper's cgroups from those of other keepers.
     pub(super) keeper_id: String,
     /// Distinguishes this run of the program from earlier ones, which may have had the same process ID.
     pub(super) instance: String,
@@ -81,13 +81,13 @@ impl HostInfo {
         format!("spare-{}-", self.keeper_id)
     }
 
-    /// Finds the existing cgroups with that prefix.
+    /// Finds the existing cgroups whose names begin with [`Self::prefork_prefix`].
     pub(super) fn prefork_cgroups(&self) -> Vec<CgroupLocation> {
         let parent = &self.facts.cgroup_parent;
         let prefix = self.prefork_prefix();
         let mut names = BTreeSet::new();
         for (directory, _) in &self.locate(parent).directories {
-            // A hierarchy without the parent has none.
+            // A hierarchy in which the parent does not exist has no such cgroups.
             let Ok(entries) = fs::read_dir(directory) else { continue };
             names.extend(
                 entries
@@ -95,8 +95,10 @@ impl HostInfo {
                     .filter_map(|entry| entry.file_name().into_string().ok()),
             );
         }
-        let own = names.iter().filter(|name| name.starts_with(&prefix));
-        own.map(|name| self.locate(&format!("{parent}/{name}"))).collect()
+        let prefork_names = names.iter().filter(|name| name.starts_with(&prefix));
+        prefork_names
+            .map(|name| self.locate(&format!("{parent}/{name}")))
+            .collect()
     }
 
     /// Returns a cgroup's location from its path relative to each hierarchy's root.

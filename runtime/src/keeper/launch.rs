@@ -23,7 +23,7 @@ use crate::plan::{JoinSource, SeccompCache, StartPlan, UserPlan};
 use crate::spec::{ContainerSpec, Namespace, UserNamespace};
 use crate::state::Timestamp;
 
-/// Owns what the launches share to be faster.
+/// Launches init processes. It owns the pool, the namespace and the cache that launches share to save time.
 #[derive(Debug)]
 pub(super) struct Launcher {
     pool: PreforkPool,
@@ -72,11 +72,15 @@ impl Launcher {
         let plan = self.plan(base, spec)?;
         let mut joined = Vec::new();
         for (_, source) in &plan.namespaces.joins {
-            joined.extend(pidfd_of(containers, source)?);
+            if let Some(pidfd) = pidfd_of(containers, source)? {
+                joined.push(pidfd);
+            }
         }
         let log = spec.log.as_ref().map(Log::open).transpose();
         let log = log.map_err(system_failure("open the log"))?;
 
+        // These steps create files in the state directory. They are a closure, so that one place removes the files
+        // after any failure.
         let prepare_files = || -> Result<(Record, Launch), Failure> {
             let pipes = Pipes::create(&base.records, spec).map_err(system_failure("create a pipe"))?;
             let (child, entry) = self.child_for(base, containers, &plan)?;
@@ -196,12 +200,13 @@ impl Launcher {
         };
         // The child takes the descriptors in this order.
         let container_ends = stdio.into_iter().flatten().map(|pipe| &pipe.container);
-        let descriptors: Vec<BorrowedFd<'_>> = container_ends
-            .chain(&joined)
-            .chain(&hook_socket)
-            .chain(blank_namespace)
-            .map(AsFd::as_fd)
-            .collect();
+        let mut descriptors: Vec<BorrowedFd<'_>> = container_ends.chain(&joined).map(AsFd::as_fd).collect();
+        if let Some(socket) = &hook_socket {
+            descriptors.push(socket.as_fd());
+        }
+        if let Some(namespace) = blank_namespace {
+            descriptors.push(namespace.as_fd());
+        }
         control.descriptor.send(&ToChild::Task(Box::new(task)), &descriptors)?;
 
         container.streams.set_stdin(pipes.stdin.map(|pipe| pipe.keeper));

@@ -3,7 +3,8 @@
 //! Every piece of a split line except the last has the additional key `"partial":true`. Files are only appended to, so
 //! an entry that a full disk cut short stays as one invalid line, which readers skip.
 //!
-//! A rotation links the two files with extended attributes, so that a slow reader can tell that it has missed one.
+//! A rotation writes the same value to an extended attribute of the old file and of the new one. A slow reader compares
+//! the two values to tell whether it has missed a file in between.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -137,7 +138,8 @@ impl Log {
     /// Rotates the files: the current one becomes `.1` and the oldest is dropped.
     fn rotate(&mut self) -> io::Result<()> {
         let path = &self.spec.path;
-        // The file is missing if an earlier rotation could not create it. Shifting again would drop the older files.
+        // Shift the numbered files only if the current file exists. It is missing if an earlier rotation could not
+        // create it, and shifting again would then drop the older files.
         if path.exists() {
             for n in (1..self.spec.max_files.saturating_sub(1)).rev() {
                 rename_if_exists(&numbered(path, n), &numbered(path, n + 1))?;
@@ -171,7 +173,7 @@ fn next_entry(bytes: &[u8]) -> Option<(usize, bool)> {
     if bytes.len() <= LOG_LINE_BYTES_MAX {
         return None;
     }
-    // A UTF-8 character has at most three continuation bytes, which have the form 10xxxxxx.
+    // Split before the start of a UTF-8 character. It has at most three continuation bytes, of the form 10xxxxxx.
     let boundary = (LOG_LINE_BYTES_MAX - 3..=LOG_LINE_BYTES_MAX).rfind(|at| bytes[*at] & 0xc0 != 0x80);
     Some((boundary.unwrap_or(LOG_LINE_BYTES_MAX), true))
 }

@@ -6,8 +6,8 @@
 //! that all share.
 //!
 //! State that must outlive the keeper is in its state directory (`record`), from which a new keeper recovers everything
-//! else (`event_loop::recover`). Containers are unaffected when the keeper is replaced. After an upgrade, the keeper executes the
-//! new program in place (`takeover`, `handover`).
+//! else (`event_loop::recover`). Containers are unaffected when the keeper is replaced. After an upgrade, the keeper
+//! executes the new program in place (`takeover`, `handover`).
 
 mod attach;
 mod background;

@@ -98,13 +98,15 @@ impl OomWatch {
     }
 }
 
-/// The delay grows with the cost of a scan, so that removing all containers takes linear time.
+/// Schedules a scan after a delay that grows with its cost. Removing a cgroup also causes a notification, so with a
+/// fixed delay, removing all containers would take quadratic time.
 fn schedule_scan(timers: &mut Timers, container_count: usize) {
     let count = u32::try_from(container_count).unwrap_or(u32::MAX);
     timers.add(SCAN_DELAY + SCAN_DELAY_PER_CONTAINER * count, TimerKind::OomScan);
 }
 
-/// v1 notifies when the limit is hit, before the kill is counted, so a scan that is about to run is not enough.
+/// v1 notifies when the limit is hit, before the kill is counted. A scan that is already scheduled may therefore come
+/// too early, so a second one follows it.
 const SCANS_PER_NOTIFICATION: u8 = 2;
 const SCAN_DELAY: Duration = Duration::from_millis(20);
 /// About fifty times as long as reading one counter takes.

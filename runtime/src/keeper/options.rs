@@ -52,6 +52,16 @@ impl TakeoverOptions {
     }
 }
 
+/// Parses the value of `--spares`.
+fn parse_prefork_count(text: &str) -> Result<usize, OptionsError> {
+    match text.parse::<usize>() {
+        Ok(count) if count <= PREFORKED_MAX => Ok(count),
+        _ => Err(OptionsError(format!(
+            "--spares {text:?} is not a number from 0 to {PREFORKED_MAX}"
+        ))),
+    }
+}
+
 /// An invalid command line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -87,16 +97,7 @@ impl KeepOptions {
                 "--socket" => socket = Some(value()?),
                 "--state-dir" => state = Some(value()?),
                 "--cgroup-parent" => options.cgroup_parent = value()?,
-                "--spares" => {
-                    let text = value()?;
-                    options.prefork_count =
-                        text.parse()
-                            .ok()
-                            .filter(|count| *count <= PREFORKED_MAX)
-                            .ok_or_else(|| {
-                                OptionsError(format!("--spares {text:?} is not a number from 0 to {PREFORKED_MAX}"))
-                            })?;
-                }
+                "--spares" => options.prefork_count = parse_prefork_count(&value()?)?,
                 "--detach" => options.detach = true,
                 "--sealed" => options.sealed = true,
                 "--resume" => options.resume = true,

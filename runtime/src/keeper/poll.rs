@@ -12,7 +12,8 @@ use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 /// Identifies a container within this keeper process.
 pub(super) type Serial = u64;
 
-/// The owner of a watched descriptor.
+/// The owner of a watched descriptor. A `u64` is the key under which the owning part stores the client, attached pipe,
+/// exec process or pre-forked child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
     Listener,

@@ -3,6 +3,9 @@
 //! On cgroup v1, a container needs a cgroup in each of about ten hierarchies. A pre-forked child has already created
 //! and entered them, and they are renamed to the container's. Each child is used once. On v2 a process is cloned
 //! directly into its one cgroup, so no pool is needed.
+//!
+//! After a child has been taken, the pool *rests* for a moment: it forks only if it is empty, so that the forks do not
+//! slow down the container that is starting.
 
 use std::path::Path;
 use std::time::Duration;
@@ -30,7 +33,8 @@ pub(super) struct PreforkPool {
     children: Vec<PreforkedChild>,
     /// A child was taken less than [`REFILL_DELAY`] ago.
     is_resting: bool,
-    /// Cgroups left by an earlier keeper with the same socket. Its children in them exit by themselves.
+    /// Cgroups that are yet to be removed: those of discarded children, and those left by an earlier keeper with the
+    /// same socket, whose children exit by themselves.
     stale_cgroups: Vec<CgroupLocation>,
     /// The delays between attempts to remove the stale cgroups. `None` if no retry is scheduled.
     stale_retries: Option<Delays>,

@@ -33,7 +33,8 @@ pub(super) struct Record {
     pub(super) started_at: Option<Timestamp>,
     pub(super) exit: Option<ExitStatus>,
     pub(super) terminal: bool,
-    /// The container shares the host's or another container's PID namespace, so killing its init process does not kill the others.
+    /// The container shares the host's or another container's PID namespace, so killing its init process does not kill
+    /// its other processes.
     pub(super) host_pids: bool,
     /// The container has a memory limit and can be OOM-killed.
     pub(super) memory_limited: bool,
@@ -72,7 +73,7 @@ impl Record {
     }
 }
 
-/// One line of a container's file.
+/// One line of a container's file. `S` is the type of the spec, which a reader that does not need it can skip.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Line<S> {
@@ -155,12 +156,11 @@ impl Records {
         let mut file = OpenOptions::new().read(true).append(true).open(self.path(id, STATE))?;
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
-        if let Some(last) = bytes
-            .iter()
-            .rposition(|byte| *byte == b'\n')
-            .filter(|last| last + 1 < bytes.len())
-        {
-            file.set_len(last as u64 + 1)?;
+        if let Some(last_newline) = bytes.iter().rposition(|byte| *byte == b'\n') {
+            let complete_length = last_newline + 1;
+            if complete_length < bytes.len() {
+                file.set_len(complete_length as u64)?;
+            }
         }
         Ok(file)
     }
@@ -284,6 +284,7 @@ fn stat(pid: u32) -> Option<String> {
     Some(stat.get(stat.rfind(')')? + 2..)?.trim_end().to_owned())
 }
 
+/// Parses a field of what [`stat`] returns. `field` is its number in proc_pid_stat(5), so the text begins with field 3.
 fn stat_field<T: FromStr>(stat: &str, field: usize) -> Option<T> {
     stat.split(' ').nth(field - 3)?.parse().ok()
 }
@@ -291,7 +292,9 @@ fn stat_field<T: FromStr>(stat: &str, field: usize) -> Option<T> {
 /// Numbers of fields in proc_pid_stat(5).
 const START_TIME_FIELD: usize = 22;
 const EXIT_CODE_FIELD: usize = 52;
+/// The extension of a record's file.
 const STATE: &str = "state";
+/// The extension of a record's file until its first line is complete.
 const TEMPORARY: &str = "new";
 /// The extensions of the files that belong to a record.
 const COMPANIONS: [&str; 5] = ["stdin", "stdout", "stderr", FROZEN, TEMPORARY];

@@ -102,9 +102,9 @@ impl Streams {
             return;
         }
         if let Some(milli_cpus) = record.milli_cpus {
-            let before = thread_cpu_time();
+            let cpu_time_before = thread_cpu_time();
             self.read_output(&mut base.poller, &record.id, stream, buffer, 1);
-            let cost = thread_cpu_time().saturating_sub(before);
+            let cost = thread_cpu_time().saturating_sub(cpu_time_before);
             let pause = charge(&mut self.charged_until, boot_time(), cost, milli_cpus);
             if !pause.is_zero() {
                 self.throttled = true;
@@ -294,6 +294,9 @@ impl Streams {
 }
 
 /// Charges CPU time against a limit, as a token bucket does, and returns how long to pause.
+///
+/// At half a CPU, for example, 1 ms of work moves `charged_until` ahead by 2 ms. The output may run ahead of the clock
+/// by [`OUTPUT_BURST`], and pauses for anything beyond that.
 fn charge(charged_until: &mut Duration, now: Duration, cost: Duration, milli_cpus: u32) -> Duration {
     *charged_until = now.max(*charged_until).saturating_add(cost * 1000 / milli_cpus.max(1));
     charged_until.saturating_sub(now).saturating_sub(OUTPUT_BURST)

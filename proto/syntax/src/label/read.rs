@@ -1,6 +1,7 @@
 //! Reads the values of labels. A reader returns `None` for a label that is not set.
 //!
-//! Nodes of earlier releases read the same stored labels, so whether a label's value is trimmed must not change.
+//! Some readers ignore white space around a value, and others reject it. Nodes of earlier releases read the same stored
+//! labels and must agree on which values are valid, so a label must never switch from one kind of reader to the other.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -10,6 +11,7 @@ use super::row::{Label, Object, Value};
 use super::table::{all, find};
 
 type Labels = BTreeMap<String, String>;
+/// A label's parsed value, or `Ok(None)` if the label is not set.
 type Read<T> = Result<Option<T>, LabelError>;
 
 /// A label cannot be used. The message names the label, the problem and the fix.
@@ -30,13 +32,14 @@ impl LabelError {
         Self::new(key, &format!("invalid value {value:?}: {fix}"))
     }
 
-    /// Like [`Self::invalid`], with the kind of value in the label's row as the fix.
+    /// Like [`Self::invalid`], but takes the fix from the label's row: it tells the user which kind of value to write.
     pub fn malformed(key: &str, value: &str) -> Self {
         let fix = match find(key).map(|row| &row.value) {
             Some(kind @ Value::Duration(_)) => format!("use {kind}, such as 30s or 5m"),
             Some(kind) => format!("use {kind}"),
             None => "remove the label".to_owned(),
         };
+        // A kind is displayed in Markdown, and an error message is plain text.
         Self::invalid(key, value, &fix.replace('`', ""))
     }
 }
@@ -133,10 +136,10 @@ impl Label {
         }
     }
 
-    /// Fails if the label is set without any of those that it needs.
+    /// Fails if the label is set, but none of the labels in [`Self::needs`] is.
     pub fn check_needs(&self, labels: &Labels) -> Result<(), LabelError> {
-        let has = |key: &&str| labels.contains_key(*key);
-        if self.needs.is_empty() || !has(&self.key) || self.needs.iter().any(has) {
+        let is_set = labels.contains_key(self.key);
+        if self.needs.is_empty() || !is_set || self.needs.iter().any(|needed| labels.contains_key(*needed)) {
             return Ok(());
         }
         let problem = format!(

@@ -1,4 +1,7 @@
-//! The keys of route options: `shoal.route.OPTION[.HEADER][@[HOST][/PATH]]`.
+//! Parses the keys of route options, which have the form `shoal.route.OPTION[.HEADER][@[HOST][/PATH]]`.
+//!
+//! For example, `shoal.route.request-header.X-Env@example.com` has the row `shoal.route.request-header.NAME`, the
+//! header `X-Env` and the selector `example.com`.
 
 use super::row::Label;
 use super::table::ROUTE_LABELS;
@@ -30,12 +33,16 @@ impl<'a> RouteOption<'a> {
             None => (key, None),
         };
         for row in ROUTE_LABELS.iter() {
-            let header = match row.key.strip_suffix(HEADER_SUFFIX) {
-                Some(prefix) => name.strip_prefix(prefix),
-                None => (row.key == name).then_some(""),
-            };
-            if let Some(header) = header {
-                return Some(Self { row, header, selector });
+            if let Some(prefix) = row.key.strip_suffix(HEADER_SUFFIX) {
+                if let Some(header) = name.strip_prefix(prefix) {
+                    return Some(Self { row, header, selector });
+                }
+            } else if row.key == name {
+                return Some(Self {
+                    row,
+                    header: "",
+                    selector,
+                });
             }
         }
         None

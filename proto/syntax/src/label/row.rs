@@ -1,4 +1,7 @@
-//! The columns of the table of labels.
+//! Defines a row of the table of labels, and the types of its columns.
+//!
+//! A *deployer* is a user whose role may deploy a stack but must not affect the host or other stacks. A *format
+//! version* numbers the stored data that a release understands. The first version is 1, so every release has it.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -13,7 +16,8 @@ pub struct Label {
     pub set_by: SetBy,
     pub deployer: Deployer,
     /// The format version that every manager needs before the label is set, because an older leader would ignore it.
-    /// It is 1 for an option whose main label suffices, and if only some values need a version.
+    /// It is 1 if the label requires nothing by itself: either the label in `needs` already requires the version, or
+    /// only some values require one, which this column cannot express.
     pub manager_format: u32,
     /// The format version that a node needs to run a task with this label.
     pub worker_format: u32,
@@ -52,7 +56,7 @@ pub enum SetBy {
 pub enum Deployer {
     /// No value of it can affect the host or another stack.
     Allowed,
-    /// The allow-list checks the value. It refuses the label if it has no check for it.
+    /// The deployers' allow-list decides by the value. A label for which the allow-list has no check is refused.
     Checked,
     Refused,
 }
@@ -79,6 +83,7 @@ impl fmt::Display for Value {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Boolean => write!(out, "`true` or `false`"),
+            // A maximum of more than a day only guards against overflow, so it is not shown.
             Self::Duration(range) if range.end().as_secs() <= 86_400 => {
                 write!(
                     out,

@@ -1,7 +1,13 @@
 //! The table of labels. Each row defines a constant with the key, and its doc comment is the manual's description.
 //!
-//! The columns after the key are those of [`Label`]: objects, who sets it, whether a deployer may, the format versions
-//! of managers/workers, kind of value, and the labels that an option needs. Each group is a section of the manual.
+//! Each group of rows is a section of the manual. A row has this form, and [`Label`] documents its columns:
+//!
+//! ```text
+//! /// Description.
+//! CONSTANT = "key", [objects], set_by, deployer, manager_format/worker_format, value, needs LABEL | OTHER_LABEL;
+//! ```
+//!
+//! `needs` is optional. It lists the labels of which at least one must be set for this label to have an effect.
 
 use std::ops::RangeInclusive;
 use std::time;
@@ -20,6 +26,7 @@ const HOOKS: Value = Text(
     "a JSON array of objects with `command` and, optionally, `user`, `privileged`, `working_dir` and `environment`",
 );
 
+/// Expands to a constant for each key, a slice of [`Label`]s for each group, and `SECTIONS`, which lists the groups.
 macro_rules! table {
     ($($section:literal $group:ident {$(
         $(#[doc = $line:literal])+
@@ -321,6 +328,8 @@ pub fn find(key: &str) -> Option<&'static Label> {
     if !key.starts_with(super::PREFIX) {
         return None;
     }
-    let exact = all().find(|row| row.key == key);
-    exact.or_else(|| Some(super::RouteOption::parse(key)?.row))
+    if let Some(row) = all().find(|row| row.key == key) {
+        return Some(row);
+    }
+    super::RouteOption::parse(key).map(|option| option.row)
 }

@@ -44,7 +44,8 @@ impl Container {
         self.record.state(paused)
     }
 
-    /// Freezes a running container, for no longer than `limit`. Responds once all of its processes have stopped.
+    /// Begins a pause of a running container or, with a `limit`, a freeze. Responds once all of its processes have
+    /// stopped.
     pub(in crate::keeper) fn pause(&mut self, base: &mut Base, reply: ReplyTo, limit: Option<Duration>) {
         let deadline = limit.map(|limit| Instant::now() + limit);
         match self.set_freeze_deadline(base, deadline) {
@@ -139,7 +140,8 @@ impl Container {
         }
     }
 
-    /// Thaws the container and cancels a pause that is in progress. On cgroup v1, even SIGKILL waits for this.
+    /// Thaws the container and cancels a pause that is in progress. A kill needs this too, because on cgroup v1 not
+    /// even SIGKILL affects a frozen process.
     pub(super) fn thaw(&mut self, base: &mut Base) -> Result<(), Failure> {
         if !self.freeze.waiting.is_empty() {
             let cancelled = system_failure(FREEZING)(Errno::CANCELED.into());
@@ -155,8 +157,10 @@ impl Container {
         }
     }
 
+    /// Schedules a check for a pending SIGKILL, if the container is paused in a shared PID namespace on cgroup v1.
+    ///
     /// When the init process of a PID namespace exits, the kernel kills the other processes and waits for them. On cgroup
-    /// v1 a frozen process cannot die, so a paused container in a shared namespace is polled for that signal.
+    /// v1 a frozen process cannot die, so it would block the exit of the namespace's owner until it is thawed.
     pub(in crate::keeper) fn watch_for_kill(&self, base: &mut Base) {
         let can_block_another = self.record.host_pids && !self.cgroup(base).v2;
         if can_block_another && self.is_paused(base) {
@@ -164,6 +168,7 @@ impl Container {
         }
     }
 
+    /// Thaws the container if it has been sent SIGKILL, so that it can die. Otherwise schedules the next check.
     pub(in crate::keeper) fn thaw_if_killed(&mut self, base: &mut Base) {
         if self.is_running() && has_pending_kill(self.record.pid) {
             self.thaw_or_log(base);

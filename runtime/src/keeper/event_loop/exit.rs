@@ -34,7 +34,8 @@ impl Keeper {
     }
 
     fn try_reap(&mut self, container: &mut Container) {
-        // The child may have reported a successor before it exited.
+        // A child in a user namespace forks the real init process and then exits. Read its reports first, so that this
+        // is not mistaken for the container's exit.
         self.read_child_reports(container);
         let Some(process) = &container.process else { return };
         match sys::try_reap(&process.descriptor) {
@@ -99,7 +100,9 @@ impl Keeper {
     /// Records the exit status and notifies the clients. A container whose creation failed is discarded instead.
     fn record_exit(&mut self, container: &mut Container, mut termination: Termination) {
         let base = &mut self.base;
-        // Without a limit, the host can still have run out of memory. The kernel then sends SIGKILL.
+        // A container without a limit can still be OOM-killed if the host runs out of memory, so the counter is also
+        // read after a SIGKILL. Any OOM kill causes an event, but the exit status reports it only if the container has
+        // a memory limit.
         let may_be_oom_killed = container.record.memory_limited || termination.code() == 128 + libc::SIGKILL;
         let oom_kills = if may_be_oom_killed {
             cgroup::oom_kills(&container.cgroup(base))
@@ -115,17 +118,19 @@ impl Keeper {
         let mut failed_start = None;
         if let Phase::Failing {
             mut request,
-            termination: kept_as,
+            termination: failure_status,
         } = last_phase
         {
-            let Some(kept_as) = kept_as else {
+            let Some(failure_status) = failure_status else {
+                // The request that failed had also created the container, so nothing of it is kept.
                 if oom_killed {
                     attribute_to_oom(&mut request.failure);
                 }
                 container.phase = Phase::Discarding { request: Some(request) };
                 return;
             };
-            termination = kept_as;
+            // A separate start request has failed. The container stays, as one that has exited without ever starting.
+            termination = failure_status;
             container.record.started_at = None;
             failed_start = Some(request);
         }

@@ -27,7 +27,8 @@ impl Keeper {
         let arguments: Vec<&CStr> = arguments.iter().map(CString::as_c_str).collect();
         let handover = self.collect_handover()?;
         handover.save_and(self.base.records.directory(), || {
-            // Nothing to undo after a failure: the keeper's children close all of its descriptors anyway.
+            // The close-on-exec flags need not be restored after a failure, because the keeper's children close all of
+            // its descriptors explicitly.
             for descriptor in handover.descriptors() {
                 sys::keep_on_exec(descriptor)?;
             }

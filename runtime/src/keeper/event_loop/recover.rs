@@ -56,7 +56,8 @@ impl Keeper {
             return self.record_missed_exit(serial, record);
         };
         if record.started_at.is_none() && handover.is_none() {
-            // The process is waiting for a start message on a socket that closed with the previous keeper.
+            // The process is waiting for a start message on a socket that closed with the previous keeper. It can
+            // never be started, so kill it.
             let _ended = sys::send_signal(&process.descriptor, Signal::KILL);
             process.close(&mut self.base.poller);
             return self.record_missed_exit(serial, record);

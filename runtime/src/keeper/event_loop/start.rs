@@ -52,6 +52,7 @@ impl Keeper {
         self.with_container(serial, |keeper, container| {
             let by = StartedBy::Start;
             if let Err(error) = keeper.release_child(container, reply, by) {
+                // `fail_start` finds the request to answer in the phase.
                 container.phase = Phase::Starting { reply, by };
                 keeper.fail_start(container, system_failure("start the container")(error));
             }
@@ -131,9 +132,10 @@ impl Keeper {
         container.record.pid = pid;
         let has_failed = !matches!(container.phase, Phase::Building { .. });
         if has_failed || !container.deleting.is_empty() {
-            // The kill that was meant for the container has hit only the first child.
+            // The kill that was meant for the container has hit only the first child, so repeat it.
             return container.kill(base).map_err(io::Error::other);
         }
+        // Write the record again, with the new PID.
         let spec = base.records.read_spec(&container.record.id)?;
         base.records.begin(&container.record, &spec)
     }
@@ -156,7 +158,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// The control socket closes when the child executes its command or exits.
+    /// Completes or fails the start. The control socket closes both when the child executes its command and when it
+    /// exits, and only the `Executing` report tells the two apart.
     fn control_closed(&mut self, container: &mut Container) {
         if let Some(control) = container.control.take() {
             control.close(&mut self.base.poller);

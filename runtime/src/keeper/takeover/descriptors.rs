@@ -35,6 +35,7 @@ pub(super) enum Kind {
     Other,
 }
 
+/// Inspects a duplicate of each descriptor of the keeper `pid`. `epoll` is the number of its epoll descriptor.
 pub(super) fn list(pid: u32, epoll: RawFd) -> io::Result<Vec<Descriptor>> {
     let process = pidfd_open(
         Pid::from_raw(pid.cast_signed()).ok_or(io::ErrorKind::InvalidInput)?,
@@ -57,6 +58,7 @@ pub(super) fn list(pid: u32, epoll: RawFd) -> io::Result<Vec<Descriptor>> {
     Ok(descriptors)
 }
 
+/// Classifies a descriptor. `info` is its text in `/proc/PID/fdinfo`, which has a `Pid:` line only for a pidfd.
 fn kind(file: &File, info: &str) -> Kind {
     if let Some(pid) = info
         .lines()
@@ -79,8 +81,8 @@ fn kind(file: &File, info: &str) -> Kind {
 /// Parses `tfd: 5 events: 19 data: 1f ...` (see proc_pid_fdinfo(5)) into a descriptor and its token.
 fn epoll_registration(line: &str) -> Option<(RawFd, u64)> {
     let mut words = line.strip_prefix("tfd:")?.split_whitespace();
-    Some((
-        words.next()?.parse().ok()?,
-        u64::from_str_radix(words.nth(3)?, 16).ok()?,
-    ))
+    let descriptor = words.next()?.parse().ok()?;
+    // Skip `events:`, its value and `data:`.
+    let token = u64::from_str_radix(words.nth(3)?, 16).ok()?;
+    Some((descriptor, token))
 }

@@ -45,12 +45,11 @@ impl PausedKeeper {
     /// Returns the part of the stack that is in use.
     pub(super) fn stack(&self) -> io::Result<Vec<u8>> {
         let maps = fs::read_to_string(format!("/proc/{}/maps", self.pid))?;
-        let end = maps
-            .lines()
-            .find(|line| line.ends_with("[stack]"))
-            .and_then(|line| line.split(['-', ' ']).nth(1));
-        let end = end
-            .and_then(|end| u64::from_str_radix(end, 16).ok())
+        // The line begins with `START-END `, in hexadecimal.
+        let stack_line = maps.lines().find(|line| line.ends_with("[stack]"));
+        let end_digits = stack_line.and_then(|line| line.split(['-', ' ']).nth(1));
+        let end = end_digits
+            .and_then(|digits| u64::from_str_radix(digits, 16).ok())
             .ok_or(io::ErrorKind::NotFound)?;
         read(
             &self.memory,
@@ -68,12 +67,14 @@ impl PausedKeeper {
         bytes: &[u8],
         mut intercept: impl FnMut(&[u8]) -> bool,
     ) -> io::Result<()> {
-        // The structure is packed on x86_64 and padded on aarch64; the token is its last field on both.
+        // Make `epoll_pwait` return one event, which says that the descriptor is readable. `struct epoll_event` is
+        // packed on x86_64 and padded on aarch64; the token is its last field on both.
         let mut event = libc::EPOLLIN.to_ne_bytes().to_vec();
         event.resize(size_of::<libc::epoll_event>() - size_of::<u64>(), 0);
         event.extend(token.to_ne_bytes());
         self.memory.write_all_at(&event, self.idle.argument(1))?;
         self.tracee.set_registers(self.idle.with_result(1))?;
+        // The first read(2) of the descriptor returns `bytes`, and later ones find it empty.
         let mut unread = Some(bytes);
         self.run_until_idle(|memory, call| match call.number() {
             libc::SYS_read if call.argument(0) as RawFd == descriptor => Some(match unread.take() {
@@ -82,7 +83,12 @@ impl PausedKeeper {
             }),
             libc::SYS_write => {
                 let data = read(memory, call.argument(1), call.argument(2)).ok()?;
-                intercept(&data).then_some(data.len() as i64)
+                // A skipped write appears to have written everything.
+                if intercept(&data) {
+                    Some(data.len() as i64)
+                } else {
+                    None
+                }
             }
             _ => None,
         })
@@ -101,7 +107,8 @@ impl PausedKeeper {
         let length = table_bytes + arguments.iter().map(|argument| argument.len() + 1).sum::<usize>() + path.len() + 1;
         let protection = (libc::PROT_READ | libc::PROT_WRITE) as u64;
         let flags = (libc::MAP_PRIVATE | libc::MAP_ANONYMOUS) as u64;
-        let table = self.call(libc::SYS_mmap, &[0, length as u64, protection, flags, u64::MAX, 0])?;
+        let no_descriptor = u64::MAX;
+        let table = self.call(libc::SYS_mmap, &[0, length as u64, protection, flags, no_descriptor, 0])?;
         // New memory is zeroed, which terminates the table and each string.
         let mut next = table + table_bytes as u64;
         for (slot, argument) in (table..).step_by(size_of::<u64>()).zip(arguments) {
@@ -110,8 +117,11 @@ impl PausedKeeper {
             next += argument.len() as u64 + 1;
         }
         self.memory.write_all_at(path.as_bytes(), next)?;
-        let empty_table = table + (table_bytes - size_of::<u64>()) as u64;
-        self.call(libc::SYS_execve, &[next, table, empty_table]).map(drop)
+        let path_address = next;
+        // The null pointer that ends the arguments also serves as the empty environment.
+        let environment = table + (table_bytes - size_of::<u64>()) as u64;
+        self.call(libc::SYS_execve, &[path_address, table, environment])
+            .map(drop)
     }
 
     /// Runs one system call in the keeper.
@@ -125,6 +135,7 @@ impl PausedKeeper {
         if !runs_new_program {
             self.tracee.set_registers(self.idle.with_result(0))?;
         }
+        // The kernel returns an error as a negated errno.
         u64::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result as i32))
     }
 
@@ -140,7 +151,8 @@ impl PausedKeeper {
                 self.tracee.step()?;
                 continue;
             };
-            // The third argument of all these calls is a count. With zero they return at once and change nothing.
+            // Neutralize the call, and then substitute its result. The third argument of read(2), write(2) and
+            // `epoll_pwait` is a count, and with zero they return at once and change nothing.
             self.tracee.set_registers(call.with_argument(2, 0))?;
             self.tracee.step()?;
             self.tracee.set_registers(call.with_result(result))?;

@@ -3,6 +3,9 @@
 //! This module pauses the keeper, reconstructs its handover from the outside, and makes it call execve(2). It relies on
 //! details of that release's code, which no longer changes; each is noted where it is used.
 //!
+//! A *partial line* is a container's output after its last newline, which the keeper holds in memory until the line is
+//! complete. Descriptors and records do not show it, so it is extracted by making the keeper finish the line.
+//!
 //! Stop timers are not recovered. The new daemon repeats the stop request for every task that must stop.
 
 use std::collections::{HashMap, HashSet};
@@ -37,45 +40,70 @@ pub(super) fn take_over(
         descriptors::list(pid, keeper.epoll()).map_err(KeepError::host("list the keeper's descriptors"))?;
     let mut handover = reconstruct(&keeper, &descriptors, &Records::new(directory), terminals)
         .map_err(KeepError::host("reconstruct the keeper's state"))?;
-    let tokens: HashMap<RawFd, u64> = descriptors
+    let tokens: EpollTokens = descriptors
         .iter()
         .filter_map(|descriptor| Some((descriptor.number, descriptor.token?)))
         .collect();
-    let watched = |output: Option<RawFd>| tokens.get_key_value(&output?).map(|(number, token)| (*number, *token));
 
-    let mut execute = || -> io::Result<()> {
-        for container in handover.containers.values_mut() {
-            for (output, line) in container.outputs.into_iter().zip(&mut container.partial_lines) {
-                if let Some(output) = watched(output) {
-                    *line = take_partial_line(&mut keeper, output)?;
-                }
-            }
-        }
-        handover.save_and(directory, || {
-            handover
-                .descriptors()
-                .try_for_each(|descriptor| keeper.keep_on_exec(descriptor))?;
-            keeper.execute(
-                &format!("/proc/{}/fd/{}", std::process::id(), program.file.as_raw_fd()),
-                &program.arguments,
-            )
-        })
-    };
-    let Err(error) = execute() else { return Ok(()) };
+    let outcome = take_partial_lines(&mut keeper, &mut handover, &tokens)
+        .and_then(|()| execute_program(&mut keeper, &handover, directory, program));
+    let Err(error) = outcome else { return Ok(()) };
 
     // The old program continues, so it needs its partial lines back.
-    for container in handover.containers.values() {
-        for (output, line) in container.outputs.into_iter().zip(&container.partial_lines) {
-            if let Some(output) = watched(output)
-                && !line.is_empty()
-            {
-                keeper
-                    .feed(output, line, |_| false)
-                    .map_err(KeepError::host("restore a partial log line"))?;
+    restore_partial_lines(&mut keeper, &handover, &tokens).map_err(KeepError::host("restore a partial log line"))?;
+    Err(KeepError::host("execute the new program")(error))
+}
+
+/// The epoll token of each descriptor that the keeper watches.
+type EpollTokens = HashMap<RawFd, u64>;
+
+/// Returns an output's descriptor and its epoll token, unless the output is absent or the keeper does not watch it.
+fn watched_output(tokens: &EpollTokens, output: Option<RawFd>) -> Option<(RawFd, u64)> {
+    let descriptor = output?;
+    let token = *tokens.get(&descriptor)?;
+    Some((descriptor, token))
+}
+
+/// Moves the partial line of every output from the keeper into the handover.
+fn take_partial_lines(keeper: &mut PausedKeeper, handover: &mut Handover, tokens: &EpollTokens) -> io::Result<()> {
+    for container in handover.containers.values_mut() {
+        for (output, line) in container.outputs.into_iter().zip(&mut container.partial_lines) {
+            if let Some(output) = watched_output(tokens, output) {
+                *line = take_partial_line(keeper, output)?;
             }
         }
     }
-    Err(KeepError::host("execute the new program")(error))
+    Ok(())
+}
+
+/// Feeds the handover's partial lines back to the keeper.
+fn restore_partial_lines(keeper: &mut PausedKeeper, handover: &Handover, tokens: &EpollTokens) -> io::Result<()> {
+    for container in handover.containers.values() {
+        for (output, line) in container.outputs.into_iter().zip(&container.partial_lines) {
+            if let Some(output) = watched_output(tokens, output)
+                && !line.is_empty()
+            {
+                keeper.feed(output, line, |_| false)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Writes the handover file, and makes the keeper execute `program` with the handover's descriptors kept open.
+fn execute_program(
+    keeper: &mut PausedKeeper,
+    handover: &Handover,
+    directory: &Path,
+    program: &Program,
+) -> io::Result<()> {
+    handover.save_and(directory, || {
+        for descriptor in handover.descriptors() {
+            keeper.keep_on_exec(descriptor)?;
+        }
+        let path = format!("/proc/{}/fd/{}", std::process::id(), program.file.as_raw_fd());
+        keeper.execute(&path, &program.arguments)
+    })
 }
 
 /// Builds the handover, except for the partial lines. Does not change the keeper.
@@ -110,7 +138,7 @@ fn reconstruct(
         containers: containers.collect::<io::Result<_>>()?,
         children: index.pidfds.keys().map(|pid| index.child(*pid)).collect(),
     };
-    // Closing a terminal would hang up its container.
+    // Closing a terminal would hang up its container, so give up if any container's terminal is not in the handover.
     let kept: HashSet<RawFd> = handover.descriptors().collect();
     let mut terminals = descriptors
         .iter()
@@ -168,6 +196,8 @@ impl Index {
         index
     }
 
+    /// Returns the keeper's descriptor of the file at `path`. `watched` says whether it is registered with epoll, as
+    /// the outputs are, but stdin and the lock are not.
     fn by_path(&self, path: &Path, watched: bool) -> Option<RawFd> {
         self.files.get(&(file_id(&fs::metadata(path).ok()?), watched)).copied()
     }
@@ -246,7 +276,8 @@ fn take_partial_line(keeper: &mut PausedKeeper, output: (RawFd, u64)) -> io::Res
     Ok(without_line_end(&line))
 }
 
-/// The keeper replaces invalid UTF-8 in the log, so continuation bytes first complete a character that was cut off.
+/// Ends a partial line. The line may stop inside a UTF-8 character, whose bytes the keeper would replace in the log and
+/// so lose. Three continuation bytes therefore precede the newline, to complete any such character.
 const LINE_END: &[u8] = b"\xa0\xa0\xa0\n";
 
 /// Removes `LINE_END` from a logged line. Each of its continuation bytes either completed a character or became U+FFFD.
