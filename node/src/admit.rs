@@ -34,9 +34,10 @@ pub fn run() -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the ID of a secret or a config, and nothing for other objects.
+/// Checks one object, and adds it to the simulated swarm if it is a swarm object. Returns the ID of a secret or a
+/// config, by which later services refer to it, and an empty string for other objects.
 fn admit(swarm: &mut TrialSwarm, kind: &str, request: &[u8]) -> Result<String, Box<dyn Error>> {
-    let with_data = |kind, spec| ControlRequest::CreateSecretOrConfig {
+    let create_request = |kind, spec| ControlRequest::CreateSecretOrConfig {
         kind,
         spec: Box::new(spec),
     };
@@ -49,8 +50,8 @@ fn admit(swarm: &mut TrialSwarm, kind: &str, request: &[u8]) -> Result<String, B
         "network" => ControlRequest::CreateNetwork {
             spec: Box::new(convert::network_spec(decode(request)?)?),
         },
-        "secret" => with_data(SecretOrConfigKind::Secret, convert::secret_spec(decode(request)?)?),
-        "config" => with_data(SecretOrConfigKind::Config, convert::config_spec(decode(request)?)?),
+        "secret" => create_request(SecretOrConfigKind::Secret, convert::secret_spec(decode(request)?)?),
+        "config" => create_request(SecretOrConfigKind::Config, convert::config_spec(decode(request)?)?),
         "service" => return check_service(swarm, request).map(|()| String::new()),
         other => return Err(format!("unknown kind of object {other:?}").into()),
     };
@@ -62,7 +63,7 @@ fn admit(swarm: &mut TrialSwarm, kind: &str, request: &[u8]) -> Result<String, B
 
 fn check_service(swarm: &mut TrialSwarm, document: &[u8]) -> Result<(), Box<dyn Error>> {
     let (mut spec, invalid) = convert::service_spec_lenient(decode(document)?);
-    // Simulating its tasks would only cost time.
+    // The service is created stopped, because simulating its tasks would only cost time.
     spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
     let mut problems: Vec<String> = invalid.iter().map(ToString::to_string).collect();
     if let Err(refusal) = swarm.request(&ControlRequest::CreateService { spec: Box::new(spec) }) {

@@ -1,4 +1,4 @@
-//! A history of one JSON record per line, in a current file and one rotated file. It is bounded in size.
+//! Stores a history as one JSON record per line, in a current file and one rotated file, which bounds its size.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write};
@@ -21,7 +21,8 @@ pub(crate) struct Archive {
     rotate_bytes: u64,
 }
 
-/// The content of the files at one point in time.
+/// The files of an archive, oldest first. Each is limited to the length that it had when it was opened, so later
+/// appends are not read.
 #[derive(Debug, Default)]
 pub(crate) struct History(Vec<(PathBuf, io::Take<File>)>);
 
@@ -57,6 +58,7 @@ impl Archive {
 }
 
 impl History {
+    /// Opens the files of the archive at `path` for reading.
     pub(crate) fn of(path: &Path) -> io::Result<Self> {
         let mut files = Vec::new();
         for path in [rotated_path(path), path.to_owned()] {
@@ -72,7 +74,8 @@ impl History {
         Ok(Self(files))
     }
 
-    /// Skips most records before the first wanted one, by binary search. At least one record of each file remains.
+    /// Skips most records before the first wanted one, by binary search. `is_wanted` must be false for the older
+    /// records and true for the newer ones. Some unwanted records remain, including at least one record of each file.
     pub(crate) fn skip_ahead<T: DeserializeOwned>(&mut self, is_wanted: impl Fn(&T) -> bool) -> io::Result<()> {
         for (_, file) in &mut self.0 {
             let length = file.limit();
@@ -81,6 +84,7 @@ impl History {
                 let middle = range.start.midpoint(range.end);
                 file.get_mut().seek(SeekFrom::Start(middle))?;
                 let mut reader = BufReader::new(file.get_ref().take(length - middle));
+                // `middle` is usually inside a line, so the search tests the first whole record after it.
                 let line_start = middle + reader.skip_until(b'\n')? as u64;
                 let mut lines = reader.split(b'\n').map_while(Result::ok);
                 let record = lines.find_map(|line| serde_json::from_slice(&line).ok());

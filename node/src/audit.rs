@@ -1,8 +1,9 @@
-//! This node's audit log, and the pace at which a caller may add to it.
+//! Writes and searches this node's audit log, and limits the rate at which a caller may add to it.
 //!
-//! Administrators' changes, other users' changes, their failures and anonymous requests have separate files, so that none of them
-//! can displace another. The files are not synced: a power cut can lose the last seconds. A manager also keeps
-//! copies of the other managers' entries, which are separated in the same way.
+//! There are four files: for administrators' requests, other users' changes, those users' failures, and failed
+//! anonymous requests. Each is rotated on its own, so that a flood of one kind cannot displace the others. The files
+//! are not synced: a power cut can lose the last seconds. A manager also keeps copies of the other managers' entries,
+//! which are separated in the same way.
 
 use std::collections::{HashMap, VecDeque};
 use std::fs::DirBuilder;
@@ -26,7 +27,8 @@ const FAILURES: &str = "failures.log";
 const ADMINISTRATORS: &str = "administrators.log";
 const USERS: &str = "users.log";
 
-/// The files for the other managers' entries. Anonymous requests are not copied, because anyone can cause them.
+/// The name of each original file, and of the file for the other managers' entries of that kind. Anonymous requests are
+/// not copied, because anyone can cause them.
 const COPIES: [(&str, &str); 3] = [
     (FAILURES, "failures.copy"),
     (ADMINISTRATORS, "administrators.copy"),
@@ -62,13 +64,16 @@ impl AuditFiles {
         }
     }
 
-    /// Returns how long the caller's request must wait, or `None` if that is too long.
+    /// Takes a token from the caller's bucket, and returns how long the request must wait for it. Returns `None` if the
+    /// request must be refused instead.
     pub(crate) fn turn(&mut self, caller: &Caller, now: Instant) -> Option<Duration> {
         let (key, Pace { interval, burst }) = if caller.is_anonymous() {
             (format!("({})", caller.address), ANONYMOUS_PACE)
         } else {
             (caller.name.clone(), AUDIT_PACE)
         };
+        // A full bucket needs no entry. If dropping those frees no room, anonymous callers are refused to bound the
+        // table.
         if self.rested_at.len() >= PACED_CALLERS_MAX {
             self.rested_at.retain(|_, at| *at > now);
         }
@@ -76,19 +81,19 @@ impl AuditFiles {
             return None;
         }
         let rested_at = self.rested_at.entry(key).or_insert(now);
-        let next = now.max(*rested_at) + interval;
-        let wait = (next - now).saturating_sub(interval * burst);
+        let next_rested_at = now.max(*rested_at) + interval;
+        let wait = (next_rested_at - now).saturating_sub(interval * burst);
         if wait > PACE_WAIT_MAX {
             return None;
         }
-        *rested_at = next;
+        *rested_at = next_rested_at;
         Some(wait)
     }
 
     /// Writes an entry. Returns it if the other managers should get a copy.
     pub(crate) fn append(&mut self, caller: &Caller, mut entry: AuditEntry) -> Option<EntryCopy> {
         shorten(&mut entry);
-        // A long entry counts as several.
+        // A long entry takes further tokens from the caller's bucket, so that the limit also bounds the bytes.
         if let Some(rested_at) = self.rested_at.get_mut(&caller.name) {
             let length = serde_json::to_vec(&entry).map_or(0, |line| line.len());
             *rested_at += AUDIT_PACE.interval * (length / AUDIT_ENTRY_BYTES) as u32;
@@ -98,7 +103,11 @@ impl AuditFiles {
         if let Some(error) = &self.failure {
             tracing::warn!(error, ?entry, "failed to write to the audit log");
         }
-        COPIES.iter().any(|(original, _)| *original == file).then(|| EntryCopy {
+        let is_copied = COPIES.iter().any(|(original, _)| *original == file);
+        if !is_copied {
+            return None;
+        }
+        Some(EntryCopy {
             file: file.to_owned(),
             entry,
         })
@@ -113,7 +122,8 @@ impl AuditFiles {
         self.write(file, &copy.entry)
     }
 
-    /// After a failure the file is opened again, which ends a partial line.
+    /// Appends an entry to a file. The file stays open only if that succeeds, because opening it again ends the partial
+    /// line that a failure may have left.
     fn write(&mut self, file: &'static str, entry: &AuditEntry) -> io::Result<()> {
         let mut archive = match self.open.remove(file) {
             Some(archive) => archive,
@@ -196,6 +206,7 @@ pub(crate) fn search(histories: Vec<History>, query: &AuditQuery) -> AuditLog {
     for history in histories {
         let mut latest = VecDeque::new();
         for entry in history.records().filter(matches) {
+            // This keeps one entry more than the limit, from which `merge` learns that the log is truncated.
             if latest.len() > *limit {
                 latest.pop_front();
             }

@@ -323,6 +323,7 @@ fn with_producer<T: Send + 'static>(
     items: impl stream::Stream<Item = T> + Send + Unpin + 'static,
     work: impl Future<Output = ()> + Send + 'static,
 ) -> BoxStream<'static, T> {
+    // As a stream, the work yields no item. `select` only drives it.
     let work = stream::once(work).filter_map(|()| async { None });
     stream::select(items, work).boxed()
 }

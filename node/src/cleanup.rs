@@ -118,6 +118,7 @@ fn remove_sockets(settings: &Settings) -> Result<(), String> {
     crate::docker_socket::remove(settings).map_err(|error| format!("failed to remove the link docker.sock: {error}"))
 }
 
+/// Removes what Shoal has created in the exec root, except for a directory that contains the data root.
 fn empty_exec_root(exec_root: &Path, data_root: &Path) -> Result<(), String> {
     for name in EXEC_ROOT_DIRECTORIES.iter().chain(EXEC_ROOT_FILES) {
         let path = exec_root.join(name);
@@ -133,10 +134,13 @@ fn empty_exec_root(exec_root: &Path, data_root: &Path) -> Result<(), String> {
     Ok(())
 }
 
+/// Removes `path` and the directories up to `depth` levels below it, as far as they are empty. Errors are ignored.
 fn remove_empty_directories(path: &Path, depth: u8) {
-    if let Some(depth) = depth.checked_sub(1) {
-        for entry in fs::read_dir(path).into_iter().flatten().flatten() {
-            remove_empty_directories(&entry.path(), depth);
+    if depth > 0
+        && let Ok(entries) = fs::read_dir(path)
+    {
+        for entry in entries.flatten() {
+            remove_empty_directories(&entry.path(), depth - 1);
         }
     }
     drop(fs::remove_dir(path));

@@ -75,7 +75,7 @@ fn check_supported<'a>(managers: impl Iterator<Item = &'a Node>, required: Forma
         name_list(names)
     );
     let error = ControlError::new(ControlErrorKind::FailedPrecondition, message);
-    // `stack deploy` can do without this version, which added the revisions of stacks.
+    // Version 7 added the revisions of stacks. The code tells `stack deploy` that it can deploy without a revision.
     Err(if required == FormatVersion::V7 {
         error.with_code(ErrorCode::ReleasesUnsupported)
     } else {

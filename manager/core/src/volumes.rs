@@ -9,6 +9,8 @@
 //! - A *copy* is a volume on one node. It has a *record* for each slot that uses it, and that slot is the record's
 //!   *user*.
 //! - A copy is *left behind* if its user was started on another node without it.
+//! - A copy is *current* if its user's next task should start on that data.
+//! - A *switch* is a restore or a failover, which replaces a slot's data with a backup or a standby copy.
 //! - A *group* is a set of services that share data, and its *home* is the one node on which they run.
 
 pub(crate) mod advice;

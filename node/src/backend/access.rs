@@ -30,7 +30,8 @@ use crate::swarm::now;
 pub(super) struct Access {
     pub(super) nodes: NodeQueries,
     pub(super) worker: WorkerHandle,
-    /// Whether this manager would learn of a revocation. It is also notified whenever a user changes.
+    /// Whether this manager's store is recent enough to show that a user was revoked. Its receivers are also notified
+    /// whenever a user changes, so that open connections check their rights again.
     pub(super) is_current: watch::Sender<bool>,
     pub(super) execs: UserExecs,
 }
@@ -60,7 +61,8 @@ impl AccessBackend for Access {
     async fn admit_to_container(&self, reference: &str, right: Right) -> Result<Caller, ApiError> {
         let caller = Caller::current();
         let tables = self.nodes.swarm.control()?.tables().await?;
-        // A container of this node that matches the reference would get the request.
+        // If a container of this node matches the reference, that container gets the request. The task therefore counts
+        // only if there is no such container, or if it is the task's own.
         let local = self.worker.containers().inspect(reference).ok();
         let task = task_of_container(&tables, reference).filter(|task| {
             local
@@ -79,6 +81,7 @@ impl AccessBackend for Access {
         Caller::note(|entry| entry.object = task.name());
         let confinement = authorize_task(&tables, &caller.name, &caller.rights, right, task).map_err(to_api_error)?;
         let node = task.node.and_then(|node| tables.node(node));
+        // Version 10 added users and their roles.
         if node.is_some_and(|node| node.description.format_version < FormatVersion::V10) {
             return Err(ApiError::unavailable(
                 "the task's node is too old to limit a user's rights: upgrade it",
@@ -93,7 +96,8 @@ impl AccessBackend for Access {
         Ok(Caller {
             name: caller.name.clone(),
             address: caller.address.clone(),
-            // The key is never the whole swarm's, whatever the task's label says.
+            // The caller keeps only their role in the task's stack. It is stored under the empty name, so that it
+            // cannot become a role for the whole swarm, whatever the task's stack label says.
             rights: caller
                 .rights
                 .role(Some(&stack))
@@ -170,7 +174,12 @@ impl Access {
     fn task_of_process(&self, pid: i32) -> Option<String> {
         let pid_namespace = |pid: i32| fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
         let wanted = pid_namespace(pid)?;
-        let has_process = |state: &RunState| matches!(state, RunState::Running { pid, .. } if pid_namespace(*pid).as_ref() == Some(&wanted));
+        let has_process = |state: &RunState| {
+            let RunState::Running { pid: init_pid, .. } = state else {
+                return false;
+            };
+            pid_namespace(*init_pid).as_ref() == Some(&wanted)
+        };
         let view = self
             .worker
             .containers()
@@ -180,7 +189,9 @@ impl Access {
         Some(view.record.name.clone())
     }
 
-    /// A connection keeps the rights that it began with, so any change of the user ends it.
+    /// Finds the user of a client certificate, or fails with the reason for refusing it. A connection keeps the rights
+    /// that it began with, so the identity is revoked when those rights change, when the certificate expires or is
+    /// revoked, and when this manager can no longer check that.
     async fn identify_user(&self, certificate: Option<Vec<u8>>) -> Result<Identity, String> {
         let Holder { name, key, expires } = certificate
             .as_deref()
@@ -195,11 +206,11 @@ impl Access {
                 );
             }
         };
-        let find = move || {
+        let look_up_user = move || {
             let manager = manager.clone();
             async move { manager.tables().await?.user_with(key?).cloned() }
         };
-        let user = find()
+        let user = look_up_user()
             .await
             .ok_or_else(|| format!("the certificate of {name} was revoked: ask an administrator for a new one"))?;
         let caller = Caller {
@@ -211,9 +222,9 @@ impl Access {
             },
             rights: user.rights.clone(),
         };
-        let changed = async move {
+        let rights_changed = async move {
             while is_current.changed().await.is_ok() && *is_current.borrow() {
-                let has_same_rights = find().await.is_some_and(|stored| stored.rights == user.rights);
+                let has_same_rights = look_up_user().await.is_some_and(|stored| stored.rights == user.rights);
                 if !has_same_rights {
                     break;
                 }
@@ -221,7 +232,11 @@ impl Access {
         };
         Ok(Identity {
             caller,
-            revoked: Some(tokio::time::timeout(expires.since(now()), changed).map(drop).boxed()),
+            revoked: Some(
+                tokio::time::timeout(expires.since(now()), rights_changed)
+                    .map(drop)
+                    .boxed(),
+            ),
         })
     }
 }

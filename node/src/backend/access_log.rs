@@ -117,11 +117,13 @@ pub(super) async fn search(proxy: &ProxyHandle, request: NodeLogRequest) -> Resu
     };
     // The matches that are older than the requested tail. They are only counted.
     let mut surplus = 0;
-    // Returns whether to go on to older entries.
+    // Visits one entry, and returns whether to go on to older ones. `lost` is the number of requests right after the
+    // entry that the log has lost.
     let mut visit = |entry, lost| {
         let entry = convert::access_log_entry(entry);
-        // The log is in the order of the responses.
-        let end = entry.time.unix_nanos() + i128::from(entry.microseconds) * 1000;
+        // The log is sorted by the end of each request, so only the end shows that all older entries are before
+        // `since`.
+        let end_nanos = entry.time.unix_nanos() + i128::from(entry.microseconds) * 1000;
         if until.is_none_or(|until| entry.time <= until) {
             log.missed += lost;
         }
@@ -132,7 +134,7 @@ pub(super) async fn search(proxy: &ProxyHandle, request: NodeLogRequest) -> Resu
                 surplus += 1;
             }
         }
-        surplus < ACCESS_LOG_SURPLUS_MAX && since.is_none_or(|since| end >= since.unix_nanos())
+        surplus < ACCESS_LOG_SURPLUS_MAX && since.is_none_or(|since| end_nanos >= since.unix_nanos())
     };
     let walk = proxy
         .walk_log(request.after, &mut visit)

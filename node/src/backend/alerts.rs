@@ -31,7 +31,8 @@ async fn from_leader(control: &ControlClient, since: Option<Timestamp>) -> Resul
     {
         return Ok(None);
     }
-    // An older leader cannot decode the request, which would look like a lost quorum. The other managers may be older.
+    // A leader before version 14 cannot decode the request, which would look like a lost quorum. Only the leader's
+    // version matters, because the other managers never see the request.
     let status = manager.local_status();
     if !status.is_leader
         && let Some(leader) = status.members.iter().find(|member| member.is_leader)
@@ -89,6 +90,7 @@ fn audit_detail(scope: &SilenceScope, duration: Duration) -> String {
     detail
 }
 
+/// Wraps a change of channels or silences in a control request.
 fn change(request: AlertRequest) -> ControlRequest {
     ControlRequest::Alert {
         request: Box::new(request),
@@ -137,6 +139,7 @@ impl AlertBackend for Alerts {
             ..AlertChannelSpec::default()
         };
         let spec = alerts::parse_channel(spec, request.kind).map_err(ApiError::invalid_parameter)?;
+        // A webhook without a password has got a generated signing secret, which the response must show to the user.
         let is_generated = spec.kind == ChannelKind::Webhook && !has_password;
         let signing_secret = if is_generated {
             spec.secret.0.clone()

@@ -43,7 +43,7 @@ impl Audit {
 
     /// Merges the logs of the nodes. `encoded` is the query as a query string.
     async fn collect(&self, nodes: &[Node], query: &AuditQuery, encoded: &str) -> AuditLog {
-        // Only a manager may speak for another node.
+        // Only a manager is trusted to report the entries of other nodes, so only managers are asked for their copies.
         let is_manager = |id| nodes.iter().any(|node| node.id == id && node.manager.is_some());
         let path = |id| format!("/shoal/node/audit?copies={}&{encoded}", is_manager(id));
         let local = |_| {
@@ -53,22 +53,25 @@ impl Audit {
             })
         };
         let mut log = AuditLog::default();
-        // In groups, which bounds the memory.
+        // Asking one group of nodes at a time bounds the memory for their responses.
         for group in nodes.chunks(NODES_ASKED_AT_ONCE) {
             for (node, result) in self.nodes.ask(group.to_vec(), &path, &local, NODE_AUDIT_TIMEOUT).await {
                 let name = node.description.hostname;
                 match result {
-                    Ok(mut own) => {
+                    Ok(mut node_log) => {
+                        // A worker's entries are attributed to that worker, whichever node they name.
                         if node.manager.is_none() {
-                            for entry in &mut own.entries {
+                            for entry in &mut node_log.entries {
                                 entry.node.clone_from(&name);
                             }
                         }
                         // An entry can arrive both as the original and as a manager's copy.
                         let known: BTreeSet<_> = log.entries.iter().map(|entry| (entry.time, &entry.node)).collect();
-                        own.entries.retain(|entry| !known.contains(&(entry.time, &entry.node)));
-                        log.truncated |= own.truncated;
-                        merge(&mut log, own.entries, query.limit);
+                        node_log
+                            .entries
+                            .retain(|entry| !known.contains(&(entry.time, &entry.node)));
+                        log.truncated |= node_log.truncated;
+                        merge(&mut log, node_log.entries, query.limit);
                     }
                     Err(_) if node.description.format_version < FormatVersion::V10 => {
                         log.errors.push(format!("node {name} keeps no audit log: upgrade it"))
@@ -83,7 +86,8 @@ impl Audit {
         log
     }
 
-    /// Names the nodes that were removed after the start of the query's period. The log itself records that.
+    /// Returns a warning that names the nodes that were removed after the start of the query's period, because their
+    /// logs are gone. The removals are found in the managers' audit logs.
     async fn removed_nodes(&self, managers: &[Node], query: &AuditQuery) -> Option<String> {
         let removals = AuditQuery {
             action: "DELETE /nodes/".to_owned(),
@@ -95,13 +99,13 @@ impl Audit {
         let mut log = self.collect(managers, &removals, &encoded).await;
         log.entries
             .retain(|entry| query.since.is_none_or(|since| entry.time >= since));
-        let last = log.entries.last()?.time;
+        let last_removal = log.entries.last()?.time;
         let mut names: Vec<&str> = log.entries.iter().map(|entry| entry.object.as_str()).collect();
         if log.truncated && names.len() == REMOVED_NODES_NAMED {
             names.push("earlier ones");
         }
         Some(format!(
-            "removed nodes took their logs with them ({}; the last at {last}); only what a manager had copied to the others is shown",
+            "removed nodes took their logs with them ({}; the last at {last_removal}); only what a manager had copied to the others is shown",
             names.join(", ")
         ))
     }

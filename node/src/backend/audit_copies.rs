@@ -1,7 +1,7 @@
 //! Sends a manager's new audit entries to the other managers, over the peer service `audit`.
 //!
-//! Each batch is sent once, just after its requests. A manager that is unreachable then does not get it later, so
-//! `shoal audit` still names a node whose own log it cannot read.
+//! Each batch is sent once, just after its requests, and a manager that is unreachable at that time never gets it. The
+//! copies can therefore be incomplete, which is why `shoal audit` reports every node whose own log it cannot read.
 
 use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -34,6 +34,7 @@ pub(super) async fn copy_audit_entries(audit: &Audit) {
         let Some(tables) = manager.tables().await else { continue };
         let mut sends = Vec::new();
         for node in tables.managers() {
+            // A manager before format version 12 does not serve `audit`.
             let can_receive =
                 node.status.state != NodeState::Down && node.description.format_version >= FormatVersion::V12;
             if node.id != manager.node() && can_receive {

@@ -1,4 +1,5 @@
-//! Notes for the audit log the name of the object that a control request changes, and the names of the changed fields.
+//! Adds details to the audit entry of the current API request: the name of the object that a control request changes,
+//! and the names of the changed fields.
 
 use shoal_api::Caller;
 use shoal_manager::{ManagerHandle, Tables};
@@ -6,6 +7,7 @@ use shoal_proto::model::{ControlRequest, SecretOrConfigSpec};
 
 use crate::convert::changed_fields;
 
+/// Adds the details of a request that updates or removes an object, or runs a task. Other requests get none.
 pub(super) async fn note(manager: &ManagerHandle, request: &ControlRequest) {
     let names_object = matches!(
         request,
@@ -51,6 +53,7 @@ fn describe(tables: &Tables, request: &ControlRequest) -> Option<(String, Vec<St
         }
         ControlRequest::UpdateSecretOrConfig { kind, spec, .. } => {
             let stored = &tables.secret_or_config_named(*kind, &spec.name)?.spec;
+            // The data is compared separately, because an update without data keeps the stored data.
             let [old, new] = [stored, spec].map(|spec| SecretOrConfigSpec {
                 data: Default::default(),
                 ..spec.clone()

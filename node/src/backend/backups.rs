@@ -26,7 +26,8 @@ pub(super) struct Backups {
 
 impl Backups {
     pub(super) fn new(nodes: NodeQueries, worker: WorkerHandle) -> Self {
-        // A `SwarmHandle` would keep the swarm actor alive, which owns the worker.
+        // The worker keeps this callback to back up the swarm's state. It captures only a view, because a `SwarmHandle`
+        // would form a cycle: it keeps the swarm actor alive, which owns the worker.
         let view = nodes.swarm.watch();
         let export = move || export_state(view.borrow().manager.clone()).boxed();
         worker.swarm_state().0.get_or_init(|| Box::new(export));
@@ -46,7 +47,7 @@ async fn export_state(manager: Option<ManagerHandle>) -> Result<(String, Vec<u8>
         .snapshot(SNAPSHOT_TIMEOUT)
         .await
         .map_err(|error| error.to_string())?;
-    // restic encrypts it.
+    // The file needs no passphrase, because restic encrypts its repository.
     let written = spawn_blocking(move || backup::write(&snapshot, now(), None)).await;
     let file = written
         .map_err(|error| error.to_string())?
@@ -58,7 +59,7 @@ async fn export_state(manager: Option<ManagerHandle>) -> Result<(String, Vec<u8>
 impl BackupBackend for Backups {
     async fn backup_statuses(&self, subject: Option<&str>) -> Result<Vec<BackupStatus>, ApiError> {
         let control = self.nodes.swarm.control()?;
-        // The leader may be too old for the request.
+        // A swarm that has stored nothing of version 9 has no backups, and its leader may be too old for the request.
         if subject.is_none() && control.cluster().await?.format_version < FormatVersion::V9 {
             return Ok(Vec::new());
         }
@@ -77,6 +78,7 @@ impl BackupBackend for Backups {
                 reference: Some(subject.to_owned()),
             })
             .await?;
+        // A service has a record for each slot. Prefer one whose home is up.
         let Some(view) = views.iter().max_by_key(|view| view.is_home_up) else {
             return Ok(Vec::new());
         };

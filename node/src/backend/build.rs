@@ -1,4 +1,7 @@
 //! API backend for `POST /build`: adapts the request to the builder, and its progress to JSON messages.
+//!
+//! There are three kinds of client. Docker's classic client gets text progress. So does `shoal build`, which may add a
+//! session for SSH agents. A BuildKit client with a session gets BuildKit's traces instead.
 
 mod output;
 mod session;
@@ -42,6 +45,7 @@ impl BuildBackend for Builds {
         query: BuildQuery,
         archive: BoxStream<'static, io::Result<Bytes>>,
     ) -> Result<BoxStream<'static, ProgressMessage>, ApiError> {
+        // Such a request starts no build. It only carries the context of the build with this ID.
         if let Some(id) = query.id.strip_prefix("upload-request:") {
             self.buildkit.posted().upload(id, archive).await.map_err(build_error)?;
             return Ok(stream::empty().boxed());
@@ -134,6 +138,7 @@ fn build_request(query: &BuildQuery, container: ContainerSpec) -> Result<BuildRe
         None => NamedContext::Session(source.clone()),
     };
     let is_buildkit = query.client == BuildClient::BuildKit && !query.session.is_empty();
+    // As in Docker's classic builder, `cache_from` replaces the local cache. For BuildKit it adds to that cache.
     let cache = if query.no_cache {
         CacheMode::Ignore
     } else if query.cache_from.is_empty() || is_buildkit {
@@ -185,6 +190,8 @@ async fn read_sources(
         }
     };
     request.dockerfile = context.take_dockerfile(&query.dockerfile)?;
+    // `shoal build` has added the Dockerfile to the context under another name, and appended a `.dockerignore` that
+    // lists it.
     if !query.dockerfile_name.is_empty() {
         request.dockerfile_name = query.dockerfile_name;
         context.restore_ignore_file();
@@ -199,7 +206,8 @@ async fn read_sources(
     Ok((request, session))
 }
 
-/// Unlike text, traces are also sent for a quiet build: the client decides whether to show them.
+/// Converts a report of a BuildKit build to messages. Unlike text, traces are also sent for a quiet build, because the
+/// client decides whether to show them.
 fn report_messages(report: Report, quiet: bool) -> Vec<ProgressMessage> {
     let aux = |id: &str, value| ProgressMessage {
         id: id.to_owned(),

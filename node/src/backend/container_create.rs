@@ -30,7 +30,7 @@ impl Lifecycle {
         };
         convert::normalize_networking(&mut request).map_err(bad_request)?;
         let networks = self.requested_networks(&request).await?;
-        // The engine reports a missing image, after the request's own errors.
+        // A missing image is not an error yet. The engine reports it later, so that errors in the request come first.
         let image = self.worker.images().inspect(&request.config.image).ok();
         let platform_warning = check_platform(&request.config.image, image.as_ref(), &query.platform)?;
         let context = CreateContext {
@@ -127,7 +127,7 @@ fn merge_endpoint(known: &mut EndpointConfig, repeated: EndpointConfig) {
     }
 }
 
-/// Clients take a 404 from a create request for a missing image, and pull it.
+/// Turns a 404 into a 400, because clients take any 404 from a create request for a missing image, and pull it.
 fn not_found_is_invalid(error: ApiError) -> ApiError {
     if error.kind == ErrorKind::NotFound {
         ApiError::invalid_parameter(error.message)

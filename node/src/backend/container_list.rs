@@ -1,4 +1,7 @@
 //! Lists and inspects this node's containers.
+//!
+//! Only a standalone container has a stored spec. A task's container has `Owner::Client`, because the agent is the
+//! engine's client that decides when it runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
@@ -34,9 +37,10 @@ impl Containers {
         let spec = engine.spec(&view.record.id);
         let mut inspect = self.with_facts(&view, spec.as_ref(), convert::container_inspect);
         inspect.exec_ids = Some(engine.execs().running_in(&inspect.id)).filter(|execs| !execs.is_empty());
-        let link = |(id, name)| Some(format!("/{}:{name}", engine.inspect(id).ok()?.record.name));
-        let links: Vec<_> = spec.iter().flat_map(bridge_links).filter_map(link).collect();
-        inspect.host_config.links = (!links.is_empty()).then_some(links);
+        // The spec has the ID of each link's target, and the response shows the target's current name.
+        let describe_link = |(id, name)| Some(format!("/{}:{name}", engine.inspect(id).ok()?.record.name));
+        let links: Vec<_> = spec.iter().flat_map(bridge_links).filter_map(describe_link).collect();
+        inspect.host_config.links = if links.is_empty() { None } else { Some(links) };
         self.add_host_paths(&mut inspect);
         let task = view
             .record
@@ -44,6 +48,7 @@ impl Containers {
             .labels
             .get("com.docker.swarm.task.id")
             .and_then(|id| id.parse().ok());
+        // A task's container has no stored spec, so its mounts and its init setting come from the task's assignment.
         if spec.is_none()
             && let Some(task) = task
             && let Some(assigned) = self.worker.assignments().tasks.get(&task)
@@ -53,9 +58,9 @@ impl Containers {
             inspect.host_config.init = container.init.or(inspect.host_config.init);
         }
         if size {
-            let (written, all) = self.container_sizes(&inspect.id, &inspect.image).await;
+            let (written, with_image) = self.container_sizes(&inspect.id, &inspect.image).await;
             inspect.size_rw = Some(written);
-            inspect.size_root_fs = Some(all);
+            inspect.size_root_fs = Some(with_image);
         }
         Ok(inspect)
     }
@@ -78,6 +83,7 @@ impl Containers {
         let filter = self.list_filter(query)?;
         let mut views = engine.list();
         views.sort_by_key(|view| std::cmp::Reverse(view.record.created_at));
+        // A container is also listed under the names that other containers' links give it. The key is its ID.
         let mut link_names: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let mut summaries = Vec::new();
         for view in &views {
@@ -113,6 +119,7 @@ impl Containers {
         Ok(summaries)
     }
 
+    /// Gathers what the conversions need to know about a container, and calls `describe` with it.
     fn with_facts<T>(
         &self,
         view: &ContainerView,
@@ -166,6 +173,7 @@ impl Containers {
             .map(|image| image.id.to_string())
     }
 
+    /// Adds the paths of the container's generated files and of its writable layer.
     fn add_host_paths(&self, inspect: &mut ContainerInspect) {
         let id = inspect.id.clone();
         let path = |root: &Path, name: &str| root.join("container").join(&id).join(name);
@@ -270,6 +278,7 @@ impl ListFilter<'_> {
 
     fn matches_summary(&self, summary: &ContainerSummary) -> bool {
         let networks = &summary.network_settings.networks;
+        // The filter matches the name of a network, or a prefix of its ID.
         let has_network = |value: &str| {
             // A predefined network's ID is its name, which a prefix must not match.
             let mut ids = networks.values().map(|endpoint| &endpoint.network_id);

@@ -153,7 +153,10 @@ impl Containers {
         let images = self.worker.images().clone();
         let container = container.to_owned();
         let written = spawn_blocking(move || images.writable_layer_size(&container)).await;
-        written.ok().and_then(Result::ok).unwrap_or_default()
+        match written {
+            Ok(Ok(size)) => size,
+            Ok(Err(_)) | Err(_) => 0,
+        }
     }
 }
 
@@ -182,8 +185,10 @@ pub(super) fn exec_streams(streams: container::ExecStreams) -> ExecStreams {
 
 /// Converts a terminal size. Zero rows and columns mean that the client does not know it.
 fn size([rows, columns]: [u32; 2]) -> Option<(u16, u16)> {
-    let pair = (u16::try_from(rows).ok()?, u16::try_from(columns).ok()?);
-    (pair != (0, 0)).then_some(pair)
+    let rows = u16::try_from(rows).ok()?;
+    let columns = u16::try_from(columns).ok()?;
+    let is_unknown = rows == 0 && columns == 0;
+    if is_unknown { None } else { Some((rows, columns)) }
 }
 
 /// Converts an engine error to the status that Docker returns for it.
@@ -217,7 +222,8 @@ pub(super) fn container_error(error: ContainerError) -> ApiError {
             | VolumeError::Subpath { .. },
         )
         | ContainerError::Keeper(KeeperError::Rejected(Failure::Invalid { .. })) => ErrorKind::InvalidParameter,
-        // The command is missing or cannot be executed.
+        // A command that is missing or cannot be executed is the client's mistake. Every other failure to start has the
+        // exit code 128.
         ContainerError::Keeper(KeeperError::Rejected(Failure::Start(ref failure))) if failure.exit_code() != 128 => {
             ErrorKind::InvalidParameter
         }

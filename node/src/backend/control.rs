@@ -67,8 +67,8 @@ pub(super) struct ControlClient {
 }
 
 impl ControlClient {
-    /// Returns a client without limits in the caller's name, for cleaning up after a caller who may have lost their
-    /// rights.
+    /// Returns a client that has every right but keeps the caller's name. It is for work that the caller's own rights
+    /// may not cover, such as cleaning up after a caller who has lost them.
     pub(super) fn with_all_rights(self) -> Self {
         Self {
             caller: Arc::new(Caller::host(&self.caller.name)),
@@ -103,6 +103,7 @@ impl ControlClient {
         self.send(request).await
     }
 
+    /// Sends a request to the leader as the caller, without an audit note or a version check.
     async fn send(&self, request: ControlRequest) -> Result<ControlReply, ApiError> {
         let kind = match self.caller.kind {
             CallerKind::Host => ActorKind::Host,
@@ -300,7 +301,8 @@ impl ControlClient {
         call!(self, request, ControlReply::BackupRecords(views) => views)
     }
 
-    /// Only the leader has to support this request, so the caller checks the version.
+    /// Lists the swarm's problems. This skips the check that every manager supports the request, because only the
+    /// leader has to. The caller checks the leader's version.
     pub(super) async fn problems(&self, since: Option<Timestamp>) -> Result<Vec<ProblemView>, ApiError> {
         match self.send(ControlRequest::ListProblems { since }).await? {
             ControlReply::Problems(views) => Ok(views),
@@ -370,6 +372,7 @@ pub(super) fn to_api_error(error: ControlError) -> ApiError {
     }
 }
 
+/// Returns the error for a reply of the wrong kind. It names only the variant, and omits the reply's content.
 fn unexpected(reply: &ControlReply) -> ApiError {
     let text = format!("{reply:?}");
     let name: String = text.chars().take_while(char::is_ascii_alphanumeric).collect();

@@ -78,8 +78,10 @@ impl CsiController {
         }
     }
 
+    /// Starts one call for each volume that has pending operations and is due, up to [`VOLUME_CALLS`] calls at a time.
     async fn start_calls(&mut self) -> Result<(), ApiError> {
         let operations = self.control.volume_operations().await?;
+        // The leader lists each volume's operations next to each other.
         let by_volume: BTreeMap<_, _> = operations
             .chunk_by(|(volume, _), (next, _)| volume.id == next.id)
             .map(|operations| {
@@ -87,6 +89,7 @@ impl CsiController {
                 (volume.id, operations)
             })
             .collect();
+        // Forget the volumes that have nothing left to do, unless their call is still in flight.
         self.attempts
             .retain(|id, attempt| attempt.retry_at.is_none() || by_volume.contains_key(id));
         for (id, operations) in by_volume {

@@ -16,6 +16,7 @@ use tokio::sync::broadcast::error::RecvError;
 
 use crate::events::EventBus;
 
+/// Returns the stream of new events and, if `since` is given, the past events, sorted by time.
 pub(super) async fn event_feed(
     worker: &WorkerHandle,
     bus: &EventBus,
@@ -24,7 +25,7 @@ pub(super) async fn event_feed(
     let read_error = |error: &dyn std::error::Error| ApiError::system(format!("failed to read past events: {error}"));
     let local = worker.events();
     let swarm = bus.subscribe().map_err(|error| read_error(&error))?;
-    let (past, swarm) = match since {
+    let (past, swarm_live) = match since {
         None => (Vec::new(), swarm.live),
         Some(since) => {
             let since_nanos = i64::try_from(since.unix_nanos()).unwrap_or(i64::MIN);
@@ -37,7 +38,11 @@ pub(super) async fn event_feed(
             (past, live)
         }
     };
-    let live = stream::select(messages(local.live, local_message), messages(swarm, |event| *event)).boxed();
+    let live = stream::select(
+        messages(local.live, local_message),
+        messages(swarm_live, |event| *event),
+    )
+    .boxed();
     Ok(EventFeed { past, live })
 }
 
@@ -47,6 +52,7 @@ fn messages<T: Clone + Send + 'static>(
     live: broadcast::Receiver<T>,
     message: impl Fn(T) -> EventMessage + Send + Copy + 'static,
 ) -> BoxStream<'static, Result<EventMessage, ApiError>> {
+    // The state is `None` after an error, which ends the stream.
     let next = move |state: Option<broadcast::Receiver<T>>| async move {
         let mut live = state?;
         match live.recv().await {

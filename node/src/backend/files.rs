@@ -106,6 +106,7 @@ impl FilesBackend for Files {
             .await
             .map_err(|error| image_error(&error))?;
         config.config = convert::commit_config(&record.config, request.config).map_err(invalid)?;
+        // The new image also declares the anonymous volumes that the container was created with.
         let volumes = &mut config.config.volumes;
         volumes.extend(engine.spec(&record.id).map(|spec| spec.volumes).unwrap_or_default());
         volumes.sort();

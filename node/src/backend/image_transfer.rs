@@ -95,7 +95,8 @@ impl ImageTransferBackend for ImageTransfer {
         };
         let images = self.store.clone();
         Ok(with_progress(move |progress| async move {
-            // The first message fixes the response's status, which must show a failed download.
+            // The note is sent only after the import, because the first message fixes the response's status, and a
+            // failed download must still get an error status.
             let id = images.import(source, config, name).await?;
             if let Some(note) = note {
                 // The channel is empty, and closes only if the client is gone.

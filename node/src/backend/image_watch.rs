@@ -48,13 +48,12 @@ impl ImageWatch {
                     continue;
                 }
             };
-            let watched: BTreeMap<ServiceId, (Service, Duration)> = services
-                .into_iter()
-                .filter_map(|view| {
-                    let interval = watch_interval(&view.service.spec).ok().flatten()?;
-                    Some((view.service.id, (view.service, interval)))
-                })
-                .collect();
+            let mut watched: BTreeMap<ServiceId, (Service, Duration)> = BTreeMap::new();
+            for view in services {
+                if let Ok(Some(interval)) = watch_interval(&view.service.spec) {
+                    watched.insert(view.service.id, (view.service, interval));
+                }
+            }
             last_checked.retain(|id, _| watched.contains_key(id));
             let due = watched.into_values().filter(|(service, interval)| {
                 let is_due = last_checked.get(&service.id).is_none_or(|at| at.elapsed() >= *interval);
@@ -94,6 +93,7 @@ impl ImageWatch {
         ))
     }
 
+    /// Asks the registry what the service's tag points to, and records in `checks` whether that failed.
     async fn look_up_tag(&self, service: &Service) -> Result<DistributionInspect, ApiError> {
         let container = &service.spec.task.container;
         let auth = container.pull_credentials.as_ref().map(auth_config).unwrap_or_default();

@@ -75,14 +75,15 @@ impl ImageBackend for Images {
         };
         let containers = self.worker.containers().list();
         let summaries = records.into_iter().map(|record| {
-            let users = containers
+            let container_count = containers
                 .iter()
                 .filter(|view| view.record.image_id == record.id.as_str())
                 .count();
+            // As in Docker, -1 means that the shared size was not calculated.
             let shared_size = shared_sizes.get(&record.id).copied().map_or(-1, bytes);
             ImageSummary {
                 shared_size,
-                containers: bytes(users as u64),
+                containers: bytes(container_count as u64),
                 ..summary(record)
             }
         });
@@ -195,11 +196,11 @@ impl ImageBackend for Images {
         };
         let image = files.reference();
         let digest = ImageDigest::of_reference(&image).ok_or_else(|| ApiError::system("the image has no digest"))?;
-        // The leader also checks the caller's role for the stack.
         let request = ControlRequest::FindKeptImage {
             stack: stack.to_owned(),
             digest,
         };
+        // The leader says whether the swarm already keeps these files. It also checks the caller's role for the stack.
         let mut present = match self.swarm.control()?.execute(request).await {
             Ok(()) => true,
             Err(error) if error.kind == ErrorKind::NotFound => false,
@@ -222,15 +223,21 @@ impl ImageBackend for Images {
 impl Images {
     /// Returns the images that the leader relies on this node to keep.
     pub(super) fn kept_for_swarm(&self) -> BTreeSet<ImageId> {
-        let find = |name: &String| {
+        let find_image = |name: &String| {
             self.worker
                 .images()
                 .find_by_digest(Reference::parse(name).ok()?.digest()?)
         };
-        self.worker.assignments().kept_images.iter().filter_map(find).collect()
+        self.worker
+            .assignments()
+            .kept_images
+            .iter()
+            .filter_map(find_image)
+            .collect()
     }
 
-    /// Clients match on whether the container that uses an image is running or stopped, which the store does not know.
+    /// Converts the error of a removal. For an image in use, it adds whether the container is running or stopped,
+    /// because clients match on that text and the image store does not know it.
     fn removal_error(&self, error: &ImageError) -> ApiError {
         let ImageError::InUse { image, container } = error else {
             return image_error(error);
@@ -263,6 +270,8 @@ impl Images {
                 "{host} is not a valid registry name: add its domain or port"
             )));
         }
+        // The store takes the registry from an image reference, so this makes one with a placeholder for the
+        // repository.
         let reference = parse(format!("{host}/any").trim_start_matches('/'))?;
         self.worker
             .images()
@@ -298,13 +307,14 @@ fn relay_progress(
             }
         };
         let (outcome, ()) = tokio::join!(work, forward);
-        let last = match outcome {
+        let final_messages = match outcome {
             Ok(messages) => messages.into_iter().map(Ok).collect(),
-            // After status 401, Docker's client asks for a user name, even without a terminal.
+            // This becomes status 500, because after a 401 Docker's client asks for a user name, even without a
+            // terminal.
             Err(error @ ImageError::Unauthorized { .. }) => vec![Err(ApiError::system(chain(&error)))],
             Err(error) => vec![Err(image_error(&error))],
         };
-        for message in last {
+        for message in final_messages {
             drop(out.send(message).await);
         }
     };
@@ -336,7 +346,7 @@ pub(super) fn new_name(repository: &str, tag: &str) -> Result<Option<Reference>,
     Ok(Some(name))
 }
 
-/// A name such as `sha256:0123` would hide the image whose ID begins that way.
+/// Refuses the repository `sha256`, because a name such as `sha256:0123` would hide the image whose ID begins that way.
 fn check_unambiguous(name: &Reference) -> Result<(), ApiError> {
     if name.familiar_name() == "sha256" {
         return Err(ApiError::invalid_parameter(
@@ -412,7 +422,7 @@ fn push_result(progress: &image::Progress) -> Option<ProgressMessage> {
 }
 
 fn image_filters(ImageListQuery { filters, until, .. }: &ImageListQuery) -> Result<ImageFilters, ApiError> {
-    let all = |key: &str| filters.values(key).map(str::to_owned).collect::<Vec<_>>();
+    let values_of = |key: &str| filters.values(key).map(str::to_owned).collect::<Vec<_>>();
     let dangling = match filters.values("dangling").next() {
         None => None,
         Some("true" | "1") => Some(true),
@@ -423,11 +433,11 @@ fn image_filters(ImageListQuery { filters, until, .. }: &ImageListQuery) -> Resu
         }
     };
     Ok(ImageFilters {
-        reference: all("reference"),
+        reference: values_of("reference"),
         dangling,
-        label: all("label"),
-        before: all("before"),
-        since: all("since"),
+        label: values_of("label"),
+        before: values_of("before"),
+        since: values_of("since"),
         until: until.map(|time| time.unix_nanos()),
     })
 }
@@ -507,7 +517,7 @@ fn inspect(record: ImageRecord) -> ImageInspect {
     }
 }
 
-/// Takes the layers' directories, top first.
+/// Describes an image's layers as Docker's `overlay2` driver does. `layers` has their directories, top first.
 fn graph_driver(layers: &[PathBuf]) -> types::GraphDriver {
     let mut paths = layers.iter().map(|path| path.display().to_string());
     let directories = [

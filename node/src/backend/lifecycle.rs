@@ -1,6 +1,7 @@
 //! API backend for the lifecycle of containers. Resolves network names and passes the requests to the engine.
 //!
-//! Stopping or removing a task's container ends the task, and its service replaces it.
+//! A task's container has `Owner::Client`, because the agent is the engine's client that decides when it runs. Stopping
+//! or removing such a container ends the task, and its service replaces it.
 
 use std::sync::Arc;
 
@@ -43,14 +44,15 @@ impl LifecycleBackend for Lifecycle {
     }
 
     async fn start_container(&self, id: &str) -> Result<(), ApiError> {
-        self.engine_for(id)?.start(id).await.map_err(container_error)
+        self.engine_unless_task(id)?.start(id).await.map_err(container_error)
     }
 
     async fn stop_container(&self, id: &str, stop: StopQuery) -> Result<(), ApiError> {
         let engine = self.worker.containers();
         let view = engine.inspect(id).map_err(container_error)?;
-        // The engine would discard the waiting process of a task that has yet to start.
-        if view.record.owner == Owner::Client && !view.state.is_running() {
+        // A task that has yet to start is left alone, because the engine's stop would discard its prepared process.
+        let is_task = view.record.owner == Owner::Client;
+        if is_task && !view.state.is_running() {
             return Err(ApiError::not_modified());
         }
         engine
@@ -62,11 +64,12 @@ impl LifecycleBackend for Lifecycle {
     async fn restart_container(&self, id: &str, stop: StopQuery) -> Result<(), ApiError> {
         let engine = self.worker.containers();
         let view = engine.inspect(id).map_err(container_error)?;
-        let restarted = if view.record.owner == Owner::Client && view.state.is_running() {
+        let is_task = view.record.owner == Owner::Client;
+        let restarted = if is_task && view.state.is_running() {
             // A task runs only once, so its replacement is the restart.
             engine.stop(id, stop.signal, stop.grace).await
         } else {
-            self.engine_for(id)?.restart(id, stop.signal, stop.grace).await
+            self.engine_unless_task(id)?.restart(id, stop.signal, stop.grace).await
         };
         restarted.map_err(prefixed(format!("Cannot restart container {id}")))
     }
@@ -88,7 +91,7 @@ impl LifecycleBackend for Lifecycle {
     }
 
     async fn update_container(&self, id: &str, update: HostConfig) -> Result<Vec<String>, ApiError> {
-        let engine = self.engine_for(id)?;
+        let engine = self.engine_unless_task(id)?;
         let id = engine.inspect(id).map_err(container_error)?.record.id.clone();
         let mut warnings = Vec::new();
         let change = |current: &ContainerSpec| match convert::updated_spec(current, &update) {
@@ -109,7 +112,7 @@ impl LifecycleBackend for Lifecycle {
         if name.is_empty() {
             return Err(ApiError::invalid_parameter("Neither old nor new names may be empty"));
         }
-        self.engine_for(id)?
+        self.engine_unless_task(id)?
             .rename(id, name)
             .await
             .map_err(|error| match error {
@@ -135,7 +138,7 @@ impl LifecycleBackend for Lifecycle {
     }
 
     async fn remove_link(&self, id: &str, alias: &str) -> Result<(), ApiError> {
-        self.engine_for(id)?
+        self.engine_unless_task(id)?
             .remove_link(id, alias)
             .await
             .map_err(container_error)
@@ -187,18 +190,18 @@ impl LifecycleBackend for Lifecycle {
         let network = self.networks.attachment_network(network).await?;
         let settings = request.endpoint_config.unwrap_or_default();
         let spec = convert::standalone_endpoint_spec(network, &settings).map_err(bad_request)?;
-        self.engine_for(&request.container)?
+        self.engine_unless_task(&request.container)?
             .connect(&request.container, spec)
             .await
             .map_err(container_error)
     }
 
     async fn disconnect_network(&self, network: &str, request: NetworkDisconnectRequest) -> Result<(), ApiError> {
-        let network = match self.own_network(&request.container, network).await {
-            Some(own) => own,
+        let network = match self.connected_network(&request.container, network).await {
+            Some(connected) => connected,
             None => self.networks.attachment_network(network).await?,
         };
-        let engine = self.engine_for(&request.container)?;
+        let engine = self.engine_unless_task(&request.container)?;
         match engine.disconnect(&request.container, network).await {
             Err(ContainerError::NotFound(_)) if request.force => Ok(()),
             outcome => outcome.map_err(container_error),
@@ -209,7 +212,7 @@ impl LifecycleBackend for Lifecycle {
 impl Lifecycle {
     /// Returns the engine for a request that starts or reconfigures a container. Fails for a task's container, for
     /// which only its service may do that.
-    fn engine_for(&self, reference: &str) -> Result<&Engine, ApiError> {
+    fn engine_unless_task(&self, reference: &str) -> Result<&Engine, ApiError> {
         let engine = self.worker.containers();
         match engine.inspect(reference) {
             Ok(view) if view.record.owner == Owner::Client => Err(ApiError::conflict(format!(
@@ -221,15 +224,15 @@ impl Lifecycle {
         }
     }
 
-    /// Finds a network by the name or ID that inspecting the container shows. A stopped container can be connected to a
-    /// network that has been removed, and cannot start until it is disconnected.
-    async fn own_network(&self, container: &str, reference: &str) -> Option<AttachmentNetwork> {
+    /// Finds one of the container's networks by the name or ID that inspecting the container shows. This also finds a
+    /// network that has been removed, from which a stopped container must be disconnected before it can start.
+    async fn connected_network(&self, container: &str, reference: &str) -> Option<AttachmentNetwork> {
         let inspect = self.containers.container_details(container, false).await.ok()?;
         let wanted = inspect
             .network_settings
             .networks
             .get(reference)
-            .map_or(reference, |own| &own.network_id);
+            .map_or(reference, |endpoint| &endpoint.network_id);
         let is_wanted = |network: &AttachmentNetwork| network.id().is_some_and(|id| id.to_string() == wanted);
         self.worker
             .containers()

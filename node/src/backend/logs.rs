@@ -1,4 +1,7 @@
-//! Service and task logs, which this node's manager collects from all nodes.
+//! Reads the logs of services and tasks, which this node's manager collects from all nodes.
+//!
+//! Each node also has an *archive* with the logs of its removed tasks. It is searched by the service's name or the
+//! task's ID, so it can answer for objects that the store no longer has.
 
 use std::collections::BTreeSet;
 
@@ -40,6 +43,7 @@ pub(super) async fn logs_of_task(
     reference: &str,
     query: LogsQuery,
 ) -> Result<LogFeed, ApiError> {
+    // A task is searched by its ID, so the archives need no service name.
     let options = log_options(&query, "");
     match (control.task(reference).await, reference.parse()) {
         (Ok(task), _) => {
@@ -56,7 +60,8 @@ fn unknown_service() -> ServiceId {
     ServiceId::from_random(0)
 }
 
-/// Searches the nodes' archives. Fails with the error of the lookup if they have no line either.
+/// Searches the nodes' archives for a service or a task that the store does not have. Fails with `error`, the error of
+/// that lookup, if the archives have no line of it either.
 async fn logs_of_removed(
     control: &ControlClient,
     target: LogTarget,
@@ -72,7 +77,7 @@ async fn logs_of_removed(
     };
     let spec = TaskSpec::default();
     let collect = |options| collect_logs(control, target, unknown_service(), &spec, options);
-    // Any line shows that the target existed, even if none matches.
+    // The first read ignores the pattern, because any line shows that the target existed, even if no line matches.
     let tail = if options.grep.is_some() { None } else { options.tail };
     let unfiltered = LogOptions {
         grep: None,
@@ -80,18 +85,18 @@ async fn logs_of_removed(
         ..options.clone()
     };
     let mut feed = collect(unfiltered).await?;
-    // Warnings about nodes may come first.
-    let mut first = Vec::new();
+    // Read up to the first line of a task. Warnings about nodes may come before it, and prove nothing.
+    let mut consumed = Vec::new();
     while let Some(record) = feed.records.try_next().await? {
         let is_of_task = record.details.contains_key(convert::TASK_NAME_LABEL);
-        first.push(Ok(record));
+        consumed.push(Ok(record));
         if is_of_task && options.grep.is_some() {
             return collect(options).await;
         }
         if is_of_task {
             return Ok(LogFeed {
                 tty: false,
-                records: stream::iter(first).chain(feed.records).boxed(),
+                records: stream::iter(consumed).chain(feed.records).boxed(),
             });
         }
     }
@@ -112,6 +117,8 @@ async fn collect_logs(
         )));
     }
     let caller = Caller::current();
+    // Archived lines may be those of another stack, so they are checked against the store unless the caller may read
+    // all logs.
     let is_limited = options.archive.is_some() && !caller.rights.has(Right::Logs, None);
     let tables = if is_limited {
         Some(control.tables().await?)
@@ -128,20 +135,20 @@ async fn collect_logs(
     let lines = control.logs(target, service, options).await?;
     let batches = unfold((lines, filter), |(mut lines, filter)| async move {
         match (lines.recv().await?, filter) {
-            (Ok(set), Some(mut filter)) => {
+            (Ok(batch), Some(mut filter)) => {
                 // Matching is too slow for an async thread. The filter moves to the blocking task and back.
-                let (set, filter) = spawn_blocking(move || (filter.apply(set), filter)).await.ok()?;
-                Some((Ok(set), (lines, Some(filter))))
+                let (batch, filter) = spawn_blocking(move || (filter.apply(batch), filter)).await.ok()?;
+                Some((Ok(batch), (lines, Some(filter))))
             }
-            (set, filter) => Some((set, (lines, filter))),
+            (batch, filter) => Some((batch, (lines, filter))),
         }
     });
     let records = batches
-        .map_ok(move |mut set| {
+        .map_ok(move |mut batch| {
             if let Some(tables) = &tables {
-                set.retain(|line| may_read(tables, &caller.rights, line));
+                batch.retain(|line| may_read(tables, &caller.rights, line));
             }
-            stream::iter(set.into_iter().map(|line| Ok(record(line))))
+            stream::iter(batch.into_iter().map(|line| Ok(record(line))))
         })
         .map_err(|error| ApiError::unavailable(error.to_string()))
         .try_flatten()
@@ -158,10 +165,10 @@ pub(super) fn log_pattern(grep: Option<&str>) -> Result<Option<LogPattern>, ApiE
         .map_err(|error| ApiError::invalid_parameter(error.to_string()))
 }
 
-/// Applies the pattern for the nodes before format version 14, which send all lines.
+/// Applies the search pattern on the manager, because a node before format version 14 ignores it and sends all lines.
 struct GrepFallback {
     pattern: LogPattern,
-    /// Such a node then sends only its last lines, so earlier matches are missing.
+    /// Whether the request has a tail. An old node then sends only its last lines, so earlier matches are missing.
     has_tail: bool,
     warned: BTreeSet<NodeId>,
 }
@@ -192,7 +199,8 @@ impl GrepFallback {
 /// name, which several stacks may have had in turn.
 fn may_read(tables: &Tables, rights: &Rights, line: &LogLine) -> bool {
     let detail = |name: &str| line.details.get(name).map(String::as_str);
-    // A task that was found by its service's ID was authorized together with that service.
+    // Only archived lines have the task's name. Other lines were found by their service's ID, and were authorized
+    // together with that service.
     let Some(task_name) = detail(convert::TASK_NAME_LABEL) else {
         return true;
     };
@@ -200,6 +208,8 @@ fn may_read(tables: &Tables, rights: &Rights, line: &LogLine) -> bool {
         (Some(task), _) => task.service_labels.get(STACK_LABEL).map(String::as_str),
         (None, Some(stack)) if !stack.is_empty() => Some(stack),
         (None, _) => {
+            // The line does not name its stack. The service that has the name now counts only if it is older than the
+            // line.
             let service = tables.service_named(task_name.split('.').next().unwrap_or_default());
             service
                 .filter(|service| service.meta.created_at <= line.time)
@@ -227,8 +237,8 @@ fn log_options(query: &LogsQuery, service: &str) -> LogOptions {
         since: query.since.map(nanoseconds),
         until: query.until.map(nanoseconds),
         tail: query.tail,
-        // Without the merge, a node would open all logs of its archive at once, and the manager could not tell a
-        // long search from the end of the logs.
+        // Archives and searches are always merged in order of time. Otherwise a node would open all logs of its archive
+        // at once, and the manager could not tell a long search from the end of the logs.
         ordered: query.ordered || query.archived || query.grep.is_some(),
         archive: query.archived.then(|| service.to_owned()),
         grep: query.grep.clone(),

@@ -92,7 +92,8 @@ impl MoveBackend for Moves {
     }
 }
 
-/// Sets the obstacle of committed moves whose target is away, which cannot report one itself.
+/// Sets the obstacle of each committed move whose target node is unreachable, because that node cannot report an
+/// obstacle itself.
 async fn report_absent_targets(control: &ControlClient, views: &mut [MoveView]) -> Result<(), ApiError> {
     let is_committed = |view: &MoveView| view.object.phase == MovePhase::Committed;
     if !views.iter().any(is_committed) {
@@ -117,6 +118,7 @@ struct Candidate {
 }
 
 impl Moves {
+    /// Asks every node for the standalone container, and returns the request to move the one that `reference` means.
     async fn locate_container(&self, control: &ControlClient, reference: &str) -> Result<MoveRequest, ApiError> {
         let nodes = control.nodes().await?;
         let moves = control.moves(ControlRequest::ListMoves).await?;
@@ -218,6 +220,7 @@ fn select(reference: &str, mut candidates: Vec<Candidate>, failures: &[String]) 
         };
         return ambiguous(format!("is ambiguous ({}): {fix}", list.join(", ")));
     }
+    // A short prefix could also match a container on a node that was not searched.
     let is_short_prefix = best == Some(Match::IdPrefix) && reference.len() < SHORT_ID_LENGTH;
     if is_short_prefix && !failures.is_empty() {
         return ambiguous(format!("may be ambiguous: give its name or ID{unsearched}"));

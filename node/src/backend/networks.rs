@@ -33,9 +33,11 @@ pub(super) struct Networks {
 impl NetworkBackend for Networks {
     async fn list_networks(&self, filters: Filters) -> Result<Vec<NetworkResource>, ApiError> {
         check_filters(&filters)?;
-        // The bridge gets its subnet when it is created. Without it, the other networks are still listed.
-        let is_listed = |(name, driver)| name == "bridge" && matches_filters(&local_network(name, driver), &filters);
-        if self.predefined().any(is_listed)
+        // The default bridge gets its subnet only when it is created, so it is created if the list will show it. If
+        // that fails, the networks are still listed.
+        let is_listed_bridge =
+            |(name, driver)| name == "bridge" && matches_filters(&local_network(name, driver), &filters);
+        if self.predefined().any(is_listed_bridge)
             && let Err(error) = self.worker.networks().ensure_bridge().await
         {
             tracing::warn!(
@@ -74,22 +76,25 @@ impl NetworkBackend for Networks {
                 );
             }
         }
+        // This drops the predefined networks, which are never dangling.
         if dangling == Some(true) {
             networks.retain(|network| network.scope == "swarm");
         }
-        let own = self.worker.networks().list().into_iter();
-        let own = own.filter(|view| dangling.is_none_or(|dangling| view.members.is_empty() == dangling));
-        networks.extend(own.map(|view| convert::local_network_resource(view, false)));
+        let local_networks = self.worker.networks().list().into_iter();
+        let local_networks =
+            local_networks.filter(|view| dangling.is_none_or(|dangling| view.members.is_empty() == dangling));
+        networks.extend(local_networks.map(|view| convert::local_network_resource(view, false)));
         networks.retain(|network| matches_filters(network, &filters));
         Ok(networks)
     }
 
     async fn inspect_network(&self, id: &str, query: NetworkInspectQuery) -> Result<NetworkResource, ApiError> {
-        let is_in = |scope: &str| query.scope.is_empty() || query.scope == scope;
-        if is_in("local") {
+        let allows_scope = |scope: &str| query.scope.is_empty() || query.scope == scope;
+        if allows_scope("local") {
             if let Some((name, driver)) = self.predefined().find(|(name, _)| *name == id) {
                 if name == "bridge" {
-                    // Clients bind to the gateway's address before they start a container.
+                    // The bridge is created now, because clients bind to its gateway address before they start a
+                    // container.
                     self.worker
                         .networks()
                         .ensure_bridge()
@@ -104,8 +109,9 @@ impl NetworkBackend for Networks {
                 Err(error) => return Err(network_error(&error)),
             }
         }
-        // The managers know the predefined networks too.
-        if !is_in("swarm") || (query.scope.is_empty() && id == "bridge") {
+        // The managers also have a network named `bridge`. Without a scope, that name means this host's, which is
+        // disabled if it was not found above.
+        if !allows_scope("swarm") || (query.scope.is_empty() && id == "bridge") {
             return Err(not_found(id));
         }
         let Ok(control) = self.swarm.control() else {
@@ -160,6 +166,7 @@ impl NetworkBackend for Networks {
                 "{id} is a pre-defined network and cannot be removed"
             )));
         }
+        // Only an administrator may remove a host's own networks, so for other users the name means a swarm network.
         if !Caller::current().is_admin() {
             return self
                 .swarm
@@ -258,7 +265,9 @@ impl Networks {
                     .to_string(),
             ),
         ];
-        options.extend(settings.mtu.map(|mtu| ("driver.mtu", mtu.to_string())));
+        if let Some(mtu) = settings.mtu {
+            options.push(("driver.mtu", mtu.to_string()));
+        }
         if let Some((bridge, subnet, gateway)) = networks.bridge() {
             let subnet = subnet.to_string();
             let gateway = gateway.address.to_string();
@@ -300,7 +309,7 @@ impl Networks {
             return Err(ApiError::forbidden(message));
         }
         let spec = convert::local_network_spec(request).map_err(bad_request)?;
-        let mut taken: Vec<Cidr> = self
+        let mut swarm_subnets: Vec<Cidr> = self
             .worker
             .assignments()
             .networks
@@ -314,7 +323,7 @@ impl Networks {
         if let Ok(control) = self.swarm.control() {
             let overlays = overlays(&control).await?;
             check_name_unused(&spec.name, overlays.iter().map(|network| &network.spec.name))?;
-            taken.extend(overlays.iter().flat_map(Network::subnets));
+            swarm_subnets.extend(overlays.iter().flat_map(Network::subnets));
         }
         let ignored = shoal_network::ignored_options(&spec);
         let warning = if ignored.is_empty() {
@@ -325,7 +334,7 @@ impl Networks {
         let record = self
             .worker
             .networks()
-            .create(spec, taken)
+            .create(spec, swarm_subnets)
             .await
             .map_err(|error| network_error(&error))?;
         Ok(NetworkCreateResponse {
@@ -531,6 +540,7 @@ fn not_found(id: &str) -> ApiError {
     ApiError::not_found(format!("network {id} not found"))
 }
 
+/// Returns the basic description of a predefined network, whose ID is its name.
 fn local_network(name: &str, driver: &str) -> NetworkResource {
     NetworkResource {
         name: name.to_owned(),

@@ -1,8 +1,11 @@
-//! The peer service `api`, over which managers reach the containers of this node's tasks and read its usage, and
-//! `discovery`, over which workers forward the requests of their read-only sockets.
+//! Serves two peer services, each of which carries one request of the Engine API per stream:
 //!
-//! The node first sends a [`Refusal`]. If there is none, the stream carries one request of the Engine API.
-//! Only current managers, and nodes that have a task with such a socket, are served.
+//! - Over `api`, managers reach the containers of this node's tasks and read its usage. Only current managers are
+//!   served.
+//! - Over `discovery`, workers forward the requests of the read-only API socket that a task gets with the label
+//!   `shoal.api`. Only nodes that have such a task are served.
+//!
+//! The serving node first sends a [`Refusal`]. The request follows only if that is `None`.
 
 use std::io;
 use std::sync::Arc;
@@ -28,7 +31,8 @@ pub(super) type Refusal = Option<String>;
 
 /// Serves other nodes on the current runtime until `stop` is cancelled, which aborts their streams.
 pub(crate) async fn serve_nodes(daemon: Arc<Daemon>, stop: CancellationToken) {
-    // The handlers outlive the daemon, so they must not hold the backend.
+    // The handlers outlive the daemon, so they must not hold the backend. They only queue the streams for this
+    // function.
     let (queue, of_managers) = mpsc::channel(FORWARDED_STREAMS_MAX);
     let callers = Callers::Managers;
     daemon.nodes.peers.serve(SERVICE, Arc::new(Enqueue { queue, callers }));
@@ -57,6 +61,7 @@ async fn serve_all(
     let server = std::cell::LazyCell::new(create);
     let mut streams = JoinSet::new();
     while let Some(mut stream) = stop.run_until_cancelled(accepted.recv()).await.flatten() {
+        // Drop the streams that have ended, so that they do not count against the limit.
         while streams.try_join_next().is_some() {}
         if streams.len() < FORWARDED_STREAMS_MAX {
             streams.spawn(boxed(serve(server.clone(), stream)));
@@ -77,12 +82,13 @@ async fn serve(server: PeerServer, mut stream: Stream) -> io::Result<()> {
     Ok(())
 }
 
-/// Does not block, because the message fits in the socket's buffer.
+/// Sends the reason for a refusal. A slow caller cannot hold this up, because the message fits in the socket's buffer.
 async fn refuse(stream: &mut Stream, reason: &str) {
     let _caller_gone = stream.send(&Some(reason)).await;
 }
 
-/// Passes streams to [`serve_nodes`]. Other callers are refused first, so that they cannot fill the queue.
+/// Passes streams to [`serve_nodes`]. A caller that is not among `callers` is refused first, so that it cannot fill the
+/// queue.
 struct Enqueue {
     queue: mpsc::Sender<Stream>,
     callers: Callers,

@@ -81,7 +81,7 @@ impl PluginBackend for Plugins {
         let upload = upload.map_err(|error| image_error(&error))?;
         let created = self.change_plugins(move |plugins| {
             let mut config = config::parse(&upload.config)?;
-            // dockerd also lists the digest of the compressed layer here.
+            // This is the digest of the compressed layer, despite the name of the field. dockerd does the same.
             config.rootfs = Some(PluginRootFs {
                 diff_ids: vec![upload.layer.digest.to_string()],
                 kind: "layers".into(),
@@ -190,7 +190,7 @@ impl Plugins {
         Ok((found, config))
     }
 
-    /// Returns the last messages of the pull.
+    /// Installs or upgrades the plugin from the downloaded content, and returns the last messages of the pull.
     async fn finish_pull(&self, pull: Pull, content: StagedPlugin) -> Result<Vec<ProgressMessage>, ApiError> {
         let Pull {
             remote,
@@ -200,14 +200,14 @@ impl Plugins {
         } = pull;
         let reference = remote.to_string();
         let local_name = name.clone();
-        let dropped = self.change_plugins(move |plugins| match upgraded {
+        let discarded_settings = self.change_plugins(move |plugins| match upgraded {
             Some(id) => plugins.upgrade(&id, &reference, config, content),
             None => plugins
                 .add(&local_name, &reference, config, content)
                 .map(|_| Vec::new()),
         });
         let warn = |name| format!("Warning: the new version has no setting {name:?}, so its value was discarded");
-        let mut lines: Vec<String> = dropped.await?.into_iter().map(warn).collect();
+        let mut lines: Vec<String> = discarded_settings.await?.into_iter().map(warn).collect();
         lines.push(format!("Status: Downloaded newer image for {}", remote.familiar()));
         self.publish_plugin_event("pull", &remote.familiar(), &name);
         Ok(lines.into_iter().map(ProgressMessage::status).collect())

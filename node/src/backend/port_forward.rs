@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::containers::container_error;
 use crate::limits::PORT_CONNECT_TIMEOUT;
 
-/// Tries the loopback addresses, then those of the container's interfaces.
+/// Connects to a port of a running container. Tries the loopback addresses, then those of the container's interfaces.
 pub(super) async fn connect(engine: &Engine, container: &str, port: u16) -> Result<TcpStream, ApiError> {
     let view = engine.inspect(container).map_err(container_error)?;
     let RunState::Running { pid, .. } = view.state else {
@@ -35,10 +35,12 @@ pub(super) async fn connect(engine: &Engine, container: &str, port: u16) -> Resu
         })
 }
 
-/// If no address accepts the connection, returns the first one's error.
+/// Connects to the first address that accepts, in the network namespace of process `pid`. If none does, returns the
+/// first address's error.
 async fn connect_in_namespace(pid: i32, addresses: Vec<IpAddr>, port: u16) -> io::Result<TcpStream> {
     let (sender, sockets) = oneshot::channel();
-    // A new thread, because it stays in the namespace.
+    // A thread that enters the namespace stays there, so a new one is used. The sockets keep that namespace when other
+    // threads use them.
     std::thread::Builder::new().spawn(move || drop(sender.send(create_sockets(pid, &addresses))))?;
     let mut first_error = None;
     for (address, socket) in sockets.await.map_err(io::Error::other)?? {

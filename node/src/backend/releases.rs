@@ -79,21 +79,21 @@ impl ReleaseBackend for Releases {
                     .push((kind, convert::secret_spec(spec).map_err(bad_request)?));
             }
         }
-        let known = self.swarm.control()?.services().await?;
+        let stored_services = self.swarm.control()?.services().await?;
         let mut warnings = Vec::new();
         for service in services {
             let name = service.spec.name.clone();
-            let current = known
+            let current = stored_services
                 .iter()
                 .map(|view| &view.service.spec)
                 .find(|spec| spec.name == name);
             let converted = self.stack_service(service, current).await;
-            let (mut spec, steps) =
+            let (mut spec, pre_start) =
                 converted.map_err(|error| ApiError::new(error.kind, format!("service {name}: {error}")))?;
             let current = current.map(|current| &current.task.container);
             warnings.extend(self.images.pin_mounts(&mut spec.task.container, current).await);
             warnings.extend(labels::service_warnings(&spec));
-            specs.services.push((spec, steps));
+            specs.services.push((spec, pre_start));
         }
         let mut revision = self
             .submit_release(stack, &options, ReleaseTarget::Specs(specs))
@@ -162,6 +162,7 @@ impl ReleaseBackend for Releases {
             one_off: Box::new(convert::one_off(spec)),
         };
         let (id, _) = control.create_service(request).await?;
+        // The job is removed when the caller drops the guard, which closes this channel.
         let (guard, dropped) = oneshot::channel::<()>();
         let job = id.clone();
         shoal_spawn::spawn(async move {
@@ -239,6 +240,7 @@ impl Releases {
             .await?
             .pop()
             .ok_or_else(|| ApiError::system("the leader returned no revision"))?;
+        // Warn about each service whose new spec weakens its backups or its standby copy.
         let changes = view
             .entries
             .iter()
@@ -269,6 +271,7 @@ impl Releases {
         convert::network_spec(request).map_err(bad_request)
     }
 
+    /// Converts a service of a release. Returns its spec, and the one-off tasks that run before it starts.
     async fn stack_service(
         &self,
         service: ReleaseService,
@@ -279,14 +282,15 @@ impl Releases {
             pre_start,
             registry_auth,
         } = service;
-        // The leader looks the IDs up.
-        let unknown = SecretOrConfigId::from_random(0).to_string();
+        // The leader looks up secrets and configs by name, because the release may create them. The conversion still
+        // needs a valid ID, so each gets a placeholder.
+        let placeholder_id = SecretOrConfigId::from_random(0).to_string();
         let container = spec.task_template.container_spec.get_or_insert_default();
         for secret in &mut container.secrets {
-            secret.secret_id.clone_from(&unknown);
+            secret.secret_id.clone_from(&placeholder_id);
         }
         for config in &mut container.configs {
-            config.config_id.clone_from(&unknown);
+            config.config_id.clone_from(&placeholder_id);
         }
         if let Some(current) = current {
             convert::keep_bindings(&mut spec, &current.endpoint);

@@ -40,22 +40,25 @@ impl RemoteBackend for Remote {
         let Some(manager) = self.nodes.swarm.view().manager.clone() else {
             return Ok(None);
         };
-        if !matches!(
+        let is_unknown_here = matches!(
             self.worker.containers().inspect(reference),
             Err(ContainerError::NotFound(_))
-        ) {
+        );
+        if !is_unknown_here {
             return Ok(None);
         }
         let Some(tables) = manager.tables().await else {
             return Ok(None);
         };
-        let task = task_of_container(&tables, reference);
-        let node = task
-            .and_then(|task| tables.node(task.node?))
-            .filter(|node| node.id != manager.node());
-        let (Some(task), Some(node)) = (task, node) else {
+        let Some(task) = task_of_container(&tables, reference) else {
             return Ok(None);
         };
+        let Some(node) = task.node.and_then(|node| tables.node(node)) else {
+            return Ok(None);
+        };
+        if node.id == manager.node() {
+            return Ok(None);
+        }
         let peer = PeerNode::new(&self.nodes.peers, node);
         if node.status.state == NodeState::Down {
             return Err(match wanted {
@@ -69,6 +72,7 @@ impl RemoteBackend for Remote {
             });
         }
         let stack = task.service_labels.get(STACK_LABEL).map(String::as_str);
+        // A container's name is also its task's, so the result includes the task if the caller may read its spec.
         let sees_spec = Caller::current().rights.has(Right::Logs, stack);
         let is_named = matches!(wanted, Reference::Name(_));
         Ok(Some(RemoteContainer {
@@ -113,7 +117,7 @@ pub(super) fn task_of_container<'a>(tables: &'a Tables, reference: &str) -> Opti
     }
 }
 
-/// For a worker: the first manager that answers.
+/// A worker's connection to whichever manager answers first. The attempts start [`NEXT_MANAGER_DELAY`] apart.
 #[derive(Debug)]
 pub(super) struct AnyManager {
     pub(super) peers: Peers,
@@ -163,12 +167,13 @@ impl NodeQueries {
         timeout: Duration,
     ) -> Vec<(Node, Result<T, NodeError>)> {
         sort_by_hostname(&mut nodes);
-        let own = self.swarm.view().node;
+        let this_node = self.swarm.view().node;
+        // Each query writes its own element. An element is still `None` at the deadline if its node has not answered.
         let mut responses: Vec<Option<Result<T, NodeError>>> = nodes.iter().map(|_| None).collect();
         let mut queries = Vec::new();
         for (node, response) in nodes.iter().zip(&mut responses) {
             let query = async move {
-                *response = Some(if Some(node.id) == own {
+                *response = Some(if Some(node.id) == this_node {
                     local(node.id).await.map_err(NodeError::Local)
                 } else if node.status.state == NodeState::Down {
                     Err(NodeError::Unavailable(format!(
@@ -220,7 +225,8 @@ fn too_late(node: &Node, timeout: Duration) -> NodeError {
 enum Reference {
     /// `SERVICE.SLOT.TASK`.
     Name(TaskId),
-    /// Long enough not to match by chance: the containers of other nodes must not shadow images or networks.
+    /// A prefix of the container's ID. It must be long enough not to match by chance, because the containers of other
+    /// nodes must not shadow images or networks.
     IdPrefix,
 }
 
@@ -234,8 +240,9 @@ impl Reference {
     }
 }
 
-/// The container's ID is a hash of the task's. The ID that the worker reported only rules tasks out without hashing: it
-/// is not trusted, and a follower may lack it.
+/// Returns whether the ID of the task's container begins with `prefix`. That ID is a hash of the task's ID. The ID that
+/// the worker reported is used only to rule tasks out without hashing, because it is not trusted and a follower may
+/// lack it.
 fn has_container_prefix(task: &Task, prefix: &str) -> bool {
     task.node.is_some()
         && task
@@ -246,6 +253,7 @@ fn has_container_prefix(task: &Task, prefix: &str) -> bool {
         && container_id(task.id).starts_with(prefix)
 }
 
+/// Another node, as the target of forwarded API requests.
 #[derive(Debug)]
 pub(super) struct PeerNode {
     peers: Peers,

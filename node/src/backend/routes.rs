@@ -114,11 +114,12 @@ impl RouteBackend for Routes {
             mut selection,
         } = request;
         let tables = self.tables().await?;
-        // The filter goes into a URL without escaping.
+        // The filter goes into a URL without escaping, so it may have only the characters of hosts and service names.
         let is_well_formed = filter
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte));
-        // A client that follows the log outlasts a route that is removed and added again.
+        // A client that follows the log sends cursors. Its filter need not name a route, so that it can keep following
+        // while the route is removed and added again.
         let is_following = !after.is_empty();
         let may_match = filter.is_empty() || is_following || names_a_route(&tables, &filter);
         if !is_well_formed || !may_match {
@@ -127,28 +128,30 @@ impl RouteBackend for Routes {
             )));
         }
         let nodes = serving_nodes(&tables);
-        let share = ACCESS_LOG_ENTRIES_MAX / nodes.len().max(1);
+        let entries_per_node = ACCESS_LOG_ENTRIES_MAX / nodes.len().max(1);
         let caller = Caller::current();
         access_log::restrict(&mut selection, &tables, &caller);
         let selector = Selector::new(&filter, &selection)?;
-        let tail = |node: NodeId| match tail {
-            Some(tail) if !after.contains_key(&node.to_string()) => tail.min(share),
-            _ => share,
+        // The tail limits only the first response of each node. Later ones continue from that node's cursor.
+        let tail_of = |node: NodeId| match tail {
+            Some(tail) if !after.contains_key(&node.to_string()) => tail.min(entries_per_node),
+            _ => entries_per_node,
         };
-        let request = |node: NodeId| {
-            // An older node ignores the selection, so its requests are selected here.
+        let request_for = |node: NodeId| {
+            // A node before version 16 ignores the selection. It is asked for as many entries as allowed, and the loop
+            // below selects among them.
             let can_select = tables
                 .node(node)
                 .is_some_and(|node| node.description.format_version >= FormatVersion::V16);
             NodeLogRequest {
                 filter: filter.clone(),
                 after: after.get(&node.to_string()).copied().unwrap_or_default(),
-                tail: if can_select { tail(node) } else { share },
+                tail: if can_select { tail_of(node) } else { entries_per_node },
                 selection: selection.clone(),
             }
         };
-        let path = |node| access_log::node_path(&request(node));
-        let local = |node| self.node_access_log(request(node));
+        let path = |node| access_log::node_path(&request_for(node));
+        let local = |node| self.node_access_log(request_for(node));
         let timeout = if is_following {
             NODE_STATS_TIMEOUT
         } else {
@@ -156,7 +159,7 @@ impl RouteBackend for Routes {
         };
         let mut logs = Vec::new();
         for (node, result) in self.nodes.ask(nodes, &path, &local, timeout).await {
-            let tail = tail(node.id);
+            let tail = tail_of(node.id);
             let mut node = proxy_node(node, result.as_ref().err());
             if let Ok(mut log) = result {
                 log.entries

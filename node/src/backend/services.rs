@@ -65,12 +65,12 @@ impl ServiceBackend for Services {
             self.pin_image(&mut spec.task, query.registry_auth.unwrap_or_default())
                 .await;
         }
-        let mut label_warnings = labels::service_warnings(&spec);
-        label_warnings.extend(self.images.pin_mounts(&mut spec.task.container, None).await);
+        let mut spec_warnings = labels::service_warnings(&spec);
+        spec_warnings.extend(self.images.pin_mounts(&mut spec.task.container, None).await);
         let (id, mut warnings) = control
             .create_service(ControlRequest::CreateService { spec: Box::new(spec) })
             .await?;
-        warnings.extend(label_warnings);
+        warnings.extend(spec_warnings);
         Ok(ServiceCreateResponse { id, warnings })
     }
 
@@ -144,34 +144,39 @@ impl ServiceBackend for Services {
         if may_deploy {
             self.pin_updated_image(&mut spec.task, &current.spec.task, &query).await;
         }
-        let mut label_warnings = if query.rollback {
+        let mut spec_warnings = if query.rollback {
             rollback_warnings
         } else {
             labels::service_warnings(&spec)
         };
         if may_deploy && !query.rollback && spec.task.container.mounts != current.spec.task.container.mounts {
             let current = Some(&current.spec.task.container);
-            label_warnings.extend(self.images.pin_mounts(&mut spec.task.container, current).await);
+            spec_warnings.extend(self.images.pin_mounts(&mut spec.task.container, current).await);
         }
-        // With an older version, the client may only have sent back an earlier count.
+        // Warn a client that tries to set the replicas of an autoscaled service. A request for an older version gets no
+        // warning, because it may only repeat the count that the client read before the service was scaled.
         if let Some(scale) = &current.scale
             && spec.labels.contains_key(AUTOSCALE)
             && spec.mode != current.mode()
             && query.version == current.meta.version.0
         {
-            label_warnings.push(format!(
+            spec_warnings.push(format!(
                 "the replicas of service {} stay at {}, because its label {AUTOSCALE} sets them",
                 spec.name, scale.replicas
             ));
         }
-        let next = match current.previous_spec.as_deref() {
+        // A rollback applies the stored previous spec, whatever spec the request has.
+        let resulting_spec = match current.previous_spec.as_deref() {
             Some(previous) if query.rollback => previous,
             _ => &spec,
         };
-        label_warnings.extend(shoal_manager::backups::warnings::of_change(&current.spec, next));
+        spec_warnings.extend(shoal_manager::backups::warnings::of_change(
+            &current.spec,
+            resulting_spec,
+        ));
         Caller::note(|entry| {
             entry.object.clone_from(&current.spec.name);
-            entry.fields = convert::changed_service_fields(&current.spec, next);
+            entry.fields = convert::changed_service_fields(&current.spec, resulting_spec);
         });
         let rollback = match (query.rollback, query.keep_secrets) {
             (false, _) => Rollback::No,
@@ -185,7 +190,7 @@ impl ServiceBackend for Services {
             rollback,
         };
         let mut warnings = control.update_service(request).await?;
-        warnings.extend(label_warnings);
+        warnings.extend(spec_warnings);
         let may_affect_secrets = query.rollback || !current.spec.task.container.secrets_and_configs.is_empty();
         if may_affect_secrets
             && let Ok(updated) = control.service(id).await
@@ -297,8 +302,8 @@ impl Services {
         }
     }
 
-    /// Pins the image of an update for a client that expects the daemon to, and when a forced update should pick up a
-    /// rebuild of an image that is in no registry.
+    /// Pins the image of an update in two cases: an old client expects the daemon to do so, or the update is forced and
+    /// the image is in no registry, so that the service picks up a local rebuild.
     async fn pin_updated_image(
         &self,
         task: &mut model::TaskSpec,
@@ -357,16 +362,16 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
 }
 
 fn task_filter(filters: &Filters) -> Result<TaskFilter, ApiError> {
-    let all = |key: &str| filters.values(key).map(str::to_owned).collect::<Vec<_>>();
+    let values_of = |key: &str| filters.values(key).map(str::to_owned).collect::<Vec<_>>();
     let desired = filters
         .values("desired-state")
         .map(desired_state)
         .collect::<Result<BTreeSet<_>, _>>()?;
     Ok(TaskFilter {
-        services: all("service"),
-        nodes: all("node"),
-        ids: all("id"),
-        names: all("name"),
+        services: values_of("service"),
+        nodes: values_of("node"),
+        ids: values_of("id"),
+        names: values_of("name"),
         desired: desired.into_iter().collect(),
         up_to_date: filters
             .values("_up-to-date")
@@ -423,8 +428,8 @@ pub(super) fn credentials(auth: &AuthConfig) -> PullCredentials {
     }
 }
 
-/// Returns the stored credentials for a new spec. They may be another user's, so only an administrator can send them to
-/// another registry.
+/// Returns the stored registry credentials if the new spec may keep them. They may be another user's, so they are
+/// dropped if the image moves to another registry, unless the caller is an administrator.
 pub(super) fn kept_credentials(stored: &model::ServiceSpec, new: &model::ServiceSpec) -> Option<PullCredentials> {
     let registry = |spec: &model::ServiceSpec| {
         shoal_image::Reference::parse(&spec.task.container.image)
@@ -453,7 +458,7 @@ pub(super) fn without_digest(image: &str) -> &str {
 pub(super) fn set_pin(task: &mut model::TaskSpec, found: DistributionInspect) {
     task.container.image = format!("{}@{}", without_digest(&task.container.image), found.descriptor.digest);
     // As in the Docker CLI, leave out the architecture for 32-bit ARM, because hosts report it under many names.
-    let named = |architecture: String| {
+    let placement_architecture = |architecture: String| {
         if architecture == "arm" {
             String::new()
         } else {
@@ -463,7 +468,7 @@ pub(super) fn set_pin(task: &mut model::TaskSpec, found: DistributionInspect) {
     let platforms = found.platforms.into_iter();
     task.placement.platforms = platforms
         .map(|platform| model::Platform {
-            architecture: named(platform.architecture),
+            architecture: placement_architecture(platform.architecture),
             os: platform.os,
         })
         .collect();

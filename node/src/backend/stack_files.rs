@@ -50,7 +50,8 @@ impl StackFilesBackend for StackFiles {
         let control = self.nodes.swarm.control()?;
         let node = control.node(node).await?.node;
         let caller = Caller::current();
-        // A volume keeps its label when an allowance for it is withdrawn.
+        // The stack's label on the volume is not proof enough, because it stays when an allowance for the volume is
+        // withdrawn.
         if !caller.is_admin()
             && !shoal_manager::may_mount_volume(&current_tables(control.manager()).await?, stack, volume)
         {
@@ -90,14 +91,14 @@ impl StackFilesBackend for StackFiles {
         volume: &str,
         request: FileStatRequest,
     ) -> Result<FileStatResponse, ApiError> {
-        let (files, thread) = self.open(stack, volume).await?;
+        let (files, permit) = self.open(stack, volume).await?;
         let depth = if request.recursive {
             Depth::Recursive
         } else {
             Depth::Itself
         };
         blocking(move || {
-            let _thread = thread;
+            let _permit = permit;
             let found = files.describe(&request.paths, depth).map_err(files_error)?;
             Ok(FileStatResponse {
                 created_at: crate::convert::timestamp(files.created_at()),
@@ -117,9 +118,9 @@ impl StackFilesBackend for StackFiles {
         volume: &str,
         path: &str,
     ) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
-        let (files, thread) = self.open(stack, volume).await?;
+        let (files, permit) = self.open(stack, volume).await?;
         let path = path.to_owned();
-        let (walk, top) = blocking(move || {
+        let (walk, root_name) = blocking(move || {
             let (directory, name) = files.locate(&path).map_err(files_error)?;
             let walk = Root::from(directory)
                 .walk(Path::new(name))
@@ -128,8 +129,8 @@ impl StackFilesBackend for StackFiles {
         })
         .await?;
         Ok(send_to_client(move |out| {
-            let _thread = thread;
-            write_archive(walk, &top, out).map_err(|error| ApiError::from_source(&error))
+            let _permit = permit;
+            write_archive(walk, &root_name, out).map_err(|error| ApiError::from_source(&error))
         }))
     }
 
@@ -139,10 +140,10 @@ impl StackFilesBackend for StackFiles {
         volume: &str,
         body: BoxStream<'static, io::Result<Bytes>>,
     ) -> Result<(), ApiError> {
-        let (files, thread) = self.open(stack, volume).await?;
+        let (files, permit) = self.open(stack, volume).await?;
         let mut body = BufReader::new(FromClient::new(body));
         blocking(move || {
-            let _thread = thread;
+            let _permit = permit;
             let edits = read_edits(&mut body)?;
             files.edit(&edits, &mut body).map_err(files_error)
         })
@@ -154,9 +155,9 @@ impl StackFilesBackend for StackFiles {
     }
 
     async fn node_host_paths(&self, paths: Vec<String>) -> Result<NodeHostPaths, ApiError> {
-        let thread = self.take_thread()?;
+        let permit = self.take_thread()?;
         blocking(move || {
-            let _thread = thread;
+            let _permit = permit;
             host_paths::of_node(paths)
         })
         .await
@@ -174,7 +175,7 @@ impl StackFiles {
 
     /// Opens a volume of the stack. Also returns the permit that the request must hold while it occupies a thread.
     async fn open(&self, stack: &str, volume: &str) -> Result<(VolumeFiles, OwnedSemaphorePermit), ApiError> {
-        let thread = self.take_thread()?;
+        let permit = self.take_thread()?;
         let recorded = self
             .worker
             .assignments()
@@ -187,7 +188,7 @@ impl StackFiles {
         let volume = volume.to_owned();
         blocking(move || {
             let files = volumes.open_files(&volume, &stack, recorded).map_err(files_error)?;
-            Ok((files, thread))
+            Ok((files, permit))
         })
         .await
     }
@@ -228,12 +229,13 @@ fn read_edits(body: &mut BufReader<FromClient>) -> Result<Vec<FileEdit>, ApiErro
     Ok(edits.into_iter().map(convert::edit).collect())
 }
 
-/// As in `docker cp`, the entries are named after `top`, the last name of the path.
-fn write_archive(mut walk: Walk, top: &str, out: &mut dyn io::Write) -> Result<(), ArchiveError> {
+/// Writes the walked entries as a tar archive. As in `docker cp`, their paths begin with `root_name`, the last
+/// component of the requested path.
+fn write_archive(mut walk: Walk, root_name: &str, out: &mut dyn io::Write) -> Result<(), ArchiveError> {
     let mut writer = TarWriter::new(out);
     while let Some(mut found) = walk.next_entry()? {
         let separator: &[u8] = if found.entry.path.is_empty() { b"" } else { b"/" };
-        found.entry.path = [top.as_bytes(), separator, &found.entry.path].concat();
+        found.entry.path = [root_name.as_bytes(), separator, &found.entry.path].concat();
         // Docker's client fails on an attribute that its file system does not support, so Docker sends only this one.
         found.entry.xattrs.retain(|(key, _)| key == b"security.capability");
         writer.append_found(found)?;

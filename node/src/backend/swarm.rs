@@ -39,9 +39,10 @@ impl SwarmBackend for SwarmAdmin {
     }
 
     async fn init_swarm(&self, mut request: InitRequest) -> Result<String, ApiError> {
-        let forced = request.force_new_cluster && self.swarm.view().membership != Membership::Inactive;
+        let is_recovery = request.force_new_cluster && self.swarm.view().membership != Membership::Inactive;
 
-        // `ForceRotate` is only stored, because the root certificate is new anyway.
+        // Comparing `ForceRotate` with itself means that it requests no rotation here: the root certificate is new
+        // anyway, so the value is only stored.
         let ca_config = &request.spec.ca_config;
         let requested_root = convert::rotation_target(ca_config, ca_config.force_rotate).map_err(bad_request)?;
         if requested_root.is_some() {
@@ -62,13 +63,13 @@ impl SwarmBackend for SwarmAdmin {
             default_address_pool: request.default_addr_pool,
             subnet_size: request.subnet_size,
         };
-        let result = if forced {
+        let result = if is_recovery {
             self.swarm.recover(parameters).await
         } else {
             self.swarm.init(parameters).await
         };
         let node = result.map_err(membership_error)?;
-        if forced && let Err(mut error) = self.amend_settings(request.spec).await {
+        if is_recovery && let Err(mut error) = self.amend_settings(request.spec).await {
             error.message.insert_str(
                 0,
                 "the swarm was recovered, but its settings were not changed (see 'docker swarm update'): ",
@@ -178,10 +179,12 @@ impl SwarmAdmin {
         base: &ClusterSpec,
     ) -> Result<(), ApiError> {
         let control = self.swarm.control()?;
-        let before = control.cluster().await?;
-        let root = &before.root_ca.certificate_pem;
+        let current = control.cluster().await?;
+        let root = &current.root_ca.certificate_pem;
         let new_token = || JoinToken::new(root, TokenSecret(rand::rng().random())).to_text();
-        let target = convert::rotation_target(&spec.ca_config, before.spec.ca.force_rotate).map_err(bad_request)?;
+        let requested_root =
+            convert::rotation_target(&spec.ca_config, current.spec.ca.force_rotate).map_err(bad_request)?;
+        // An external CA without a certificate is taken to sign for the current root.
         for external in &mut spec.ca_config.external_cas {
             if external.ca_cert.trim().is_empty() {
                 external.ca_cert.clone_from(root);
@@ -192,19 +195,19 @@ impl SwarmAdmin {
             &self.swarm.control()?,
             &self.worker,
             spec.log_driver.as_ref(),
-            before.spec.log_driver.as_ref(),
+            current.spec.log_driver.as_ref(),
         )
         .await?;
-        let signer = Signer::new(&before.root_ca, &spec, Some(control.manager().client_cert_resolver()));
-        let change = signer.plan_change(&before.spec, target, now()).await;
+        let signer = Signer::new(&current.root_ca, &spec, Some(control.manager().client_cert_resolver()));
+        let root_change = signer.plan_change(&current.spec, requested_root, now()).await;
         let has_autolock = spec.autolock_managers;
-        let wants_new_key = query.rotate.unlock_key || before.unlock_key.is_none();
+        let wants_new_key = query.rotate.unlock_key || current.unlock_key.is_none();
         let unlock_key = (has_autolock && wants_new_key).then(UnlockKey::generate);
         let rotation = Rotation {
             worker: query.rotate.worker_token.then(new_token),
             manager: query.rotate.manager_token.then(new_token),
             unlock_key: unlock_key.as_ref().map(UnlockKey::to_text),
-            root: change.map_err(|error| ApiError::invalid_parameter(ApiError::from_source(&error).message))?,
+            root: root_change.map_err(|error| ApiError::invalid_parameter(ApiError::from_source(&error).message))?,
         };
         let request = ControlRequest::UpdateCluster {
             version: Version(query.version),
@@ -212,6 +215,7 @@ impl SwarmAdmin {
             rotation,
         };
         control.execute(request).await?;
+        // Respond only once this manager has taken up the new unlock key, or the lack of one.
         if unlock_key.is_some() || !has_autolock {
             self.swarm.wait_for_unlock_key(unlock_key.as_ref()).await;
         }
@@ -221,6 +225,7 @@ impl SwarmAdmin {
     /// Applies the settings given with `--force-new-cluster` to the recovered swarm.
     async fn amend_settings(&self, mut spec: SwarmSpec) -> Result<(), ApiError> {
         let current = self.swarm.control()?.cluster().await?;
+        // Zero means that the request leaves the counter unset. A changed counter would rotate the root CA.
         if spec.ca_config.force_rotate == 0 {
             spec.ca_config.force_rotate = current.spec.ca.force_rotate;
         }
@@ -267,13 +272,13 @@ fn matches(view: &NodeView, filters: &Filters) -> bool {
         Role::Worker => "worker",
         Role::Manager => "manager",
     };
-    let engine = node.description.engine_labels.clone().into_iter().collect();
+    let engine_labels = node.description.engine_labels.clone().into_iter().collect();
     let labels = node.spec.labels.clone().into_iter().collect();
     filters.matches_prefix("id", &node.id.to_string())
         && filters.matches_prefix("name", &node.description.hostname)
         && filters.matches_exact("role", role)
         && filters.matches_exact("membership", "accepted")
-        && filters.matches_labels("label", &engine)
+        && filters.matches_labels("label", &engine_labels)
         && filters.matches_labels("node.label", &labels)
 }
 

@@ -42,26 +42,26 @@ pub(super) struct SwarmUsage {
 
 #[boxed_async]
 impl SwarmUsageBackend for SwarmUsage {
-    async fn swarm_stats(&self, nodes: Vec<String>, mut tasks: TaskStatsQuery) -> Result<SwarmStats, ApiError> {
+    async fn swarm_stats(&self, nodes: Vec<String>, mut query: TaskStatsQuery) -> Result<SwarmStats, ApiError> {
         let control = self.nodes.swarm.control()?;
         let mut nodes = select_nodes(&control, &nodes).await?;
-        if !tasks.services.is_empty() {
-            for service in &mut tasks.services {
+        if !query.services.is_empty() {
+            for service in &mut query.services {
                 *service = control.service(service).await?.service.id.to_string();
             }
-            keep_nodes_that_run(&control, tasks.services.clone(), &mut nodes).await?;
+            keep_nodes_that_run(&control, query.services.clone(), &mut nodes).await?;
         }
         let path = format!(
             "/shoal/node/stats?service={}&tasks={}",
-            tasks.services.join(","),
-            tasks.listed
+            query.services.join(","),
+            query.listed
         );
         let results = self
             .nodes
             .ask(
                 nodes,
                 &|_| path.clone(),
-                &|_| self.node_stats(tasks.clone()),
+                &|_| self.node_stats(query.clone()),
                 NODE_STATS_TIMEOUT,
             )
             .await;
@@ -74,7 +74,8 @@ impl SwarmUsageBackend for SwarmUsage {
             })
         });
         let mut nodes: Vec<NodeStats> = nodes.collect();
-        if tasks.listed && !Caller::current().rights.has(Right::View, None) {
+        // A caller who may not view the whole swarm gets only the tasks of the services that the leader lists for them.
+        if query.listed && !Caller::current().rights.has(Right::View, None) {
             let visible: BTreeSet<String> = control
                 .services()
                 .await?
@@ -171,10 +172,10 @@ impl SwarmUsageBackend for SwarmUsage {
     }
 
     async fn node_volumes(&self, measure: bool) -> Result<NodeVolumes, ApiError> {
-        let mut users: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        let mut containers_by_volume: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for view in self.worker.containers().list() {
             for volume in view.record.mounts.iter().filter_map(|mount| mount.volume()) {
-                users
+                containers_by_volume
                     .entry(volume.to_owned())
                     .or_default()
                     .insert(view.record.name.clone());
@@ -182,7 +183,9 @@ impl SwarmUsageBackend for SwarmUsage {
         }
         let store = self.worker.volumes();
         let local = store.list().map_err(volume_error)?;
-        let (plugin_volumes, mut warnings) = store.list_in_plugins(&users.keys().cloned().collect()).await;
+        let (plugin_volumes, mut warnings) = store
+            .list_in_plugins(&containers_by_volume.keys().cloned().collect())
+            .await;
         warnings.extend(store.unreadable());
         let sizes = if measure {
             self.volume_sizes(&local, &mut warnings).await
@@ -190,15 +193,15 @@ impl SwarmUsageBackend for SwarmUsage {
             BTreeMap::new()
         };
         // The labels of each volume, by its name and driver.
-        let mut all = BTreeMap::new();
+        let mut labels_by_volume = BTreeMap::new();
         for volume in local {
-            all.insert((volume.name, "local".to_owned()), volume.labels);
+            labels_by_volume.insert((volume.name, "local".to_owned()), volume.labels);
         }
         for view in plugin_volumes {
-            all.insert((view.volume.name, view.volume.driver), view.volume.labels);
+            labels_by_volume.insert((view.volume.name, view.volume.driver), view.volume.labels);
         }
-        let volumes = all.into_iter().map(|((name, driver), labels)| NodeVolume {
-            containers: users.get(&name).into_iter().flatten().cloned().collect(),
+        let volumes = labels_by_volume.into_iter().map(|((name, driver), labels)| NodeVolume {
+            containers: containers_by_volume.get(&name).into_iter().flatten().cloned().collect(),
             labels: labels.into_iter().collect(),
             size: sizes.get(&name).copied(),
             name,
@@ -233,7 +236,8 @@ impl SwarmUsageBackend for SwarmUsage {
     }
 
     async fn remove_volume_on(&self, name: &str, node: &str) -> Result<(), ApiError> {
-        // The service may be in a stack that the caller cannot see.
+        // The checks below need all rights, because a service that uses the volume may be in a stack that the caller
+        // cannot see.
         let control = self.nodes.swarm.control()?.with_all_rights();
         let node = control.node(node).await?.node;
         let hostname = &node.description.hostname;
@@ -317,6 +321,7 @@ async fn select_nodes(control: &ControlClient, references: &[String]) -> Result<
     Ok(nodes.into_values().collect())
 }
 
+/// Keeps only the nodes that run a task of one of the services.
 async fn keep_nodes_that_run(
     control: &ControlClient,
     services: Vec<String>,
@@ -336,7 +341,8 @@ async fn keep_nodes_that_run(
     let with_task: BTreeSet<_> = started().filter_map(|task| task.node).collect();
     let wanted = started().filter(|task| task.desired < TaskState::Shutdown);
     let with_wanted_task: BTreeSet<_> = wanted.filter_map(|task| task.node).collect();
-    // A node that is down cannot report that its replaced tasks have stopped.
+    // A node that is down cannot report that its replaced tasks have stopped, so only the tasks that should still run
+    // count for it.
     nodes.retain(|node| match node.status.state {
         NodeState::Down => with_wanted_task.contains(&node.id),
         _ => with_task.contains(&node.id),

@@ -81,7 +81,8 @@ impl SystemBackend for System {
             platform: VersionPlatform {
                 name: "Shoal".to_owned(),
             },
-            // Clients compare this with releases of Docker.
+            // Clients compare this version with releases of Docker, so it begins with the release whose API Shoal
+            // serves.
             version: format!("{DOCKER_RELEASE}+shoal.{VERSION}"),
             git_commit: COMMIT.to_owned(),
             os: "linux".to_owned(),
@@ -274,6 +275,7 @@ impl System {
             official: true,
             mirrors: self.settings.registries.mirrors.clone(),
         };
+        // An insecure registry is either a subnet in CIDR notation or a host name.
         let (networks, hosts): (Vec<_>, Vec<_>) = self
             .settings
             .registries

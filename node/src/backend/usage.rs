@@ -138,7 +138,8 @@ impl UsageBackend for Usage {
         let kept = self.images.kept_for_swarm();
         let pruned = self.worker.images().prune(move |image| {
             let built = Timestamp(image.created_seconds().saturating_mul(1_000_000_000));
-            // Project files have no tag, and their release may be on its way. They expire on their own.
+            // The images that hold a project's files have no tag, but are not dangling: a release that uses them may be
+            // on its way. They expire on their own.
             let is_dangling = image.repo_tags.is_empty() && image.project_stack().is_none();
             let is_candidate = is_dangling || !dangling_only;
             is_candidate
@@ -159,7 +160,8 @@ impl UsageBackend for Usage {
         let volumes = self.worker.volumes().clone();
         let found = volumes.list().map_err(volume_error)?;
         let mut used: BTreeSet<String> = self.volumes.used_volumes().map(|(name, _)| name).collect();
-        // A service that sleeps or is scaled to zero has no container.
+        // The managers' records also protect volumes, because a service that sleeps or is scaled to zero has no
+        // container.
         let assignments = self.worker.assignments();
         for (name, record) in &assignments.local_volumes {
             if record.is_in_use {
@@ -175,6 +177,7 @@ impl UsageBackend for Usage {
             })
             .collect();
         let remove = move || {
+            // Check all volumes first, so that a mount inside one of them fails the prune before anything is deleted.
             for volume in &selected {
                 volumes.check_no_mounts(&volume.name).map_err(volume_error)?;
             }
@@ -261,6 +264,7 @@ impl Usage {
         };
         let measured = spawn_blocking(move || views.iter().map(measure).collect()).await;
         let mut logs: Vec<LogUsage> = measured.map_err(|error| ApiError::from_source(&error))?;
+        // The entry without a container stands for the logs that the node keeps of removed tasks.
         logs.push(LogUsage {
             size: bytes(self.worker.archived_log_size().await),
             ..LogUsage::default()

@@ -20,10 +20,10 @@ use super::remote::NodeQueries;
 use crate::convert;
 use crate::limits::{NODE_STATS_TIMEOUT, NODES_ASKED_AT_ONCE};
 
-/// Returns the history of the query's subject, summed over the nodes. `own` is this node's history.
+/// Returns the history of the query's subject, summed over the nodes. `local_history` is this node's history.
 pub(super) async fn of_swarm(
     queries: &NodeQueries,
-    own: &History,
+    local_history: &History,
     query: HistoryQuery,
 ) -> Result<UsageHistory, ApiError> {
     let control = queries.swarm.control()?;
@@ -49,11 +49,12 @@ pub(super) async fn of_swarm(
         unix_seconds(now()),
         query.points.unwrap_or(POINTS_MAX),
     );
-    let (sums, warnings) = collect(queries, own, nodes, &series, grid).await;
+    let (sums, warnings) = collect(queries, local_history, nodes, &series, grid).await;
     let mut points = Vec::new();
     // A node's restarts and OOM kills include those of stacks that the caller may not see.
     let hides_tasks = series == NODE_SERIES && !Caller::current().rights.has(Right::View, None);
     for (index, mut sample) in sums.into_iter().enumerate() {
+        // No node has a sample for this interval.
         if sample.seconds == 0 {
             continue;
         }
@@ -75,7 +76,7 @@ fn unix_seconds(time: Timestamp) -> u64 {
 }
 
 /// Returns this node's samples of one series.
-pub(super) async fn of_node(own: &History, query: NodeHistoryQuery) -> Result<NodeHistory, ApiError> {
+pub(super) async fn of_node(local_history: &History, query: NodeHistoryQuery) -> Result<NodeHistory, ApiError> {
     let NodeHistoryQuery {
         series,
         since,
@@ -89,7 +90,12 @@ pub(super) async fn of_node(own: &History, query: NodeHistoryQuery) -> Result<No
         )));
     }
     Ok(NodeHistory {
-        samples: own.query(series, grid).await.into_iter().map(Sample::encode).collect(),
+        samples: local_history
+            .query(series, grid)
+            .await
+            .into_iter()
+            .map(Sample::encode)
+            .collect(),
     })
 }
 
@@ -110,7 +116,7 @@ fn find_route(tables: &Tables, url: &str) -> Result<(String, Timestamp), ApiErro
 /// Returns the sum for each interval, and the warnings. It holds the responses of one batch of nodes at a time.
 async fn collect(
     queries: &NodeQueries,
-    own: &History,
+    local_history: &History,
     nodes: Vec<&Node>,
     series: &str,
     grid: Grid,
@@ -124,7 +130,7 @@ async fn collect(
             step,
             count,
         };
-        of_node(own, query).boxed()
+        of_node(local_history, query).boxed()
     };
     let mut sums = vec![Sample::default(); count];
     let mut warnings = Vec::new();
@@ -150,6 +156,7 @@ async fn collect(
     (sums, warnings)
 }
 
+/// Converts the sum of the interval that begins at `start`, in Unix seconds. `sample.seconds` must not be zero.
 fn point(start: u64, sample: &Sample) -> UsagePoint {
     let requests = sample.requests();
     UsagePoint {

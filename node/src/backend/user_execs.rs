@@ -1,8 +1,10 @@
 //! Ends the processes that a user has started with exec on this node, once that user may no longer run them.
 //!
-//! An exec leads its own session. While any such session has a process, the node asks a manager about its user, over the
-//! peer service `users` unless it is one itself. The sessions are saved in the exec root, because they outlive the daemon.
-//! A process that has left both the session and its parent is indistinguishable from the container's own.
+//! Each exec is the leader of its own Unix session. While such a session has a process, the node checks that its user
+//! still has the right to it. A manager checks its own store, and other nodes ask a manager over the peer service
+//! `users`. The sessions are saved in the exec root, because they outlive the daemon.
+//!
+//! A process that has left both the session and its parent cannot be told from the container's own, and is not ended.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -134,6 +136,7 @@ impl UserExecs {
         }
     }
 
+    /// Changes the list of sessions, and saves it.
     fn change(&self, change: impl FnOnce(&mut Vec<Session>)) {
         self.sessions.send_modify(|sessions| {
             change(sessions);
@@ -194,7 +197,8 @@ pub(super) async fn end_revoked_execs(access: &Access) {
     }
 }
 
-/// Returns the revoked permits. A node that reaches no manager ends nothing, and asks again.
+/// Returns the revoked permits according to the first manager that answers. If none answers, it returns no permit, so
+/// nothing is ended before the next check.
 async fn ask_managers(access: &Access, held: &[Permit]) -> Vec<Permit> {
     for address in access.nodes.swarm.view().managers.clone() {
         let exchange = async {
@@ -225,7 +229,8 @@ impl Permits {
         }
         let mut tables = manager.tables().await?;
         if held.iter().any(|permit| !permit.is_valid(&tables)) {
-            // This manager may have yet to apply a new user or role.
+            // This manager may have yet to apply a new user or role, so it catches up with the leader before it calls a
+            // permit revoked.
             tables = manager.snapshot(AUTHORIZATION_TIMEOUT).await.ok()?.into_tables();
         }
         let revoked = held.iter().filter(|permit| !permit.is_valid(&tables));

@@ -1,4 +1,7 @@
-//! Serves users on a manager while the swarm's settings say so, and tells their connections when to check again.
+//! Runs the TLS port on which a manager serves users, while the swarm's settings ask for one.
+//!
+//! It also maintains `Access::is_current`, which says whether this manager's store is recent enough to authorize users.
+//! Each notification of that value makes the open connections check their user's rights again.
 
 use std::error::Error;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -50,7 +53,7 @@ impl Drop for ResetOnDrop<'_> {
 async fn follow_leader(is_current: &watch::Sender<bool>, manager: &ManagerHandle) {
     let mut leadership = manager.leadership();
     while leadership.wait_for(has_leader).await.is_ok() {
-        // A manager that was away may have yet to apply a revocation.
+        // A manager that was away may have yet to apply a revocation. Taking a snapshot waits until it has caught up.
         if manager.snapshot(LEADERLESS_USERS_MAX).await.is_err() {
             tokio::time::sleep(USER_PORT_RETRY).await;
             continue;
@@ -89,7 +92,7 @@ async fn follow_store(daemon: &Daemon, manager: &ManagerHandle) {
             .is_some_and(|(settings, _)| Some(settings) != wanted.as_ref());
         if is_outdated {
             serving = None;
-            // The server closes its socket meanwhile.
+            // Dropping the guard stops the server. Give it a moment to close its socket before the port is bound again.
             tokio::time::sleep(USER_PORT_RETRY / 20).await;
         }
         if let (None, Some(settings)) = (&serving, wanted) {
@@ -98,6 +101,7 @@ async fn follow_store(daemon: &Daemon, manager: &ManagerHandle) {
                 .map_err(|error| error.to_string());
             let failure = started.as_ref().err().cloned();
             let previous_failure = daemon.users.port_failure.send_replace(failure.clone());
+            // The start is retried until it succeeds, so the same failure is logged only once.
             if failure.is_some() && failure != previous_failure {
                 tracing::error!(port = settings.port, error = failure, "failed to serve users");
             }
@@ -125,12 +129,13 @@ async fn start(
     manager: &ManagerHandle,
     settings: &UserPort,
 ) -> Result<DropGuard, Box<dyn Error + Send + Sync>> {
+    // The IPv6 socket also accepts IPv4. The fallback is for hosts without IPv6.
     let socket = match TcpListener::bind((Ipv6Addr::UNSPECIFIED, settings.port)).await {
         Ok(socket) => socket,
         Err(_) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, settings.port)).await?,
     };
     let hostname = nix::unistd::gethostname()?.to_string_lossy().into_owned();
-    let own = [
+    let host_names = [
         daemon.nodes.swarm.view().address.clone(),
         hostname,
         "localhost".to_owned(),
@@ -138,7 +143,7 @@ async fn start(
     ];
     let config = users::server_config(
         &user_ca(manager).await?,
-        settings.names.iter().cloned().chain(own).collect(),
+        settings.names.iter().cloned().chain(host_names).collect(),
     )?;
     let stop = CancellationToken::new();
     shoal_spawn::spawn(shoal_api::serve(

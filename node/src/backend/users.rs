@@ -25,6 +25,7 @@ pub(super) struct Users {
     pub(super) port_failure: watch::Sender<Option<String>>,
 }
 
+/// Returns the settings of the port for users, or `None` if the swarm's labels have no valid ones.
 pub(super) fn port_settings(tables: &Tables) -> Option<UserPort> {
     UserPort::from_labels(&tables.cluster()?.spec.labels).ok()?
 }
@@ -98,7 +99,8 @@ impl Users {
                 request: Box::new(request),
             })
             .await?;
-        // Wait until this manager has applied the change, because the user's next connection may come here.
+        // Wait until this manager has applied the change, because the user's next connection may come here. A caller
+        // who renews their own certificate cannot wait, because that change revokes their connection.
         if !ends_connection {
             let _applied_later = self.tables().await;
         }
@@ -144,7 +146,8 @@ impl Users {
     }
 }
 
-/// A user with OIDC gets no lasting secret.
+/// Returns the credentials to hand out. A user with OIDC gets no certificate or key here, and signs in for short-lived
+/// ones instead.
 fn for_user(credentials: UserCredentials, has_oidc: bool) -> UserCredentials {
     if has_oidc {
         UserCredentials {
@@ -230,6 +233,8 @@ impl UserBackend for Users {
     }
 
     async fn sign_in(&self, LoginRequest { user: name, token }: LoginRequest) -> Result<UserCredentials, ApiError> {
+        // An unknown user and a user without OIDC get the error of a wrong signature, so that the response does not
+        // reveal which users exist.
         let refused = |error: TokenError| ApiError::unauthorized(format!("{DENIED}{error}"));
         let user = self
             .swarm

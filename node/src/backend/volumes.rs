@@ -47,6 +47,7 @@ impl VolumeBackend for Volumes {
     }
 
     async fn remove_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
+        // If this node has no such volume, the name may be that of a cluster volume.
         let removed = match (self.remove_node_volume(name, force).await, self.swarm.control()) {
             (Err(error), Ok(control)) if error.kind == ErrorKind::NotFound => {
                 control
@@ -65,7 +66,8 @@ impl VolumeBackend for Volumes {
     }
 
     async fn inspect_plugin_volume(&self, name: &str) -> Result<Option<Volume>, ApiError> {
-        // "Not found" would say that the volume is missing, when only its plugin is.
+        // Errors do not go through `volume_error`. Its 404 would say that the volume is missing, when only its plugin
+        // is.
         let found = self.worker.volumes().inspect_in_plugin(name).await;
         Ok(found
             .map_err(|error| ApiError::from_source(&error))?
@@ -97,11 +99,11 @@ impl VolumeBackend for Volumes {
         }
         let warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
         let cluster_volumes = cluster_volumes.unwrap_or_default();
-        let taken = cluster_volumes
+        let used_cluster_volumes = cluster_volumes
             .iter()
             .filter(|volume| !volume.users.is_empty())
             .map(|volume| volume.spec.name.clone());
-        used.extend(taken);
+        used.extend(used_cluster_volumes);
         let all = volumes
             .into_iter()
             .map(api_volume)
@@ -112,7 +114,9 @@ impl VolumeBackend for Volumes {
                 && filters.matches("driver", |driver| short_name(driver) == short_name(&volume.driver))
                 && filters.matches_labels("label", &volume.labels)
                 && filters.matches("dangling", |value| {
-                    matches!(value, "true" | "1") != used.contains(&volume.name)
+                    let wants_dangling = matches!(value, "true" | "1");
+                    let is_dangling = !used.contains(&volume.name);
+                    is_dangling == wants_dangling
                 })
         };
         Ok(VolumeListResponse {
@@ -176,6 +180,7 @@ impl Volumes {
     /// Removes a local volume or a plugin's.
     pub(super) async fn remove_node_volume(&self, name: &str, force: bool) -> Result<(), ApiError> {
         let plugin = self.worker.volumes().find_plugin(name).await.map_err(volume_error)?;
+        // Fail with "not found" before any other check, so that the caller can try the cluster volumes.
         if plugin.is_none() {
             self.worker.volumes().inspect(name).map_err(volume_error)?;
         }
@@ -253,6 +258,7 @@ fn api_plugin_volume(view: PluginVolumeView) -> Volume {
         status,
         is_global,
     } = view;
+    // The plugin's own creation time is preferred. The recorded one has its default value if it is unknown.
     let recorded =
         (volume.created_at != Timestamp::default()).then(|| convert::timestamp(volume.created_at).to_string());
     Volume {

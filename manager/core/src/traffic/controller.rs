@@ -1,5 +1,7 @@
-//! Feeds the nodes' reports to the judges and the scalers, and turns their decisions into steps.
-//! A sleeping service costs it nothing.
+//! Feeds the nodes' load reports to the judges of canaries and to the scalers, and turns their decisions into steps.
+//!
+//! A service *sleeps* when it has been scaled to zero for lack of requests. It then has no scaler, and causes no work
+//! here until a request for it is reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,13 +31,16 @@ pub(crate) struct Controller {
     /// The autoscaled services that are awake.
     scalers: BTreeMap<ServiceId, Scaler>,
     samples: Samples,
+    /// When the scalers decide next.
     scale_at: Timestamp,
 }
 
 /// The evidence about one canary.
 #[derive(Debug)]
 struct Comparison {
+    /// The ID of the canary, which tells it from an earlier canary of the same service.
     id: Version,
+    /// When this leader began to gather the evidence.
     since: Timestamp,
     judge: Judge,
 }
@@ -100,6 +105,7 @@ impl Controller {
         }
     }
 
+    /// Creates, keeps or drops the service's scaler and its comparison. `service` is `None` if it has been removed.
     fn track(&mut self, id: ServiceId, service: Option<&Service>, now: Timestamp) {
         match service
             .filter(|service| !service.spec.is_stopped())
@@ -114,20 +120,22 @@ impl Controller {
                 self.scalers.remove(&id);
             }
         }
-        let known = self.comparisons.remove(&id);
+        let previous = self.comparisons.remove(&id);
         let Some(canary) = service.and_then(|service| service.canary.as_ref()) else {
             return;
         };
         self.changed.insert(id);
         let gets_traffic = canary.stage != CanaryStage::Starting && canary.share != Share::NONE;
         if gets_traffic {
-            let fresh = || Comparison {
-                id: canary.id,
-                since: now,
-                judge: Judge::new(canary.share),
+            let comparison = match previous {
+                Some(previous) if previous.id == canary.id => previous,
+                Some(_) | None => Comparison {
+                    id: canary.id,
+                    since: now,
+                    judge: Judge::new(canary.share),
+                },
             };
-            self.comparisons
-                .insert(id, known.filter(|known| known.id == canary.id).unwrap_or_else(fresh));
+            self.comparisons.insert(id, comparison);
         }
     }
 
@@ -182,6 +190,7 @@ impl Controller {
         }
     }
 
+    /// Asks each scaler for a decision, and writes the new numbers of replicas.
     fn scale(&mut self, pending: &mut PendingState, random: &mut Random) {
         let now = pending.now();
         self.samples.refresh(pending.tables(), now);
@@ -195,17 +204,20 @@ impl Controller {
             let Some((replicas, reason)) = scaler.decide(&settings, current.replicas, &load, now) else {
                 continue;
             };
+            // The open log entry is full, so the next call of `advance` scales the remaining services.
             if pending.weight() >= BATCH_WEIGHT {
                 self.scale_at = now;
                 return;
             }
-            let first = tables
+            let stable_task = tables
                 .service_tasks(*id)
                 .find(|task| is_live(task) && !service.is_canary_slot(task.slot));
             let mut scaled = Service::clone(service);
             scale::set(&mut scaled, replicas, &reason);
             let falls_asleep = replicas == 0;
-            if falls_asleep && let (Some(scale), Some(task)) = (&mut scaled.scale, first) {
+            // A sleeping service has no tasks, so it must remember which node has its image and which slot has its
+            // data.
+            if falls_asleep && let (Some(scale), Some(task)) = (&mut scaled.scale, stable_task) {
                 scale.last_node = task.node;
                 scale.last_slot = Some(task.slot);
             }
@@ -240,14 +252,12 @@ impl Controller {
         if settings.min < settings.max {
             let load = self.samples.load(tables, service, &settings, now);
             notes.push(format!("the load is {}", load.describe(&settings)));
-            notes.extend(
-                load.obstacle
-                    .map(|obstacle| format!("it does not scale down while {obstacle}")),
-            );
-            notes.extend(
-                load.sleep_obstacle
-                    .map(|obstacle| format!("it does not sleep while {obstacle}")),
-            );
+            if let Some(obstacle) = load.obstacle {
+                notes.push(format!("it does not scale down while {obstacle}"));
+            }
+            if let Some(obstacle) = load.sleep_obstacle {
+                notes.push(format!("it does not sleep while {obstacle}"));
+            }
         }
         notes
     }
@@ -262,10 +272,10 @@ fn check_tasks(tables: &Tables, id: ServiceId, now: Timestamp) -> Vec<Step> {
     let Some(Canary { slots, stage, .. }) = service.canary.as_deref() else {
         return Vec::new();
     };
-    let all = slots
+    let canary_tasks = slots
         .iter()
         .flat_map(|slot| tables.slot_tasks((id, Slot::Number(*slot))));
-    let tasks: Vec<_> = all.filter(|task| task.desired != TaskState::Remove).collect();
+    let tasks: Vec<_> = canary_tasks.filter(|task| task.desired != TaskState::Remove).collect();
     if let Some(task) = tasks.iter().find(|task| exited_on_its_own(task)) {
         let cause = if task.status.error.is_empty() {
             "it exited"

@@ -1,8 +1,12 @@
 //! Compares a canary with the stable version, with a sequential test for each kind of fault and one for latency.
 //!
-//! Each test multiplies likelihood ratios over events that fall on the canary with a known probability if the versions are
-//! equal. By Ville's inequality, it can be read after every event without raising the rate of false alarms. For faults, an
-//! event is a burst. For latency, it is a comparison of two means (a sign test).
+//! Each test counts *events*. If the two versions are equally good, an event falls on the canary with a known
+//! probability. The test multiplies the events' likelihood ratios of "the canary is worse" against "they are equal". By
+//! Ville's inequality, the product can be read after every event without raising the rate of false alarms.
+//!
+//! For a fault, an event is a *burst*: a run of faults that closely follow each other, and therefore count once. For
+//! latency, an event is a comparison of the two versions' mean latencies, and it falls on the slower version (a sign
+//! test).
 
 use std::time::Duration;
 
@@ -14,7 +18,7 @@ use crate::limits::{
     LATENCY_BATCH, LATENCY_MARGIN_MS, LATENCY_WARM_UP, PROMOTE_AFTER, PROMOTE_SUSPECT_AFTER, WORSE_FACTOR,
 };
 
-/// The alternatives: how many times as likely the canary is to have an event.
+/// The alternative hypotheses: the factors by which a worse canary may raise the odds that an event falls on it.
 const ODDS: [f64; 5] = [1.5, 2.0, 4.0, 10.0, 50.0];
 
 /// What the evidence says about a canary.
@@ -32,20 +36,26 @@ pub enum Verdict {
 struct SequentialTest([f64; ODDS.len()]);
 
 impl SequentialTest {
-    /// Adds the events of each version. `expected` is the canary's probability if they are equal.
+    /// Adds the number of events of each version. `expected` is the probability that an event falls on the canary if
+    /// the versions are equal.
     fn add(&mut self, canary: f64, stable: f64, expected: f64) {
         for (ratio, odds) in self.0.iter_mut().zip(ODDS) {
-            let factor = (canary * odds.ln() - (canary + stable) * (expected * (odds - 1.0)).ln_1p()).exp();
+            // The alternative makes an event of the canary `odds / normalizer` times as likely, and an event of the
+            // stable version `1 / normalizer` times as likely, where `normalizer = 1 + expected * (odds - 1)`.
+            let ln_normalizer = (expected * (odds - 1.0)).ln_1p();
+            let factor = (canary * odds.ln() - (canary + stable) * ln_normalizer).exp();
+            // The bounds keep the product from reaching zero or infinity, from which it could not recover.
             *ratio = (*ratio * factor).clamp(1e-9, 1e9);
         }
     }
 
+    /// Returns the mean ratio of the alternatives. A value above 1 is evidence that the canary is worse.
     fn ratio(&self) -> f64 {
         self.0.iter().sum::<f64>() / ODDS.len() as f64
     }
 }
 
-/// The bursts that were reported at about the same time. Several proxies may have seen the same one.
+/// The bursts that were reported at about the same time. Several proxies may have reported the same burst.
 #[derive(Debug, Default)]
 struct ErrorBatch {
     since: Duration,
@@ -61,7 +71,7 @@ struct FaultTest {
     fault: RequestFault,
     test: SequentialTest,
     batch: Option<ErrorBatch>,
-    /// The canary's counts since its last burst that was used.
+    /// The canary's counts since the last burst that the test counted, or `None` if it has counted none.
     since_burst: Option<RequestCounts>,
 }
 
@@ -92,20 +102,27 @@ impl FaultTest {
         }
     }
 
+    /// Adds the open batch to the test once [`ERROR_BATCH_TIME`] has passed. `share` is the canary's fraction of the
+    /// requests.
     fn close_batch(&mut self, share: f64, now: Duration) {
         let Some(batch) = self.batch.take_if(|batch| now >= batch.since + ERROR_BATCH_TIME) else {
             return;
         };
+        // The canary's previous burst continues until enough requests have been free of the fault, or until the burst
+        // has reached its greatest length.
         let is_same_burst = self.since_burst.is_some_and(|since| {
             since.requests.saturating_sub(since.faults(self.fault).count) < BURST_SUCCESSES
                 && since.requests < BURST_REQUESTS_MAX
         });
         if batch.canary == 0.0 || is_same_burst {
-            return self.test.add(0.0, batch.stable, share);
+            self.test.add(0.0, batch.stable, share);
+            return;
         }
         self.since_burst = Some(RequestCounts::default());
-        self.test
-            .add(batch.distinct, batch.stable * batch.distinct / batch.canary, share);
+        // Only the canary's distinct bursts count. The stable version's are reduced in the same proportion, so that
+        // the comparison stays fair.
+        let stable_bursts = batch.stable * batch.distinct / batch.canary;
+        self.test.add(batch.distinct, stable_bursts, share);
     }
 
     /// Returns whether the difference is large enough to matter.
@@ -118,14 +135,15 @@ impl FaultTest {
         total.has_more(self.fault, WORSE_FACTOR, margin)
     }
 
-    /// Visitors cause 4xx responses and long waits, so most sites have some. Any sign of more errors counts.
+    /// Returns whether the evidence leans against the canary. For errors, any such evidence counts. Visitors cause 4xx
+    /// responses and long waits on most sites, so for those the difference must also be large enough to matter.
     fn is_suspect(&self, total: &CanaryCounts) -> bool {
         self.test.ratio() > 1.0 && (self.fault == RequestFault::Error || self.is_worse(total))
     }
 
     /// Returns why the canary must be rolled back.
     fn alarm(&self, total: &CanaryCounts) -> Option<&'static str> {
-        let (always, more) = match self.fault {
+        let (always_failed_reason, worse_reason) = match self.fault {
             RequestFault::Error => ("failed every request", "had more errors"),
             RequestFault::ClientError => ("refused every request", "had more 4xx responses"),
             RequestFault::Stall => ("left every request hanging", "left more requests hanging"),
@@ -135,9 +153,12 @@ impl FaultTest {
         let failures = canary.faults(self.fault).count;
         let has_always_failed = failures >= FAILURES_AT_START.max(canary.requests) && canary.successes() == 0;
         if has_always_failed && does_stable_work {
-            return Some(always);
+            return Some(always_failed_reason);
         }
-        (self.test.ratio() > ALARM_RATIO && self.is_worse(total)).then_some(more)
+        if self.test.ratio() > ALARM_RATIO && self.is_worse(total) {
+            return Some(worse_reason);
+        }
+        None
     }
 }
 
@@ -186,21 +207,28 @@ impl Judge {
         }
     }
 
+    /// Adds one event to the latency test once both versions have served enough requests, at most once per second.
     fn close_latency_batch(&mut self, now: Duration) {
         let CanaryCounts { stable, canary } = self.latency_batch;
         if now < self.latency_due || stable.successes().min(canary.successes()) < LATENCY_BATCH {
             return;
         }
         let is_slower = canary.mean_millis() > WORSE_FACTOR * stable.mean_millis() + LATENCY_MARGIN_MS;
-        // Rare slow requests mostly fall on the version with the larger share.
-        self.latency
-            .add(is_slower.into(), (!is_slower).into(), self.actual_share().max(0.5));
+        // Rare slow requests mostly fall on the version with the larger share. A canary with more than half of the
+        // requests is therefore expected to lose more than half of the comparisons, even if it is as fast.
+        let expected = self.actual_share().max(0.5);
+        if is_slower {
+            self.latency.add(1.0, 0.0, expected);
+        } else {
+            self.latency.add(0.0, 1.0, expected);
+        }
         self.latency_batch = CanaryCounts::default();
         self.latency_due = now + Duration::from_secs(1);
     }
 
-    /// Returns the fraction of requests that the canary got. Sticky sessions make it differ from the label's share,
-    /// which counts as much as 100 requests.
+    /// Returns the fraction of requests that the canary got, which sticky sessions can make differ from the label's
+    /// share. To steady the result while there are few requests, it adds 100 imagined requests that are split as the
+    /// label says.
     fn actual_share(&self) -> f64 {
         let canary = self.total.canary.requests as f64;
         (canary + self.share.percent()) / (canary + self.total.stable.requests as f64 + 100.0)

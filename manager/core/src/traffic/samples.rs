@@ -1,4 +1,5 @@
-//! The latest load that each node has reported. It holds only known services, and the tasks of the reporting node.
+//! Keeps the latest load that each node has reported, and adds it up for each service. It ignores the samples of
+//! unknown services, and those of tasks that are not on the reporting node.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +19,14 @@ use crate::store::mounts::has_local_volumes;
 /// The concurrent requests that each proxy has reported, and the CPU use of each task.
 #[derive(Debug, Default)]
 pub(super) struct Samples {
+    /// For each node, the time of its last report and each service's concurrent requests, in thousandths.
     proxies: BTreeMap<NodeId, (Timestamp, BTreeMap<ServiceId, u64>)>,
     tasks: BTreeMap<TaskId, TaskSample>,
     /// The sums of `proxies` as of the last refresh.
     requests: BTreeMap<ServiceId, f64>,
     /// A node that should serve routes and has not reported.
     silent_proxy: Option<NodeId>,
+    /// The time of the oldest report in `proxies` as of the last refresh.
     oldest_report: Timestamp,
 }
 
@@ -96,23 +99,30 @@ impl Samples {
         }
     }
 
-    /// Adds up the tasks' CPU use. A task that is starting up counts for no more than the busiest of the others.
+    /// Adds up the tasks' CPU use. A task that is starting up counts for no more than the busiest warm task, or for no
+    /// more than `target` if no task is warm, so that the work of starting does not add replicas.
     fn cores(&self, running: &[&Task], target: f64, now: Timestamp) -> f64 {
         let mut warm = Vec::new();
-        let mut new = Vec::new();
+        let mut starting = Vec::new();
         for task in running {
-            let list = if now.since(task.status.timestamp) < CPU_WARM_UP {
-                &mut new
-            } else {
-                &mut warm
+            let Some(sample) = self.tasks.get(&task.id) else {
+                continue;
             };
-            list.extend(self.tasks.get(&task.id).map(|sample| sample.millicores as f64 / 1000.0));
+            let cores = sample.millicores as f64 / 1000.0;
+            if now.since(task.status.timestamp) < CPU_WARM_UP {
+                starting.push(cores);
+            } else {
+                warm.push(cores);
+            }
         }
         let ceiling = warm.iter().copied().reduce(f64::max).unwrap_or(target);
-        warm.iter().chain(&new).fold(0.0, |sum, cores| sum + cores.min(ceiling))
+        warm.iter()
+            .chain(&starting)
+            .fold(0.0, |sum, cores| sum + cores.min(ceiling))
     }
 
-    /// A service sleeps by removing its tasks, which deletes their anonymous volumes.
+    /// Returns why the task keeps its service from sleeping, if it does. A service sleeps by removing its tasks, which
+    /// would delete their anonymous volumes.
     fn sleep_obstacle(&self, settings: &AutoscaleSettings, task: &Task) -> Option<String> {
         if settings.min > 0 {
             return None;
@@ -127,6 +137,7 @@ impl Samples {
         ))
     }
 
+    /// Returns why the service must not scale down now, if anything prevents it.
     fn obstacle(
         &self,
         tables: &Tables,
@@ -140,7 +151,8 @@ impl Samples {
         if running.is_empty() {
             return Some("no task runs".to_owned());
         }
-        // The task may be kept there for its data, and a new one could not start.
+        // A task may stay on a paused or drained node for the sake of its local data. If it were removed, no new task
+        // could start there.
         let mut nodes = running.iter().filter_map(|task| tables.node(task.node?));
         if let Some(node) = nodes.find(|node| node.spec.availability != Availability::Active)
             && has_local_volumes(&service.spec.task)

@@ -1,6 +1,7 @@
 //! Chooses the number of replicas of one service from its load.
 //!
-//! The load is a total, so a missing sample can only understate it. It may therefore add replicas, but never remove any.
+//! The load is a sum of samples, so a missing sample can only understate it. While a sample is missing, the scaler may
+//! therefore add replicas, but never removes any.
 
 use std::collections::VecDeque;
 
@@ -22,7 +23,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Returns how many tasks would carry it at their target.
+    /// Returns how many tasks this load needs if each of them works exactly at its target.
     fn tasks(&self, settings: &AutoscaleSettings) -> f64 {
         let for_requests = settings.requests.map_or(0.0, |target| self.requests / target);
         for_requests.max(settings.cpu.map_or(0.0, |target| self.cores / target))
@@ -46,9 +47,12 @@ impl Load {
 /// The recent load of one service that is awake.
 #[derive(Debug)]
 pub struct Scaler {
-    /// The sliding maximum of the replicas that were needed: their numbers fall as the times rise.
+    /// The replicas that were needed within [`SCALE_DOWN_WINDOW`], oldest first. An entry is dropped once a later one
+    /// is at least as high, so the first entry is the maximum of the window.
     needed: VecDeque<(Timestamp, u64)>,
+    /// Since when the load per replica has been above [`HIGH_LOAD`].
     high_since: Option<Timestamp>,
+    /// When the idle time began, after which the service sleeps.
     active_at: Timestamp,
 }
 
@@ -68,7 +72,7 @@ impl Scaler {
         self.active_at = now;
     }
 
-    /// Returns a new number of replicas, and the reason.
+    /// Returns a new number of replicas and the reason, or `None` if the number stays. Zero puts the service to sleep.
     pub fn decide(
         &mut self,
         settings: &AutoscaleSettings,
@@ -78,6 +82,7 @@ impl Scaler {
     ) -> Option<(u64, String)> {
         let within_range = |tasks: f64| (tasks.ceil() as u64).clamp(settings.min.max(1), settings.max);
         let tasks = load.tasks(settings);
+        // Scaling down must leave some headroom, or the service would soon have to grow again.
         let mut needed = within_range(tasks / LOW_LOAD);
         if load.obstacle.is_some() {
             needed = needed.max(replicas);
@@ -91,20 +96,20 @@ impl Scaler {
             return Some((0, format!("no request for {idle:?}")));
         }
 
-        let relative = tasks / replicas as f64;
-        self.high_since = if relative > HIGH_LOAD {
+        let load_per_replica = tasks / replicas as f64;
+        self.high_since = if load_per_replica > HIGH_LOAD {
             self.high_since.or(Some(now))
         } else {
             None
         };
         let has_stayed_high = self.high_since.is_some_and(|since| now.since(since) >= SCALE_UP_DELAY);
-        let is_overloaded = relative >= SURGE_LOAD || has_stayed_high;
+        let is_overloaded = load_per_replica >= SURGE_LOAD || has_stayed_high;
         if is_overloaded && replicas < settings.max {
             self.high_since = None;
             return Some((within_range(tasks), load.describe(settings)));
         }
-        let enough = peak.max(settings.min);
-        if enough >= replicas {
+        let sufficient_replicas = peak.max(settings.min);
+        if sufficient_replicas >= replicas {
             return None;
         }
         let minutes = SCALE_DOWN_WINDOW.as_secs() / 60;
@@ -112,10 +117,10 @@ impl Scaler {
             "the load was lower for {minutes} minutes, and is now {}",
             load.describe(settings)
         );
-        Some((enough, reason))
+        Some((sufficient_replicas, reason))
     }
 
-    /// Returns the most replicas that were needed within the window.
+    /// Records the replicas that are needed now, and returns the most that were needed within the window.
     fn record(&mut self, needed: u64, now: Timestamp) -> u64 {
         self.needed
             .retain(|(at, earlier)| *earlier > needed && now.since(*at) < SCALE_DOWN_WINDOW);

@@ -1,5 +1,8 @@
 //! The messages about local data that explanations, dry runs and warnings share. Advice that keeps the data comes
 //! first, and advice that loses it says so.
+//!
+//! A *copy* is a volume on one node, and a record's *user* is the slot that uses the copy. A copy is *left behind* if
+//! its user was started on another node without it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +30,8 @@ pub(crate) fn join(remedies: impl IntoIterator<Item = Option<String>>) -> String
 /// Returns the command that drops the records of a copy.
 pub(crate) fn forget_command(tables: &Tables, record: &VolumeRecord) -> String {
     let host = host_name(tables, record);
-    // A host that has joined again is another node with the same name.
+    // A host that has joined again is a new node with the same name. The name would then select the new node, so the
+    // command gives the ID of the removed one.
     let is_reused = tables.node(record.node).is_none() && tables.nodes().any(|node| node.description.hostname == host);
     let node = if is_reused { record.node.to_string() } else { host };
     format!("shoal volume forget {} --node {node}", record.name)
@@ -91,9 +95,12 @@ pub(crate) fn describe_fault(tables: &Tables, record: &VolumeRecord, fault: Volu
 
 /// Describes a copy that was left behind, and how to return to it or give it up.
 pub(crate) fn left_behind(tables: &Tables, record: &VolumeRecord) -> String {
-    let user = record.user.iter();
-    let mut of_slot = user.flat_map(|user| tables.slot_volume_records(&user.service_name, user.slot));
-    let current = of_slot.find(|other| other.is_current && other.name == record.name);
+    // The copy that the slot uses instead.
+    let current = record.user.as_ref().and_then(|user| {
+        tables
+            .slot_volume_records(&user.service_name, user.slot)
+            .find(|other| other.is_current && other.name == record.name)
+    });
     let mut text = format!(
         "{} was started without its data in volume {} on {}",
         user_name(tables, record),
@@ -171,10 +178,11 @@ pub(crate) fn overlap_warning(spec: &ServiceSpec) -> Option<String> {
     if spec.has_home() {
         data = data.or_else(|| data_paths(&spec.task).next());
     }
+    let written_data = data?;
     Some(format!(
         "service {} has the order start-first, so two of its tasks write to {} at once during an update, which can \
          corrupt a database: use stop-first unless the program allows this",
-        spec.name, data?
+        spec.name, written_data
     ))
 }
 
@@ -203,7 +211,7 @@ pub(crate) fn sharers(tables: &Tables, service: &str) -> String {
 
 /// Lists the host paths that services have only on these nodes, each as `PATH of SERVICE`.
 pub(crate) fn path_list(tables: &Tables, nodes: &BTreeSet<NodeId>) -> Vec<String> {
-    let mut all = BTreeSet::new();
+    let mut descriptions = BTreeSet::new();
     for home in nodes.iter().flat_map(|node| tables.node_homes(*node)) {
         let Some(spec) = tables.service_named(&home.service).map(|service| &service.spec) else {
             continue;
@@ -211,21 +219,22 @@ pub(crate) fn path_list(tables: &Tables, nodes: &BTreeSet<NodeId>) -> Vec<String
         if !spec.has_home() {
             continue;
         }
-        let mut copies = Vec::new();
+        // The backups, and the standby copies on other nodes. Only the records of slot 1 make the copies of a group.
+        let mut surviving_copies = Vec::new();
         for record in backup_records_of(tables, &spec.name, 1) {
             if let Some(standby) = &record.standby
                 && !nodes.contains(&standby.copy.node)
             {
-                copies.push(&standby.point);
+                surviving_copies.push(&standby.point);
             }
-            copies.extend(&record.backup);
+            surviving_copies.extend(&record.backup);
         }
-        let has_copy = |path: &str| copies.iter().any(|point| has_path(point.trees.iter(), path));
+        let has_copy = |path: &str| surviving_copies.iter().any(|point| has_path(point.trees.iter(), path));
         for path in data_paths(&spec.task).filter(|path| !has_copy(path)) {
-            all.insert(format!("{path} of {}", spec.name));
+            descriptions.insert(format!("{path} of {}", spec.name));
         }
     }
-    all.into_iter().take(LOSSES_MAX).collect()
+    descriptions.into_iter().take(LOSSES_MAX).collect()
 }
 
 /// Says how a task whose node is lost can start with a copy of its data.

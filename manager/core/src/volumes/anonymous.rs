@@ -1,6 +1,7 @@
 //! Keeps a service with its data when it returns to a spec from before `shoal.anonymous`.
 //!
-//! A volume with that label has taken over the data of an anonymous one, so the earlier spec would start empty.
+//! A named volume with that label has taken over the data of an anonymous volume. The earlier spec does not mount the
+//! named volume, so without this module its tasks would start with an empty anonymous one.
 
 use std::path::Path;
 
@@ -11,22 +12,28 @@ use crate::store::mounts::has_anonymous_volume;
 
 /// Gives an `earlier` spec, to which a service returns, the volumes that have replaced its anonymous ones.
 pub(crate) fn keep_volumes(current: &ServiceSpec, earlier: &mut ServiceSpec) {
+    // The earlier spec already has such named volumes.
     if has_anonymous_volume(&earlier.task) {
         return;
     }
-    // Only the nodes know an image's `VOLUME`s. The versions of one image rarely differ in them.
+    // If the earlier spec has no mount at a target, a `VOLUME` of its image may have made an anonymous volume there,
+    // but only the nodes know those. The versions of one image rarely differ in them, so the mount is added if both
+    // specs use the same repository.
     let is_same_image = repository(current) == repository(earlier);
     let mounts = &mut earlier.task.container.mounts;
     let current_mounts = current.task.container.mounts.iter();
     for mount in current_mounts.filter(|mount| mount.replaces_anonymous()) {
         let target = Path::new(&mount.target);
-        match mounts.iter_mut().find(|own| Path::new(&own.target) == target) {
-            Some(own) if is_anonymous(own) => own.kind = mount.kind.clone(),
+        match mounts
+            .iter_mut()
+            .find(|earlier_mount| Path::new(&earlier_mount.target) == target)
+        {
+            Some(earlier_mount) if is_anonymous(earlier_mount) => earlier_mount.kind = mount.kind.clone(),
             None if is_same_image => mounts.push(mount.clone()),
             Some(_) | None => {}
         }
     }
-    // The earlier spec's order of updates was chosen for tasks that share no data.
+    // If the loop has added a volume, an old task and its replacement now share data, so they must not run at once.
     if has_anonymous_volume(&earlier.task) {
         earlier.update.order = UpdateOrder::StopFirst;
         earlier.rollback.order = UpdateOrder::StopFirst;

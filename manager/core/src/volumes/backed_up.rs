@@ -1,7 +1,13 @@
-//! What the backups and the standby copy of a slot hold, and which node has its data. In a group, they hold the data
-//! of every member.
+//! Describes what the backups and the standby copy of a slot hold, and which node has the slot's data. In a group, they
+//! hold the data of every member. Placement and moves depend on this, and `backups` decides when copies are made and
+//! used.
 //!
-//! Placement and moves depend on this. `backups` decides when copies are made and used.
+//! - A *tree* is a volume or a host directory that a snapshot holds.
+//! - A slot's *home* is the node that has its data, and its *next task* is the task that it would get now.
+//! - A *switch* is a restore or a failover.
+//! - A *deployer* is a user who may deploy a stack but is not an administrator. Their services carry the label
+//!   [`CONFINED`].
+//! - A backup record without a service name is about the swarm's own state.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -37,7 +43,7 @@ pub(crate) struct BackedUpSlot<'a> {
     pub(crate) settings: Settings,
     /// The slot, and the others of its group that its labels may act on. Empty if the service has been removed.
     pub(crate) slots: SlotSet,
-    /// The members that a deployer's labels may not act on.
+    /// The members that are left out of `slots`, because a deployer's labels may not act on them.
     pub(crate) foreign: Vec<String>,
     /// The tasks of those slots, each slot's oldest first.
     pub(crate) tasks: Vec<&'a Arc<Task>>,
@@ -74,12 +80,13 @@ impl<'a> BackedUpSlot<'a> {
         slot
     }
 
-    /// Leaves out the members that the labels may not act on, and the copies that another record makes.
-    fn join_group(&mut self, own: &ServiceSpec, number: u64) {
+    /// Adapts the slot to its group. This leaves out the members that the labels may not act on, and turns off the
+    /// copies that another record of the group already makes.
+    fn join_group(&mut self, spec: &ServiceSpec, slot_number: u64) {
         let tables = self.tables;
         for name in std::mem::take(&mut self.slots.members) {
             let member = tables.service_named(&name);
-            if member.is_some_and(|member| may_back_up(own, &member.spec)) {
+            if member.is_some_and(|member| may_back_up(spec, &member.spec)) {
                 self.slots.members.push(name);
             } else {
                 self.foreign.push(name);
@@ -89,19 +96,20 @@ impl<'a> BackedUpSlot<'a> {
             .next
             .retain(|next| !self.foreign.contains(&next.service_name));
         self.tasks = member_tasks(tables, &self.slots.members, &[]);
-        // Of the members that ask for the same standby copy, the first by name makes it.
+        // Of the members that ask for the same standby copy, the first by name makes it, and only for its slot 1.
         let makes_same_copy = |other: &ServiceSpec| {
             let keys = [STANDBY, FAILOVER_AFTER, STANDBY_MAX_AGE, SNAPSHOT_MAX_FREEZE];
-            other.name < own.name
-                && may_back_up(other, own)
-                && keys.iter().all(|key| other.labels.get(*key) == own.labels.get(*key))
+            other.name < spec.name
+                && may_back_up(other, spec)
+                && keys.iter().all(|key| other.labels.get(*key) == spec.labels.get(*key))
         };
         let is_repeated = self.settings.command.is_none() && self.specs().any(makes_same_copy);
-        if is_repeated || number > 1 {
+        if is_repeated || slot_number > 1 {
             self.settings.standby = None;
         }
-        // The record of another replica stays only to restore the backups from before the group.
-        if number > 1
+        // The backups of slot 1 hold the whole group. The record of a later slot makes no scheduled backups, and stays
+        // only to restore those from before the service joined the group.
+        if slot_number > 1
             && let Some(backup) = &mut self.settings.backup
         {
             backup.schedule = None;
@@ -164,14 +172,15 @@ impl<'a> BackedUpSlot<'a> {
             let all = self.tables.slot_volume_records(&record.service, record.slot);
             all.filter(|volume| volume.is_current).cloned().collect()
         };
-        // The switch of another slot may have taken a shared volume away, so the last home comes before the newest record.
+        // Prefer a volume on the recorded home, and then the newest record. The newest record alone could mislead,
+        // because the switch of another slot may have taken a shared volume to another node.
         let preferred = volumes
             .iter()
             .max_by_key(|volume| (Some(volume.node) == record.home, volume.meta.version));
         if let Some(volume) = preferred {
             return Some(volume.node);
         }
-        // Bind mounts have no volume records.
+        // Bind mounts have no volume records, so their node is that of the running task, or else the recorded home.
         let has_copied_binds = record
             .standby
             .as_ref()
@@ -191,7 +200,8 @@ impl<'a> BackedUpSlot<'a> {
         let mut trees = BTreeSet::new();
         for (index, next) in self.slots.next.iter().enumerate() {
             self.add_volumes(next, &mut trees);
-            // The binds of the record's own slot have the same names with and without a group.
+            // The first task is that of the record's own slot. Its binds get no prefix, so that they have the same
+            // names with and without a group.
             let owner = if index == 0 {
                 String::new()
             } else {
@@ -202,6 +212,8 @@ impl<'a> BackedUpSlot<'a> {
         trees.into_iter().collect()
     }
 
+    /// Adds the task's local volumes. A volume that binds a host directory counts only if the task writes to it.
+    /// Another volume also counts if it is only read, unless a slot outside this set uses it.
     fn add_volumes(&self, next: &Task, trees: &mut BTreeSet<Tree>) {
         for mount in local_mounts(&next.spec) {
             let name = mount.name(next);
@@ -229,8 +241,8 @@ impl<'a> BackedUpSlot<'a> {
         let Some(labels) = self.tables.service(next.service).map(|service| &service.spec.labels) else {
             return;
         };
-        // An administrator's job leaves out a deployer's paths, because the node checks them for symlinks only in a
-        // deployer's job.
+        // A backup job that an administrator's labels request leaves out a deployer's paths, because the node checks
+        // paths for symlinks only in a deployer's job.
         if labels.contains_key(CONFINED) && !self.labels.is_some_and(|own| own.contains_key(CONFINED)) {
             return;
         }
@@ -241,6 +253,7 @@ impl<'a> BackedUpSlot<'a> {
             };
             let name = escape_target(&mount.target);
             let path = volume_name(next, &NodeDescription::default(), source);
+            // Another slot's path is skipped if one of the trees already contains it.
             if owner.is_empty() || !has_path(trees.iter(), &path) {
                 trees.insert(Tree::Directory {
                     name: format!("{BIND_PREFIX}{owner}{name}"),
@@ -281,8 +294,8 @@ impl<'a> BackedUpSlot<'a> {
     }
 }
 
-/// Returns whether one member's labels may act on another. Those of a deployer reach only what the stack's deployers have
-/// deployed.
+/// Returns whether the backup labels of `labelled` may act on `member`. An administrator's labels act on every member.
+/// A deployer's act only on the services that deployers have deployed in the same stack.
 pub(crate) fn may_back_up(labelled: &ServiceSpec, member: &ServiceSpec) -> bool {
     if !labelled.labels.contains_key(CONFINED) {
         return true;
@@ -290,18 +303,18 @@ pub(crate) fn may_back_up(labelled: &ServiceSpec, member: &ServiceSpec) -> bool 
     member.labels.contains_key(CONFINED) && member.stack() == labelled.stack()
 }
 
-/// Returns the value of the label with which a member makes the service's group fail over automatically. All tasks of the
-/// group then need a lease.
+/// Returns the value of the label [`FAILOVER_AFTER`] with which some member makes this service's group fail over
+/// automatically. All tasks of the group then need a lease, so that they stop on a node that is cut off.
 pub(crate) fn group_lease<'a>(tables: &'a Tables, service: &str) -> Option<&'a String> {
     let group = Group::of(tables, service)?;
-    let own = group
+    let service_spec = group
         .members
         .iter()
         .find(|spec| spec.name.eq_ignore_ascii_case(service))?;
     group
         .members
         .iter()
-        .filter(|spec| may_back_up(spec, own))
+        .filter(|spec| may_back_up(spec, service_spec))
         .find_map(|spec| spec.labels.get(FAILOVER_AFTER))
 }
 
@@ -362,7 +375,8 @@ pub(crate) fn has_tree(trees: &[Tree], name: &str) -> bool {
     trees.iter().any(|tree| tree.name() == name)
 }
 
-/// Returns whether the node has yet to publish or set aside a volume of this name.
+/// Returns whether the node has an unfinished job that renames a volume of this name, to put restored data in its place
+/// or to set the old data aside.
 pub(crate) fn is_being_renamed(tables: &Tables, node: NodeId, name: &str) -> bool {
     tables
         .node_data_jobs(node)
@@ -379,7 +393,7 @@ pub(crate) fn home_of_binds(tables: &Tables, task: &Task) -> Option<NodeId> {
     if waits { record.home } else { None }
 }
 
-/// Returns whether the standby copy has a volume that the slot's other volumes have outlived.
+/// Returns whether the slot's home has lost a volume that the standby copy still has.
 pub(crate) fn lacks_volume(tables: &Tables, task: &Task) -> bool {
     let records = backup_records_of(tables, &task.service_name, task.slot);
     records
@@ -411,6 +425,7 @@ pub(crate) fn check_node(tables: &Tables, id: NodeId) -> Result<&Arc<Node>, Stri
     if !is_up(tables, id) {
         Err(format!("node {} is unreachable", display_name(node)))
     } else if node.description.format_version < FormatVersion::V9 {
+        // Version 9 added backups and standby copies.
         Err(format!(
             "node {} runs an older version of shoald: upgrade it",
             display_name(node)

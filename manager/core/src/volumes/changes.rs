@@ -1,6 +1,8 @@
 //! Decides how the volume records change when a task is assigned, a move commits or is abandoned, or a copy is gone.
 //!
-//! A slot has at most one current copy of each volume.
+//! A *copy* is a volume on one node, and has a record for each slot that uses it. Of the copies of one volume, at most
+//! one is *current* for a slot, and the slot has *left behind* the others that it wrote. The tasks of a global service
+//! have slot 0. Each of them keeps its own copy, so they leave none behind.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,15 +26,13 @@ pub(crate) fn for_assignment(tables: &Tables, task: &Task, node: NodeId) -> Vec<
     // A task can mount one volume several times.
     let mut volumes: BTreeMap<String, LocalMount<'_>> = BTreeMap::new();
     for mount in local_mounts(&task.spec) {
-        volumes
-            .entry(mount.name_on(tables, task, node))
-            .or_insert(mount)
-            .is_writable |= mount.is_writable;
+        let merged = volumes.entry(mount.name_on(tables, task, node)).or_insert(mount);
+        merged.is_writable |= mount.is_writable;
     }
     let mut steps = Vec::new();
     for mount in volumes.into_values() {
         let record = new_record(tables, task, mount, node);
-        if task.slot > 0 {
+        if has_slot_number(task) {
             steps.extend(leave_other_copies(tables, task, mount, &record));
         }
         steps.push(use_copy(tables, task, record));
@@ -40,8 +40,8 @@ pub(crate) fn for_assignment(tables: &Tables, task: &Task, node: NodeId) -> Vec<
     steps
 }
 
-/// Makes the copies of a slot's only running task current again. Its replacement was assigned to another node, but has
-/// ended or was lost before it could take over.
+/// Makes the copies of a slot's only running task current again. They stop being current when a replacement is assigned
+/// to another node, and that replacement may end or be lost before it takes over.
 pub(crate) fn for_slot(tables: &Tables, slot: SlotKey) -> Vec<Step> {
     let tasks = tables.slot_tasks(slot);
     let mut live = tasks.iter().filter(|task| is_live(task));
@@ -53,7 +53,7 @@ pub(crate) fn for_slot(tables: &Tables, slot: SlotKey) -> Vec<Step> {
         return Vec::new();
     }
     let mut records = tables.slot_volume_records(&task.service_name, task.slot);
-    let is_outdated = task.slot > 0
+    let is_outdated = has_slot_number(task)
         && tables.move_holding(task).is_none()
         && records.any(|record| record.node == node && !record.is_current && is_mounted(tables, task, record));
     if is_outdated {
@@ -66,18 +66,19 @@ pub(crate) fn for_slot(tables: &Tables, slot: SlotKey) -> Vec<Step> {
 /// Updates the slot's record of the copy, takes over the record that has no user, or creates one.
 fn use_copy(tables: &Tables, task: &Task, record: VolumeRecord) -> Step {
     let existing = || tables.copy_records(record.node, &record.name);
-    let own = existing().find(|known| is_user(known, task));
-    let without_user = || existing().find(|known| known.user.is_none() && record.is_written);
-    match own.or_else(without_user) {
-        Some(known) => {
-            let is_written = known.is_written || record.is_written;
+    let slot_record = existing().find(|stored| is_user(stored, task));
+    let without_user = || existing().find(|stored| stored.user.is_none() && record.is_written);
+    match slot_record.or_else(without_user) {
+        Some(stored) => {
+            // The stored record keeps what is known about the data. Everything else comes from the new record.
+            let is_written = stored.is_written || record.is_written;
             let VolumeRecord {
                 id,
                 meta,
                 identity,
                 fault,
                 ..
-            } = **known;
+            } = **stored;
             set(VolumeRecord {
                 id,
                 meta,
@@ -91,15 +92,18 @@ fn use_copy(tables: &Tables, task: &Task, record: VolumeRecord) -> Step {
     }
 }
 
-/// Marks the copies on other nodes that the task should have got: the slot's own, or else those that no service uses.
-fn leave_other_copies(tables: &Tables, task: &Task, mount: LocalMount<'_>, new: &VolumeRecord) -> Vec<Step> {
-    let own = tables.slot_volume_records(&task.service_name, task.slot);
-    let own: Vec<_> = own.filter(|record| mount.is_for(tables, task, record)).collect();
-    if !own.is_empty() {
-        let left = own
+/// Marks the copies on other nodes as left behind, because the task starts without them. These are the slot's own
+/// copies. If it has none and is about to write to an empty volume, they are the copies that no service uses.
+fn leave_other_copies(tables: &Tables, task: &Task, mount: LocalMount<'_>, assigned: &VolumeRecord) -> Vec<Step> {
+    let slot_records = tables.slot_volume_records(&task.service_name, task.slot);
+    let slot_records: Vec<_> = slot_records
+        .filter(|record| mount.is_for(tables, task, record))
+        .collect();
+    if !slot_records.is_empty() {
+        let left_behind = slot_records
             .into_iter()
-            .filter(|record| record.is_current && record.node != new.node);
-        return left
+            .filter(|record| record.is_current && record.node != assigned.node);
+        return left_behind
             .map(|record| {
                 set(VolumeRecord {
                     is_current: false,
@@ -108,30 +112,39 @@ fn leave_other_copies(tables: &Tables, task: &Task, mount: LocalMount<'_>, new: 
             })
             .collect();
     }
-    if !mount.is_writable || tables.copy_records(new.node, &new.name).any(|record| record.is_written) {
+    if !mount.is_writable {
+        return Vec::new();
+    }
+    let node_has_data = tables
+        .copy_records(assigned.node, &assigned.name)
+        .any(|record| record.is_written);
+    if node_has_data {
         return Vec::new();
     }
     let leave = |copy: Arc<VolumeRecord>| {
-        let left = VolumeRecord {
-            user: new.user.clone(),
+        let left_behind = VolumeRecord {
+            user: assigned.user.clone(),
             is_current: false,
             ..VolumeRecord::clone(&copy)
         };
         // The record of another service stays, because that service may be created again.
         if copy.user.is_none() {
-            set(left)
+            set(left_behind)
         } else {
-            Step::CreateVolumeRecord(Box::new(left))
+            Step::CreateVolumeRecord(Box::new(left_behind))
         }
     };
-    unused_copies(tables, task, &new.name).into_iter().map(leave).collect()
+    unused_copies(tables, task, &assigned.name)
+        .into_iter()
+        .map(leave)
+        .collect()
 }
 
 /// Makes the records and the homes follow a move's change from `before` to `after`.
 pub(crate) fn for_move(tables: &Tables, before: &Move, after: &Move) -> Vec<Step> {
     let volumes = after.subject.volumes();
     let records_on = |node| volumes.iter().flat_map(move |name| tables.copy_records(node, name));
-    let on = |record: &VolumeRecord, node| VolumeRecord {
+    let relocated = |record: &VolumeRecord, node| VolumeRecord {
         node,
         hostname: node_name(tables, node),
         ..record.clone()
@@ -139,23 +152,24 @@ pub(crate) fn for_move(tables: &Tables, before: &Move, after: &Move) -> Vec<Step
     let was_committed = before.phase == MovePhase::Committed;
     let mut steps = Vec::new();
     if !was_committed && after.phase == MovePhase::Committed {
-        steps.extend(records_on(after.source).map(|record| set(on(record, after.target))));
+        steps.extend(records_on(after.source).map(|record| set(relocated(record, after.target))));
     } else if was_committed && after.phase == MovePhase::Abandoned {
-        // Both nodes keep what they have, which may be nothing.
+        // Both nodes keep what they have, which may be nothing. Each gets a record without an identity, and the record
+        // on the move's home is the current one.
         for record in records_on(after.target).filter(|record| record.is_current) {
-            let is_back = after.home == after.source;
+            let returns_to_source = after.home == after.source;
             let record = VolumeRecord {
                 identity: None,
                 fault: None,
                 ..VolumeRecord::clone(record)
             };
             let on_source = VolumeRecord {
-                is_current: is_back,
-                ..on(&record, after.source)
+                is_current: returns_to_source,
+                ..relocated(&record, after.source)
             };
             steps.push(Step::CreateVolumeRecord(Box::new(on_source)));
             steps.push(set(VolumeRecord {
-                is_current: !is_back,
+                is_current: !returns_to_source,
                 ..record
             }));
         }
@@ -203,7 +217,7 @@ pub(crate) fn replace(tables: &Tables, task: &Task) -> Vec<Step> {
         .slot_tasks((task.service, slot))
         .iter()
         .any(|other| other.id != task.id && is_live(other));
-    if task.slot > 0 && !has_successor {
+    if has_slot_number(task) && !has_successor {
         steps.push(Step::Create {
             service: task.service,
             slot,
@@ -214,30 +228,33 @@ pub(crate) fn replace(tables: &Tables, task: &Task) -> Vec<Step> {
     steps
 }
 
-/// Creates the task that follows one which is stopped for a move or a switch, unless that is a job that must not run twice.
+/// Returns the step that creates the successor of a task that is stopped for a move, a restore or a failover. Returns
+/// `None` for a job's task that has started and must not be restarted.
 pub(crate) fn successor(tables: &Tables, task: &Task) -> Option<Step> {
     let service = tables.service(task.service)?;
     let run = task.job_iteration;
-    if run.is_some()
-        && task.spec.restart.condition == RestartCondition::None
-        && task.status.state >= TaskState::Starting
-    {
+    let is_job = run.is_some();
+    let must_not_restart = task.spec.restart.condition == RestartCondition::None;
+    if is_job && must_not_restart && task.status.state >= TaskState::Starting {
         return None;
     }
-    let desired = initial_desired_state(
-        service,
-        if run.is_some() {
-            TaskState::Complete
-        } else {
-            TaskState::Running
-        },
-    );
+    let goal = if is_job {
+        TaskState::Complete
+    } else {
+        TaskState::Running
+    };
+    let desired = initial_desired_state(service, goal);
     Some(Step::Create {
         service: service.id,
         slot: Slot::of(task),
         run,
         desired,
     })
+}
+
+/// Returns whether the task fills a numbered slot, which that of a global service does not.
+fn has_slot_number(task: &Task) -> bool {
+    task.slot > 0
 }
 
 fn set(record: VolumeRecord) -> Step {

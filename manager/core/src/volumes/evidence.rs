@@ -1,6 +1,7 @@
-//! Finds the nodes that have a group's data, and says how to resolve it if they are several.
+//! Finds the nodes that have a group's data, and tells the user what to do if no single node has all of it.
 //!
-//! The data consists of *parts*, such as a volume or a host path. Each part has a copy on one or more nodes.
+//! The data consists of *parts*, such as a volume or a host path. Each part has a *copy* on one or more nodes. To *give
+//! up* a copy is to run the commands that let the group start without it. A *member* is a service of the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +22,7 @@ use crate::store::mounts::{data_paths, has_anonymous_volume, host_paths, overlap
 #[derive(Debug)]
 pub(crate) struct Evidence<'a> {
     tables: &'a Tables,
-    /// By a description such as `volume data`.
+    /// The key describes the part for messages, such as `volume data`.
     parts: BTreeMap<String, Part>,
 }
 
@@ -52,7 +53,8 @@ enum Kind {
 }
 
 impl<'a> Evidence<'a> {
-    /// Fails with a node whose report may have a copy, and has yet to arrive. Without `reports`, only records count.
+    /// Collects the copies of each part. Without `reports`, only the stored records count. Fails with the ID of a node
+    /// whose report could show a copy, but has yet to arrive.
     pub(crate) fn gather(group: &Group<'a>, reports: Option<&ReportedVolumes>) -> Result<Self, NodeId> {
         let mut evidence = Self {
             tables: group.tables,
@@ -73,13 +75,15 @@ impl<'a> Evidence<'a> {
             kind,
             copies: BTreeMap::new(),
         });
+        // A part counts as a network share only if all its copies are shares.
         if kind != Kind::Share {
             part.kind = kind;
         }
         part.copies.entry(node).or_default().extend(commands);
     }
 
-    /// Adds the copies of the first kind that exists: written by members, written by other services, unknown, only read.
+    /// Adds the copies of a volume. It looks at four classes in turn, and stops at the first that has a copy: written
+    /// by members, written by other services, not written by any slot, and only read.
     fn add_volume(&mut self, group: &Group<'a>, reports: Option<&ReportedVolumes>, name: &str) -> Result<(), NodeId> {
         let tables = self.tables;
         let part = format!("volume {name}");
@@ -90,14 +94,17 @@ impl<'a> Evidence<'a> {
 
         // The copies that members have written.
         for record in current.iter().filter(|record| record.is_written && group.uses(record)) {
-            let user = record
-                .user
-                .as_ref()
-                .and_then(|user| tables.service_named(&user.service_name));
-            let stop = user.map(|user| stop_command(user));
-            let forget = advice::forget_command(tables, record);
-            self.add(part.clone(), Kind::Used, record.node, stop.into_iter().chain([forget]));
+            let mut commands = Vec::new();
+            if let Some(user) = &record.user
+                && let Some(service) = tables.service_named(&user.service_name)
+            {
+                commands.push(stop_command(service));
+            }
+            commands.push(advice::forget_command(tables, record));
+            self.add(part.clone(), Kind::Used, record.node, commands);
         }
+        // A group that has left its copies behind and has no current one was allowed to start empty, so it does not
+        // take over another copy.
         let has_left = tables
             .named_volume_records(name)
             .any(|record| group.uses(record) && !record.is_current);
@@ -162,32 +169,34 @@ impl<'a> Evidence<'a> {
         Ok(())
     }
 
-    /// Adds the nodes of a member's host paths: from the records, from tasks that had no home, or else from its label.
+    /// Adds the nodes that have a member's host paths. They are known from the stack's home records and from the tasks
+    /// that ran without a home. If neither shows any path, the label [`HOME_PATHS_ON`] names the node.
     fn add_paths(&mut self, spec: &ServiceSpec) {
         let tables = self.tables;
-        let own = tables.service_named(&spec.name);
-        let mut is_known = false;
-        if let Some(own) = own.filter(|own| groups::required_home(tables, own).is_none()) {
-            is_known |= self.add_tasks(spec, own);
+        let stored = tables.service_named(&spec.name);
+        let mut has_found_paths = false;
+        if let Some(stored) = stored.filter(|stored| groups::required_home(tables, stored).is_none()) {
+            has_found_paths |= self.add_tasks(spec, stored);
         }
         if host_paths(&spec.task).next().is_some() {
             for home in tables.stack_homes(spec.stack().unwrap_or_default()) {
-                is_known |= self.add_home(spec, home);
+                has_found_paths |= self.add_home(spec, home);
             }
         }
-        // The service may have had another name.
-        if !is_known && data_paths(&spec.task).next().is_some() {
+        // The service may have been renamed, so look at the tasks of the stack's services that have no home label.
+        if !has_found_paths && data_paths(&spec.task).next().is_some() {
             let others = spec.stack().into_iter().flat_map(|stack| tables.stack_services(stack));
             for other in others.filter(|other| !other.spec.labels.contains_key(HOME)) {
-                is_known |= self.add_tasks(spec, other);
+                has_found_paths |= self.add_tasks(spec, other);
             }
         }
-        // Once the service has the label, the record counts instead, because a failover changes only that.
+        // The label counts only when it is new. Afterwards the home's record counts instead, because a failover changes
+        // the record and leaves the label out of date.
         let label = spec.labels.get(HOME_PATHS_ON);
-        let is_new = own.is_none_or(|own| own.spec.labels.get(HOME_PATHS_ON) != label);
+        let is_label_new = stored.is_none_or(|stored| stored.spec.labels.get(HOME_PATHS_ON) != label);
         let node = label.and_then(|id| tables.node(id.parse().ok()?));
-        if !is_known
-            && is_new
+        if !has_found_paths
+            && is_label_new
             && let Some(node) = node
         {
             let part = format!("the project directory of {}", spec.name);
@@ -219,7 +228,7 @@ impl<'a> Evidence<'a> {
     fn add_tasks(&mut self, spec: &ServiceSpec, service: &Service) -> bool {
         let tables = self.tables;
         let mut has_paths = false;
-        // The tasks of a sleeping service have been deleted.
+        // The tasks of a sleeping service have been deleted, but the service remembers the node of the last one.
         let last_node = service.scale.as_ref().and_then(|scale| tables.node(scale.last_node?));
         if let Some(node) = last_node
             && service.is_asleep()
@@ -242,12 +251,14 @@ impl<'a> Evidence<'a> {
             let Some(node) = task.node.and_then(|node| tables.node(node)) else {
                 continue;
             };
-            // A service that has the label and no record may have been told to give this node up.
+            // Once the service has the home label, its old tasks count only if they ran without the label and their
+            // node can still run the service. Otherwise the user may already have given that node up.
             let is_available = accepts_tasks(node) || is_awaited(node);
             let is_usable = is_available && satisfies_all(&spec.task.placement.constraints, node);
             let ran_with_home = task.service_labels.contains_key(HOME);
             let is_outdated = service.spec.has_home() && (ran_with_home || !is_usable);
-            if task.slot == 0 || is_outdated {
+            let is_global = task.slot == 0;
+            if is_global || is_outdated {
                 continue;
             }
             for path in data_paths(&task.spec).filter(|path| mounts_path(spec, path)) {
@@ -285,11 +296,11 @@ impl<'a> Evidence<'a> {
 
     /// Returns the nodes that have all of the data.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
-        let first = self.parts.values().next().into_iter();
-        first
-            .flat_map(|part| part.copies.keys().copied())
-            .filter(|node| self.allows(*node))
-            .collect()
+        // Such a node has a copy of every part, so the copies of any one part are the candidates.
+        let Some(part) = self.parts.values().next() else {
+            return Vec::new();
+        };
+        part.copies.keys().copied().filter(|node| self.allows(*node)).collect()
     }
 
     /// Says where the data is.
@@ -332,7 +343,8 @@ impl<'a> Evidence<'a> {
                 .or_default()
                 .extend(commands.iter().map(String::as_str));
         }
-        // `shoal service` sorts before `shoal volume`, which is the order in which they work.
+        // The commands are sorted, so `shoal service` comes before `shoal volume`. That is also the order in which they
+        // must run.
         advice::join(by_node.into_iter().map(|(node, commands)| {
             let commands = Vec::from_iter(commands).join(", then ");
             Some(format!(

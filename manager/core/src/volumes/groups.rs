@@ -1,6 +1,9 @@
 //! Derives the groups of services that share a home node, and plans the changes of their records.
 //!
 //! Groups are not stored. Each member has its own record, so groups merge and split with their specs.
+//!
+//! A group's *home* is the one node on which its members run. The groups are derived from *planned* specs: the spec
+//! that a running release is about to give a service (its *awaited* spec), or else the stored one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -47,12 +50,12 @@ impl<'a> Group<'a> {
         let awaited = awaited_specs(tables, spec.stack());
         let mut members = BTreeMap::from([(spec.name.as_str(), spec)]);
         // A service that is about to be removed must not tie the others together.
-        let mut open = if is_pruned(tables, spec) {
+        let mut unvisited = if is_pruned(tables, spec) {
             Vec::new()
         } else {
             vec![spec]
         };
-        while let Some(member) = open.pop() {
+        while let Some(member) = unvisited.pop() {
             let linked = tables
                 .linked_services(member)
                 .into_iter()
@@ -61,7 +64,7 @@ impl<'a> Group<'a> {
             for other in stored.chain(awaited.iter().copied()) {
                 if !members.contains_key(other.name.as_str()) && are_joined(member, other) {
                     members.insert(other.name.as_str(), other);
-                    open.push(other);
+                    unvisited.push(other);
                 }
             }
         }
@@ -87,7 +90,8 @@ impl<'a> Group<'a> {
             .filter_map(|spec| self.tables.service_named(&spec.name))
     }
 
-    /// Returns the records of the members that have the label already. They agree, except while groups merge.
+    /// Returns the home records of the members whose stored spec already has the home label. The records name the same
+    /// node, except while groups merge.
     pub(crate) fn homes(&self) -> impl Iterator<Item = &'a Arc<Home>> {
         self.services()
             .filter_map(|service| required_home(self.tables, service))
@@ -102,16 +106,17 @@ impl<'a> Group<'a> {
         self.members.iter().flat_map(|spec| data_paths(&spec.task)).collect()
     }
 
-    /// Returns when the group may start without its data, which takes the consent of every member.
+    /// Returns when the group may start without its data. The strictest setting of any member applies, in its planned
+    /// spec or in its stored one.
     pub(crate) fn policy(&self) -> WaitForVolumes {
-        let chosen = self
+        let planned = self
             .members
             .iter()
             .map(|spec| setting(&spec.labels).unwrap_or(WaitForVolumes::Always));
         let stored = self
             .services()
             .map(|service| wait_policy(self.tables, service, &service.spec.task));
-        chosen.chain(stored).fold(WaitForVolumes::No, Ord::max)
+        planned.chain(stored).fold(WaitForVolumes::No, Ord::max)
     }
 
     /// Returns whether the group starts on another node, without its data, if its home is down or drained.
@@ -124,8 +129,10 @@ impl<'a> Group<'a> {
         let mut names = BTreeSet::new();
         for spec in &self.members {
             let mut task = sample_task(self.tables, spec);
+            // A name with a `.Node` template depends on the node, so only the records below can give it.
             let mounts = local_mounts(&spec.task).filter(|mount| !mount.source.contains(".Node"));
             names.extend(mounts.map(|mount| mount.name(&task)));
+            // A name can also depend on the slot, so each record is tested with a task in that record's slot.
             for record in self.tables.service_volume_records(&spec.name) {
                 task.slot = record.user.as_ref().map_or(0, |user| user.slot);
                 if is_mounted(self.tables, &task, record) {
@@ -173,13 +180,14 @@ impl<'a> Group<'a> {
     pub(crate) fn set_home(&self, node: NodeId) -> Vec<Step> {
         let tables = self.tables;
         let paths = self.paths();
-        // Only the services that write to a path record it, so that no other record is out of date after a failover.
-        let is_other = |_, path: &str| !paths.iter().any(|own| Path::new(path).starts_with(own));
+        // Only the services that write to a path keep it in their records. Any other record of the group's paths would
+        // be out of date after a failover, so those entries are dropped.
+        let is_outside_group = |_, path: &str| !paths.iter().any(|written| Path::new(path).starts_with(written));
         let mut homes = Vec::new();
         for spec in &self.members {
             let mut earlier = tables.home_of(&spec.name).map(|known| Home::clone(known));
             if let Some(earlier) = &mut earlier {
-                earlier.retain_paths(&is_other);
+                earlier.retain_paths(&is_outside_group);
             }
             homes.push(new_home(tables, spec, node, earlier.as_ref()));
         }
@@ -192,12 +200,13 @@ impl<'a> Group<'a> {
             if self.contains(&home.service) {
                 continue;
             }
-            // A writer outside the group, such as one that is about to be removed, would record its paths again.
+            // A service outside the group that still writes to such a path, such as one that is about to be removed,
+            // keeps its entry. It would only record the path again.
             let stored = tables.service_named(&home.service).map(|service| &service.spec);
             let spec = awaited_spec(tables, Some(&home.stack), &home.service).or(stored);
-            let writes = |path: &str| spec.is_some_and(|spec| data_paths(&spec.task).any(|own| own == path));
+            let writes = |path: &str| spec.is_some_and(|spec| data_paths(&spec.task).any(|written| written == path));
             let mut home = Home::clone(home);
-            home.retain_paths(&|node, path| is_other(node, path) || writes(path));
+            home.retain_paths(&|node, path| is_outside_group(node, path) || writes(path));
             homes.push(home);
         }
         homes.retain(|home| !is_stored(tables, home));
@@ -218,10 +227,10 @@ fn is_stored(tables: &Tables, home: &Home) -> bool {
     **stored == comparable
 }
 
-/// Returns a record with the spec's host paths on the node. Other `earlier` paths stay where they are, because a rollback
-/// may mount them again.
+/// Returns a home record that places the spec's host paths on `node`. The other paths of the `earlier` record keep
+/// their nodes, because a rollback may mount them again. The record gets its ID when it is stored.
 fn new_home(tables: &Tables, spec: &ServiceSpec, node: NodeId, earlier: Option<&Home>) -> Home {
-    let own: BTreeSet<&str> = data_paths(&spec.task).collect();
+    let written_paths: BTreeSet<&str> = data_paths(&spec.task).collect();
     let mut home = Home {
         id: HomeId::from_random(0),
         meta: Meta::default(),
@@ -229,18 +238,18 @@ fn new_home(tables: &Tables, spec: &ServiceSpec, node: NodeId, earlier: Option<&
         stack: spec.stack().unwrap_or_default().to_owned(),
         node,
         hostname: host_name(tables, node),
-        paths: own.iter().map(|path| (*path).to_owned()).collect(),
+        paths: written_paths.iter().map(|path| (*path).to_owned()).collect(),
         paths_elsewhere: Vec::new(),
     };
-    let others = earlier
+    let earlier_paths = earlier
         .into_iter()
         .flat_map(Home::all_paths)
-        .filter(|(_, path)| !own.contains(path));
-    for (place, path) in others.take(EARLIER_PATHS_MAX) {
-        if place == node {
+        .filter(|(_, path)| !written_paths.contains(path));
+    for (path_node, path) in earlier_paths.take(EARLIER_PATHS_MAX) {
+        if path_node == node {
             home.paths.push(path.to_owned());
         } else {
-            home.paths_elsewhere.push((place, path.to_owned()));
+            home.paths_elsewhere.push((path_node, path.to_owned()));
         }
     }
     home
@@ -264,7 +273,7 @@ fn are_joined(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 
 /// Returns whether tasks with these specs write to the same volume or host path if they run on one node.
 pub(crate) fn write_same_data(one: &TaskSpec, other: &TaskSpec) -> bool {
-    // Such a template gives each service its own volume.
+    // A name with a `.Service.` template gives each service its own volume, even if the templates are equal.
     let mut volumes = written_volumes(one).filter(|name| !name.contains(".Service."));
     volumes.any(|own| written_volumes(other).any(|name| name == own))
         || data_paths(one).any(|own| data_paths(other).any(|path| overlap(own, path)))
@@ -317,7 +326,8 @@ pub(crate) fn required_home<'a>(tables: &'a Tables, service: &Service) -> Option
     }
 }
 
-/// Returns the node that has the task's host paths, if its service has lost the label, as in a rollback.
+/// Returns the node on which an earlier home has the task's host paths. This applies only to a task without the home
+/// label, such as after a rollback.
 pub(crate) fn earlier_home(tables: &Tables, task: &Task) -> Option<NodeId> {
     let home = tables.home_of(&task.service_name)?;
     let is_mounted = |known: &str| data_paths(&task.spec).any(|path| overlap(known, path));
@@ -329,7 +339,8 @@ pub(crate) fn earlier_home(tables: &Tables, task: &Task) -> Option<NodeId> {
     }
 }
 
-/// Sets the homes of these services, which may have been removed, to the node that has got their volumes.
+/// Makes `node`, to which a move has taken their volumes, the home of these services. The services may have been
+/// removed.
 pub(crate) fn move_homes(tables: &Tables, services: &[String], node: NodeId) -> Vec<Step> {
     let mut steps = Vec::new();
     for home in services
@@ -337,7 +348,7 @@ pub(crate) fn move_homes(tables: &Tables, services: &[String], node: NodeId) -> 
         .filter_map(|name| tables.home_of(name))
         .filter(|home| home.node != node)
     {
-        // A move copies no host path.
+        // A move copies no host path. With a spec that has none, `new_home` leaves every recorded path on its node.
         let without_paths = ServiceSpec {
             name: home.service.clone(),
             ..ServiceSpec::default()

@@ -1,7 +1,10 @@
 //! Learns the identity of each written volume from its node, and notices when the node no longer finds that data.
 //!
-//! Invariant: a record gives up an identity only for a command that names the volume, a restore or a failover, or because
-//! its services may start without their data.
+//! An *identity* is a creation time that tells a volume's data from other data under the same name. A record gets a
+//! *fault* while its node reports no data, or data with another identity. Identities need format version 12.
+//!
+//! Invariant: a record gives up an identity only for a command that names the volume, a restore or a failover, or
+//! because its services may start without their data.
 
 use std::collections::BTreeMap;
 
@@ -37,6 +40,7 @@ pub(super) fn compare(tables: &Tables, node: &Node, report: &VolumeReport, recor
             };
         }
     }
+    // The record has no identity to insist on, so it adopts the one that the node reports.
     let identity = if can_learn(tables, record) { found } else { None };
     VolumeRecord {
         identity,
@@ -52,11 +56,12 @@ fn can_learn(tables: &Tables, record: &VolumeRecord) -> bool {
     record.is_written && record.user.is_some() && can_store(tables, FormatVersion::V12) && !is_preparing()
 }
 
-/// Returns whether tasks must not start on other data in place of this copy. That takes the consent of every service that
-/// has a record of it.
+/// Returns whether tasks must not start on other data in place of this copy. Other data is acceptable only if every
+/// service that has a record of the copy accepts it.
 fn is_required(tables: &Tables, record: &VolumeRecord) -> bool {
     let accepts_other_data = |service: &Service| {
-        // Users replace the host's own directories themselves, such as with each deploy.
+        // The default policy alone is not consent: the user must have chosen it. A volume that binds a host directory
+        // (`device`) is the exception, because users replace such directories themselves, such as with each deploy.
         let has_consented = record.device.is_some() || chosen_setting(tables, &service.spec.labels).is_some();
         has_consented && wait_policy(tables, service, &service.spec.task) == WaitForVolumes::No
     };

@@ -1,4 +1,7 @@
 //! Reads the volume records: where a slot's data is, and what data a node holds.
+//!
+//! A *copy* is a volume on one node. It has a record for each slot that uses it, and that slot is the record's *user*.
+//! Slot 0 stands for a global service. Until the swarm stores records, `upgrade` derives them from the tasks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -65,14 +68,14 @@ pub(crate) fn needed_by(tables: &Tables, task: &Task) -> Records {
 /// Returns one record for each copy of a volume that no service uses, and that the task's service may take over. A
 /// service that has the volume on some node takes over no other copy.
 pub(crate) fn unused_copies(tables: &Tables, task: &Task, name: &str) -> Records {
-    let mut own = tables.named_volume_records_of(name, &task.service_name);
-    if own.any(|record| has_data(record) && tables.node(record.node).is_some()) {
+    let mut service_records = tables.named_volume_records_of(name, &task.service_name);
+    if service_records.any(|record| has_data(record) && tables.node(record.node).is_some()) {
         return Vec::new();
     }
-    let mut nodes = BTreeSet::new();
+    let mut seen_nodes = BTreeSet::new();
     let copies = tables
         .named_volume_records(name)
-        .filter(|record| has_data(record) && nodes.insert(record.node));
+        .filter(|record| has_data(record) && seen_nodes.insert(record.node));
     let is_used = |copy: &VolumeRecord| {
         tables
             .copy_records(copy.node, name)
@@ -81,7 +84,8 @@ pub(crate) fn unused_copies(tables: &Tables, task: &Task, name: &str) -> Records
     copies.filter(|copy| !is_used(copy)).cloned().collect()
 }
 
-/// Returns the task that the slot would get now, or `None` if no service has the user's name.
+/// Returns the task that the slot would get now, or `None` if no service has the user's name. The task is never stored,
+/// so its ID and its time are placeholders.
 pub(crate) fn next_task(tables: &Tables, user: &VolumeUser, node: NodeId) -> Option<Task> {
     let service = tables.service_named(&user.service_name)?;
     let slot = if user.slot == 0 {
@@ -178,5 +182,7 @@ pub(crate) fn user_name(tables: &Tables, record: &VolumeRecord) -> String {
     let is_job = tables
         .service_named(service_name)
         .is_some_and(|service| service.spec.mode.is_job());
-    format!("{service_name}.{}", slot - u64::from(is_job))
+    // Task lists number the slots of a job from 0.
+    let shown_slot = slot - u64::from(is_job);
+    format!("{service_name}.{shown_slot}")
 }

@@ -1,8 +1,8 @@
 //! Compares the volume records with the volumes that the nodes report.
 //!
-//! Reports are leader memory. A node sends its report at the start of each session, and sends a change before any later
-//! task status or move report. So when the store shows that a task or a move has ended, the node's last report
-//! includes every volume that it created.
+//! Only the leader has the reports, in memory. A node sends its report at the start of each session, and sends a
+//! change before any later task status or move report. So when the store shows that a task or a move has ended, the
+//! node's last report includes every volume that the task or the move created.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,8 @@ use crate::store::mounts::has_local_volumes;
 #[derive(Debug, Default)]
 pub(crate) struct ReportedVolumes {
     reports: BTreeMap<NodeId, VolumeReport>,
-    /// The nodes that have reported having no volumes, so that their later ones are new.
+    /// The nodes that have reported having no volumes. A volume that such a node reports later was created since then,
+    /// so it gets no record until a task uses it.
     started_empty: BTreeSet<NodeId>,
 }
 
@@ -43,7 +44,8 @@ impl ReportedVolumes {
         self.reports.remove(&node);
     }
 
-    /// Returns a node whose report is due. That of a node that is down cannot be waited for.
+    /// Returns a node whose report has yet to arrive. A node that is down, or older than format version 6, sends none
+    /// and is not waited for.
     pub(crate) fn missing(&self, tables: &Tables) -> Option<NodeId> {
         let is_due =
             |node: &Node| node.status.state != NodeState::Down && node.description.format_version >= FormatVersion::V6;
@@ -71,8 +73,8 @@ impl ReportedVolumes {
     }
 }
 
-/// Returns whether the swarm should begin to store records now. One without local volumes does not, so that older
-/// releases can still become managers.
+/// Returns whether the swarm should begin to store records now. A swarm without local volumes stores none, so that
+/// nodes of older releases can still become managers.
 pub(crate) fn is_upgrade_due(tables: &Tables, reported: &ReportedVolumes) -> bool {
     let has_volumes = || {
         tables.services().any(|service| has_local_volumes(&service.spec.task))
@@ -81,7 +83,8 @@ pub(crate) fn is_upgrade_due(tables: &Tables, reported: &ReportedVolumes) -> boo
     !tables.has_volume_records() && upgrade::can_store_records(tables) && has_volumes()
 }
 
-/// Updates the records of a node's volumes, and records those that it had from the start.
+/// Updates the records of a node's volumes from its report. Once for each node, it also creates records without a user
+/// for the volumes that the node already had, such as when it joined.
 pub(crate) fn decide(tables: &Tables, reported: &ReportedVolumes, node: NodeId) -> Plan {
     let mut plan = Plan::default();
     let (Some(node), Some(report)) = (tables.node(node), reported.reports.get(&node)) else {
@@ -107,9 +110,11 @@ pub(crate) fn decide(tables: &Tables, reported: &ReportedVolumes, node: NodeId) 
     plan
 }
 
-/// Drops the record of a volume that was removed on purpose. That of one that has vanished stays, and gets a fault.
+/// Updates one record from the report. The record of a volume that was removed on purpose is dropped. The record of a
+/// volume that has vanished stays, and gets a fault.
 fn follow_report(tables: &Tables, node: &Node, report: &VolumeReport, record: &VolumeRecord) -> Vec<Step> {
-    // A mount without options gets the share of that name if the node already has one.
+    // The volume is a network share, which needs no record. The leader could not know that, because a mount without
+    // options gets the share of that name if the node already has one.
     if report.volumes.get(&record.name) == Some(&VolumeStorage::Anywhere) {
         return changes::for_removal(tables, record);
     }
@@ -118,7 +123,7 @@ fn follow_report(tables: &Tables, node: &Node, report: &VolumeReport, record: &V
     }
     let updated = identity::compare(tables, node, report, record);
     let is_gone = updated.identity.is_none() && report.lacks(&record.name);
-    // A task may yet create the volume.
+    // The record stays while a task on the node may yet create the volume.
     if is_gone && tasks_on_copy(tables, record).next().is_none() {
         changes::for_removal(tables, record)
     } else if updated != *record {

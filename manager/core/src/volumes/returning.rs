@@ -21,13 +21,14 @@ struct DirectoryChange<'a> {
 /// Adapts the `earlier` spec, to which a service returns.
 pub(crate) fn keep_data(current: &ServiceSpec, earlier: &mut ServiceSpec) {
     anonymous::keep_volumes(current, earlier);
-    let had_data: BTreeSet<String> = directory_changes(current, earlier)
+    let earlier_directories: BTreeSet<String> = directory_changes(current, earlier)
         .iter()
         .map(|change| change.earlier.to_owned())
         .collect();
+    // These directories must still exist. If one has been moved away, the task fails instead of creating an empty one.
     for mount in &mut earlier.task.container.mounts {
         if let MountKind::Bind { source, options } = &mut mount.kind
-            && had_data.contains(source)
+            && earlier_directories.contains(source)
         {
             options.create_source = false;
         }

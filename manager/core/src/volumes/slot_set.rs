@@ -1,4 +1,6 @@
-//! The slots whose data is moved, copied and replaced together: one slot, or every slot of a group.
+//! Finds the slots whose data is moved, copied and replaced together: one slot, or every slot of a group.
+//!
+//! The tasks of a global service have slot 0. They never count as slots of a group's member.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,6 +13,7 @@ use crate::plan::tasks::next_task;
 use crate::predicates::is_live;
 use crate::store::Tables;
 
+/// One slot, and the other slots of its group if it has one.
 #[derive(Debug, Default)]
 pub(crate) struct SlotSet {
     /// The sorted names of the group's services. Empty for a slot without a group.
@@ -25,6 +28,8 @@ impl SlotSet {
         let members = members(tables, &next.service_name);
         let mut tasks = Vec::new();
         for name in &members {
+            // A removed member has no ID. The placeholder matches no task, so only its volume records give it further
+            // slots.
             let service = tables
                 .service_named(name)
                 .map_or(ServiceId::from_random(0), |service| service.id);
@@ -78,19 +83,20 @@ fn numbered_slots(tables: &Tables, service: ServiceId, name: &str) -> BTreeSet<u
     slots
 }
 
-/// Returns the members of a service's group, without those that a merge has left on another home. The removed services of
-/// a stack count as one group on each node, because they may be deployed again.
+/// Returns the members of a service's group, or nothing if it has no group. While two groups merge, the members that
+/// are still on another home are left out. The removed services of a stack count as one group on each node, because
+/// they may be deployed again.
 pub(crate) fn members(tables: &Tables, service: &str) -> Vec<String> {
     let home = tables.home_of(service);
     let mut names = BTreeSet::new();
     match (tables.service_named(service), home) {
-        (Some(own), _) if own.spec.has_home() => {
+        (Some(stored), _) if stored.spec.has_home() => {
             let group = Group::of(tables, service);
-            let labelled = group
+            let with_home = group
                 .iter()
                 .flat_map(Group::services)
                 .filter(|member| member.spec.has_home());
-            names.extend(labelled.map(|member| member.spec.name.clone()));
+            names.extend(with_home.map(|member| member.spec.name.clone()));
         }
         (None, Some(home)) => {
             let removed = tables
@@ -100,14 +106,15 @@ pub(crate) fn members(tables: &Tables, service: &str) -> Vec<String> {
         }
         (Some(_), _) | (None, None) => {}
     }
-    names.retain(|name| {
-        home.zip(tables.home_of(name))
-            .is_none_or(|(own, other)| own.node == other.node)
+    names.retain(|name| match (home, tables.home_of(name)) {
+        (Some(home), Some(member_home)) => home.node == member_home.node,
+        (None, _) | (_, None) => true,
     });
     names.into_iter().collect()
 }
 
-/// Returns whether the task is live and has not ended. That of a job stays live after it has completed.
+/// Returns whether the task is desired to run and has not ended. [`is_live`] alone is also true for a job's task that
+/// has completed.
 pub(crate) fn is_wanted(task: &Task) -> bool {
     is_live(task) && !task.status.state.is_terminal()
 }

@@ -20,7 +20,8 @@ pub(crate) fn can_store_records(tables: &Tables) -> bool {
     can_store(tables, FormatVersion::V6)
 }
 
-/// Stores the first records. The last step makes them count, so the next leader starts over if this one is interrupted.
+/// Stores the first records. They take effect only with the last step. If this leader is interrupted before that, the
+/// next one deletes the incomplete records and starts over.
 pub(crate) fn decide(tables: &Tables) -> Plan {
     let incomplete = tables
         .volume_records()
@@ -58,9 +59,10 @@ pub(super) fn records_from_tasks(tables: &Tables, slot: SlotKey) -> Vec<Arc<Volu
         for mount in local_mounts(&task.spec) {
             let node = moved_to(tables, task, &mount.name_on(tables, task, node)).unwrap_or(node);
             let mut record = new_record(tables, task, mount, node);
+            // The copy stays written if an earlier task wrote to it on the same node.
             record.is_written |= records
                 .get(&record.name)
-                .is_some_and(|last| last.node == node && last.is_written);
+                .is_some_and(|earlier| earlier.node == node && earlier.is_written);
             records.insert(record.name.clone(), record);
         }
     }
@@ -70,12 +72,8 @@ pub(super) fn records_from_tasks(tables: &Tables, slot: SlotKey) -> Vec<Arc<Volu
 /// Returns the node to which a move has taken the volume, if the slot's tasks do not show that yet.
 fn moved_to(tables: &Tables, task: &Task, name: &str) -> Option<NodeId> {
     let holder = tables.move_holding(task)?;
-    holder
-        .subject
-        .volumes()
-        .iter()
-        .any(|volume| volume == name)
-        .then_some(holder.home)
+    let is_moved = holder.subject.volumes().iter().any(|volume| volume == name);
+    if is_moved { Some(holder.home) } else { None }
 }
 
 /// Returns whether the task has local volumes, and has started or may still start.
@@ -98,6 +96,7 @@ pub(crate) fn new_record(tables: &Tables, task: &Task, mount: LocalMount<'_>, no
         user: Some(VolumeUser {
             service: task.service,
             service_name: task.service_name.clone(),
+            // A manager before format version 12 does not know this field.
             stack: can_store(tables, FormatVersion::V12).then_some(stack),
             slot: task.slot,
         }),

@@ -13,8 +13,9 @@ pub(crate) fn chosen_setting(tables: &Tables, service_labels: &Labels) -> Option
 
 /// Returns when the service's tasks with this spec may start without their data.
 pub(crate) fn wait_policy(tables: &Tables, service: &Service, spec: &TaskSpec) -> WaitForVolumes {
-    // A task that started empty would replace the copies of its data with its own.
-    // Without the labels, it still waits while the copies may be all that is left.
+    // A service with backups or a standby copy waits unless its own label says otherwise, because a task that started
+    // empty would overwrite those copies. This also holds after the backup labels are removed, while the copies may be
+    // all that is left of the data.
     let has_copies = is_requested(&service.spec.labels)
         || tables
             .service_backup_records(&service.spec.name)
@@ -22,22 +23,23 @@ pub(crate) fn wait_policy(tables: &Tables, service: &Service, spec: &TaskSpec) -
     if has_copies && setting(&service.spec.labels) != Some(WaitForVolumes::No) {
         return WaitForVolumes::Always;
     }
-    if let Some(own) = setting(&service.spec.labels) {
-        return own;
+    if let Some(service_setting) = setting(&service.spec.labels) {
+        return service_setting;
     }
     if service.spec.has_home() {
         return WaitForVolumes::Always;
     }
     // A slot that has its own volume cannot do without it, whatever the swarm's default is.
     let is_per_slot = local_mounts(spec).any(|mount| mount.device.is_none() && mount.source.contains(".Task.Slot"));
-    // Sleep frees its room on the node, which must not cost it its data.
+    // While a service sleeps, other tasks can take its room on the node. It must then wait for that room instead of
+    // waking elsewhere without its data.
     let sleeps = service.can_sleep() && local_mounts(spec).any(|mount| mount.is_writable);
     let implied = if is_per_slot || sleeps {
         WaitForVolumes::UntilNodeRemoved
     } else {
         WaitForVolumes::No
     };
-    chosen_setting(tables, &service.spec.labels).map_or(implied, |default| default.max(implied))
+    chosen_setting(tables, &service.spec.labels).map_or(implied, |swarm_setting| swarm_setting.max(implied))
 }
 
 /// Returns whether the user has allowed the service's tasks to start without their local data, or they have none.
@@ -46,8 +48,8 @@ pub(crate) fn may_leave_data(service: &Service) -> bool {
         || !local_mounts(&service.spec.task).any(|mount| mount.is_writable)
 }
 
-/// Returns the value of the label, if it is valid. Admission refuses an invalid value, but an earlier release stored
-/// any label of the swarm.
+/// Returns the value of the label `WAIT_FOR_VOLUMES`. An invalid value counts as none: admission refuses it, but an
+/// earlier release stored the swarm's labels without checking them.
 pub(super) fn setting(labels: &Labels) -> Option<WaitForVolumes> {
     WaitForVolumes::from_labels(labels).unwrap_or_default()
 }

@@ -13,7 +13,7 @@ use crate::limits::QUIET_BUILD_OUTPUT_BYTES;
 
 /// The rendering state of one build.
 pub(super) struct Output {
-    /// The number of the step that the last line belongs to.
+    /// The number of the step that the last line belongs to, or 0 before the first step.
     current: usize,
     /// For a quiet build, the last lines. They are shown only if it fails.
     withheld: Option<VecDeque<String>>,
@@ -29,6 +29,7 @@ impl Output {
         }
     }
 
+    /// Returns the messages for an event. A quiet build withholds them instead.
     pub(super) fn event(&mut self, event: Event) -> Vec<ProgressMessage> {
         let lines = match event {
             Event::Pull { progress, .. } if self.withheld.is_none() => return vec![progress_message(&progress)],
@@ -42,6 +43,7 @@ impl Output {
                 data,
             } => self.of_step(&step, String::from_utf8_lossy(&data).into_owned()),
             Event::Output { step, data, .. } => {
+                // As in Docker, standard error is shown in red.
                 self.of_step(&step, format!("\x1b[91m{}\x1b[0m", String::from_utf8_lossy(&data)))
             }
             Event::Finished { step, cached: true } => self.of_step(&step, " ---> Using cache\n".to_owned()),
@@ -61,11 +63,12 @@ impl Output {
         Vec::new()
     }
 
+    /// Returns the last messages: the image's ID and tags, or the withheld lines and the error.
     pub(super) fn finish(self, outcome: Result<ImageId, BuildError>, tags: &[Reference]) -> Vec<ProgressMessage> {
         let id = match outcome {
             Ok(id) => id,
             Err(BuildError { kind, message, .. }) => {
-                // The CLI exits with this code.
+                // The CLI exits with the code of a failed `RUN` step. Zero means that the error has no code.
                 let code = if let ErrorKind::Exit(code) = kind {
                     code.into()
                 } else {
@@ -102,7 +105,8 @@ impl Output {
         messages
     }
 
-    /// Stages run in parallel, so the step is named again whenever the output switches to another step.
+    /// Returns the lines to print for a line of a step. Stages run in parallel, so the step is named again whenever the
+    /// output switches to another step.
     fn of_step(&mut self, step: &Step, line: String) -> Vec<String> {
         if self.current == step.number {
             return vec![line];

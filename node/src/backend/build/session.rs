@@ -1,5 +1,5 @@
-//! The client's side of a build with text progress. Most of it comes with the request; `shoal build` adds a session for
-//! SSH agents and named contexts.
+//! Gives the builder what it needs from the client in a build with text progress: the context, secrets and registry
+//! credentials. These come with the request. `shoal build` adds a session for SSH agents and named contexts.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,6 +16,7 @@ use tokio::net::UnixStream;
 
 use crate::backend::images::registry_auth;
 
+/// Serves secrets from the request, and passes everything else to the client's session, if it has one.
 pub(super) struct RequestServices {
     pub(super) secrets: BTreeMap<String, SensitiveBytes>,
     pub(super) session: Option<Arc<dyn ClientServices>>,
@@ -51,6 +52,7 @@ impl ClientServices for RequestServices {
     }
 }
 
+/// Serves the context and the registry credentials that came with the request.
 pub(super) struct RequestSession {
     pub(super) builder: Builder,
     pub(super) context: Arc<Context>,
@@ -61,6 +63,7 @@ pub(super) struct RequestSession {
 #[boxed_async]
 impl Session for RequestSession {
     async fn context(&self, name: Option<&str>, _paths: &[String]) -> Result<Arc<Context>, BuildError> {
+        // A named context is identified by its URL. Without a name, the builder wants the main context.
         match name {
             Some(url) => self
                 .builder

@@ -16,7 +16,7 @@ use super::{Images, registry_auth};
 #[derive(Debug)]
 struct LocalDigests {
     id: Digest,
-    /// Those with which it was pulled from or pushed to the reference's repository.
+    /// The digests with which the image was pulled from or pushed to the reference's repository.
     in_registry: Vec<Digest>,
 }
 
@@ -32,7 +32,8 @@ impl LocalDigests {
         }
     }
 
-    /// Returns the digest to use when the registry does not answer. `pinned` has those that services use for the tag.
+    /// Returns the digest to use when the registry does not answer, or `None` if the local image must not be used.
+    /// `pinned` has the digests that services already use for the tag, and one of those is preferred.
     fn fallback(&self, pinned: &BTreeSet<Digest>) -> Option<&Digest> {
         let in_use = self
             .in_registry
@@ -45,7 +46,8 @@ impl LocalDigests {
         match self.in_registry.first() {
             None => Some(&self.id),
             Some(digest) if pinned.is_empty() => Some(digest),
-            // Tasks do not move local tags, so this copy may be older than the image that the services run.
+            // Services use another digest. A task's pull does not move local tags, so this copy may be older than the
+            // image that they run.
             Some(_) => None,
         }
     }
@@ -80,7 +82,8 @@ impl Images {
         }
         let control = self.swarm.control().ok()?;
         let local = LocalDigests::new(reference, &image);
-        // A node that is still joining has not reported its version.
+        // Nodes fetch images from each other only since format version 5. A node without a hostname is still joining
+        // and has not reported its version, so it does not count.
         let mut nodes = control
             .nodes()
             .await
@@ -98,9 +101,9 @@ impl Images {
         let same_tag = used.filter(|used| (used.name(), used.tag()) == (reference.name(), reference.tag()));
         let pinned: BTreeSet<Digest> = same_tag.filter_map(|used| used.digest().cloned()).collect();
         let digest = match (found, reference.digest()) {
-            (Some(found), _) => local
-                .is_pinned_by_id(&found.descriptor.digest, &pinned)
-                .then_some(&local.id),
+            // The image has been pushed since services were pinned to its ID. They keep that pin.
+            (Some(found), _) if local.is_pinned_by_id(&found.descriptor.digest, &pinned) => Some(&local.id),
+            (Some(_), _) => None,
             (None, Some(digest)) => Some(digest),
             (None, None) => local.fallback(&pinned),
         };
@@ -159,10 +162,12 @@ impl Images {
             .at_tag(tag)
             .ok()
             .and_then(|tagged| self.worker.images().resolve_local(&tagged));
-        if tagged.is_none_or(|image| !LocalDigests::new(&reference, &image).in_registry.is_empty()) {
+        let has_local_build = tagged.is_some_and(|image| LocalDigests::new(&reference, &image).in_registry.is_empty());
+        if !has_local_build {
             return false;
         }
-        // A name without a registry stands for Docker Hub, which an isolated swarm never reaches.
+        // The pin is local if the registry does not deliver it. An unreachable registry proves nothing, except for
+        // Docker Hub: every name without a registry stands for it, and an isolated swarm never reaches it.
         let found = self.worker.images().distribution(&reference, registry_auth(auth)).await;
         found.is_err_and(|error| !error.is_unreachable() || reference.registry() == "docker.io")
     }

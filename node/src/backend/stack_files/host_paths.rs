@@ -63,9 +63,11 @@ pub(super) fn of_node(paths: Vec<String>) -> Result<NodeHostPaths, ApiError> {
     Ok(found)
 }
 
+/// Describes an existing path. Its identity is its inode number and its birth time, which tell it from a later file
+/// with the same path.
 fn examine(path: &str) -> io::Result<HostPath> {
     let metadata = fs::metadata(path)?;
-    // Not every file system records a birth time.
+    // Not every file system records a birth time. It then counts as zero.
     let born = metadata
         .created()
         .ok()
@@ -78,7 +80,7 @@ fn examine(path: &str) -> io::Result<HostPath> {
     })
 }
 
-/// Ignores `lost+found`, which even a new file system has.
+/// Returns whether a directory is empty apart from `lost+found`, which even a new file system has.
 fn has_no_entries(directory: &str) -> io::Result<bool> {
     for entry in fs::read_dir(directory)? {
         if entry?.file_name() != "lost+found" {

@@ -13,8 +13,8 @@ use tokio::time::timeout;
 
 use crate::limits::{ARCHIVE_CHUNK_BYTES, ARCHIVE_CHUNKS, FILE_TRANSFER_STALL_TIMEOUT};
 
-/// Runs `write` on a thread that may block, and returns its output. If it fails, the last item is its error. Dropping the
-/// stream makes its next write fail.
+/// Runs `write` on a thread that may block, and returns its output as a stream. If `write` fails, the last item is its
+/// error. If the stream is dropped, the next write on that thread fails.
 pub(super) fn send_to_client(
     write: impl FnOnce(&mut dyn Write) -> Result<(), ApiError> + Send + 'static,
 ) -> BoxStream<'static, Result<Bytes, ApiError>> {
@@ -57,6 +57,7 @@ impl Write for ToClient {
 pub(super) struct FromClient {
     runtime: Handle,
     chunks: stream::Fuse<BoxStream<'static, io::Result<Bytes>>>,
+    /// The part of the last chunk that has not been read yet.
     rest: Bytes,
 }
 
