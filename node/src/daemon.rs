@@ -148,7 +148,7 @@ pub fn run(loaded: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(
     let ApiSockets {
         listeners,
         mountable,
-        own,
+        own: own_addresses,
     } = requests.block_on(activation.listen(&settings, &access))?;
     roots.open_reserve();
     roots.claim()?;
@@ -164,13 +164,14 @@ pub fn run(loaded: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(
     for runtime in [runtime, requests] {
         runtime.shutdown_timeout(deadline.saturating_duration_since(Instant::now()));
     }
-    listeners::remove_socket_files(&settings, &own);
+    listeners::remove_socket_files(&settings, &own_addresses);
     outcome
 }
 
 /// The API's sockets, and the runtime that its requests run on.
 struct Api {
     listeners: Vec<Listener>,
+    /// Duplicates of the Unix listeners with their paths, for containers that mount them.
     mountable: Vec<(PathBuf, OwnedFd)>,
     runtime: tokio::runtime::Handle,
     notifier: Notifier,
@@ -197,7 +198,7 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     let config = worker_config(&settings, description.clone());
     let peers = config.peers.clone();
     let plugins = LoadedPlugins::open(&settings.data_root, &settings.exec_root, config.plugins.clone())?;
-    let (runner, worker, events) = Worker::start(config).await?;
+    let (runner, worker, worker_events) = Worker::start(config).await?;
     let managed_plugins = plugins.start(worker.containers().keeper().clone());
     let runner = shoal_spawn::spawn(runner.run());
     worker.containers().set_api_sockets(mountable).await;
@@ -207,10 +208,10 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
         description,
         peers: peers.clone(),
     };
-    let (node, swarm) = SwarmNode::new(config, worker.clone(), events);
+    let (node, swarm) = SwarmNode::new(config, worker.clone(), worker_events);
     let node = shoal_spawn::spawn(node.run());
-    let (watcher, events) = SwarmEvents::new(swarm.clone(), &settings.data_root, &settings.exec_root);
-    let watcher = shoal_spawn::spawn(watcher.run());
+    let (event_publisher, events) = SwarmEvents::new(swarm.clone(), &settings.data_root, &settings.exec_root);
+    let event_publisher = shoal_spawn::spawn(event_publisher.run());
     let components = Components {
         swarm: swarm.clone(),
         worker: worker.clone(),
@@ -220,6 +221,7 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     };
     let backend = Arc::new(Daemon::new(Arc::clone(&settings), engine_id.into(), components));
     let stopping = CancellationToken::new();
+    // The image watch and the CSI controller use the backend as a client would, so they run as a caller of their own.
     let own_caller = Arc::new(Caller::host("(shoal)"));
     let image_watch = own_caller.clone().scope(Arc::clone(&backend).watch_images());
     let images = shoal_spawn::spawn(stopping.clone().run_until_cancelled_owned(image_watch));
@@ -255,14 +257,15 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     notifier.send(&NotifyState::Stopping);
     stopping.cancel();
     let drain = async {
-        // This node's manager may be the leader, so it must still run.
+        // Tell the leader first that the containers keep running. This node's manager may be the leader, so it must not
+        // have stopped yet.
         worker.announce_restart().await;
         backend.cancel_builds().await;
         drop(backend);
         swarm.stop().await;
         drop(node.await);
         drop(swarm);
-        drop(watcher.await);
+        drop(event_publisher.await);
         drop(images.await);
         drop(volumes.await);
         drop(api.await);
@@ -366,6 +369,7 @@ impl Reloader<'_> {
             .images()
             .reconfigure(&fresh.registries)
             .map_err(DaemonError::Images)?;
+        // If the settings now in effect differ from the new ones, something changed that needs a restart.
         let applied = Settings {
             log_level: fresh.log_level.clone(),
             registries: fresh.registries.clone(),

@@ -1,7 +1,9 @@
-//! Makes `/var/run/docker.sock` a symbolic link to Shoal's socket on hosts without Docker, or where Shoal has replaced it.
+//! Makes `/var/run/docker.sock` a symbolic link to Shoal's socket on hosts without Docker, or where Shoal has replaced
+//! it.
 //!
-//! Invariants: only a daemon that is configured for one of the two paths touches the link. A file that belongs to
-//! another program is never changed. The link stays when the daemon stops, so it remains valid through a restart.
+//! Invariants: only a daemon that is configured to listen on `/var/run/docker.sock` or `/var/run/shoal.sock` touches
+//! the link. A file that belongs to another program is never changed. The link stays when the daemon stops, so it
+//! remains valid through a restart.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -29,6 +31,7 @@ const PROGRAM_DIRECTORIES: [&str; 6] = [
 
 /// Creates or removes the link for a daemon that is about to serve `hosts`.
 pub(crate) fn update(hosts: &[ListenAddress]) {
+    // The marker file contains `host` if Shoal has replaced Docker on this host, even if dockerd is still installed.
     let is_replaced = fs::read_to_string(ContainerDefaults::SOCKET_MARKER).is_ok_and(|text| text.trim() == "host");
     let has_docker = !is_replaced
         && PROGRAM_DIRECTORIES
@@ -73,7 +76,7 @@ fn serves(hosts: &[ListenAddress], path: &Path) -> bool {
 }
 
 fn create_link(link: &Path) -> io::Result<()> {
-    // Removing Docker's package leaves its socket file until the next boot.
+    // Removing Docker's package leaves its socket file until the next boot. Delete that file if nothing listens on it.
     let is_socket = fs::symlink_metadata(link).is_ok_and(|found| found.file_type().is_socket());
     if is_socket && UnixStream::connect(link).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
         fs::remove_file(link)?;

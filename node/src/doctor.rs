@@ -25,7 +25,7 @@ const NODE_PORT: u16 = 2377;
 const DATA_PORT: u16 = 4789;
 const TUNNEL_PORT: u16 = 4790;
 
-/// The fix for a full disk. None of it gives up the data in a volume.
+/// The advice for a full disk. It suggests nothing that would delete the data in a volume.
 const FREE_SPACE: &str = "'shoal system df -v' on that host shows what uses the space; limit large logs, run 'shoal image \
                           prune -a', move a service away with 'shoal service move', or enlarge the disk";
 
@@ -69,7 +69,7 @@ pub(crate) fn host_checks(settings: &Settings) -> Vec<DoctorCheck> {
         return checks;
     }
     checks.extend(shoal_network::check_host(SWARM_PORTS).into_iter().map(network));
-    // On a member of a swarm, Shoal itself uses the ports.
+    // Check the ports only outside a swarm, because on a member Shoal itself uses them.
     if !settings.data_root.join("swarm/state.json").exists() {
         checks.push(DoctorCheck {
             kind: Some(DoctorKind::FreePorts),
@@ -95,12 +95,17 @@ fn runtime_checks() -> impl Iterator<Item = DoctorCheck> {
 
 /// Fails if the running kernel is too old for the daemon.
 pub(crate) fn check_kernel() -> Result<(), String> {
-    kernel_problem(&kernel_release()).map_or(Ok(()), |problem| Err(format!("{problem}: upgrade the kernel")))
+    match kernel_problem(&kernel_release()) {
+        Some(problem) => Err(format!("{problem}: upgrade the kernel")),
+        None => Ok(()),
+    }
 }
 
 pub(crate) fn check_kernel_for_userns_remap() -> Result<(), String> {
-    let problem = version_problem(&kernel_release(), "this setting", MIN_KERNEL_USERNS_REMAP);
-    problem.map_or(Ok(()), |problem| Err(format!("{problem}: upgrade the kernel")))
+    match version_problem(&kernel_release(), "this setting", MIN_KERNEL_USERNS_REMAP) {
+        Some(problem) => Err(format!("{problem}: upgrade the kernel")),
+        None => Ok(()),
+    }
 }
 
 fn kernel_release() -> String {
@@ -169,7 +174,8 @@ fn clock() -> DoctorCheck {
 fn disks(data_root: &Path) -> Vec<DoctorCheck> {
     let measured = match data_root.ancestors().find(|path| path.exists()) {
         Some(path) if path == data_root => disks_of(path),
-        // The data root does not exist before the daemon's first start. The other disks below its parent are not Shoal's.
+        // The data root does not exist before the daemon's first start. Measure only the disk that will hold it,
+        // because the other disks mounted below that ancestor are not Shoal's.
         Some(parent) => Disk::measure(parent).map(|disk| vec![disk]),
         None => Err(ErrorKind::NotFound.into()),
     };

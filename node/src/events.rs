@@ -50,6 +50,7 @@ pub struct SwarmEvents {
 /// The lock keeps the history and the broadcast consistent. Files are written while it is held.
 #[derive(Debug)]
 struct BusState {
+    /// `None` until a manager runs on this node, and after the history is deleted.
     journal: Option<Journal>,
     /// Events are boxed, because the channel allocates all of its slots when it is created.
     live: broadcast::Sender<Box<EventMessage>>,
@@ -91,7 +92,8 @@ impl SwarmEvents {
             if let Some(manager) = &view.manager {
                 self.follow(manager, view.unlock_key.is_some()).await;
             } else if view.membership == Membership::Locked {
-                // A crash may have interrupted the move when autolock was turned on.
+                // A locked manager's disk must not reveal its events. Turning autolock on moves them to the exec root,
+                // but a crash may have left them in the data root, so delete them there.
                 self.blocking(|_, roots| files::remove(&roots.durable)).await;
             } else if is_worker_or_inactive(&view) {
                 self.blocking(EventBus::delete_history).await;
@@ -112,6 +114,7 @@ impl SwarmEvents {
         let mut changes = manager.subscribe_changes();
         let mut status = manager.local_status();
         let mut views = self.swarm.watch();
+        // Make the loop check the view once at its start, in case it has changed since the caller read it.
         views.mark_changed();
         let member = status.raft_id;
         self.blocking(move |bus, roots| bus.open_history(roots, member, has_autolock))
@@ -155,6 +158,7 @@ impl SwarmEvents {
         }
     }
 
+    /// Runs `work` on a blocking thread, because the bus reads and writes files.
     async fn blocking(&self, work: impl FnOnce(&EventBus, &Roots) + Send + 'static) {
         let bus = self.bus.clone();
         let roots = self.roots.clone();
@@ -214,7 +218,8 @@ impl EventBus {
         let mut shared = self.lock();
         let files = EventFiles::open(roots, member, has_autolock);
         let mut journal = match shared.journal.take() {
-            // The files lack what was published while the disk was full.
+            // Keep the last index and time of the same member, because the files lack what was published while the disk
+            // was full.
             Some(journal) if journal.member == member => Journal { files, ..journal },
             _ => Journal {
                 member,
@@ -244,6 +249,7 @@ impl EventBus {
     fn publish(&self, index: Option<u64>, mut events: Vec<EventMessage>) {
         let mut shared = self.lock();
         if let Some(journal) = &mut shared.journal {
+            // A restarted manager replays recent log entries, whose events were already published.
             if index.is_some_and(|index| index <= journal.last_index) {
                 return;
             }
@@ -281,9 +287,10 @@ impl SwarmEventFeed {
 
 /// Gives an event a timestamp from which `--since` can resume: strictly after the previous event's, and not far ahead
 /// of the local clock even if the leader's clock was. All times are nanoseconds since the Unix epoch.
-fn stamp(event: &mut EventMessage, last: i64, now: i64) -> i64 {
-    let credible = |time: i64| if time > now + EVENT_AHEAD_NANOS_MAX { now } else { time };
-    event.time_nano = credible(event.time_nano).max(credible(last) + 1);
+fn stamp(event: &mut EventMessage, previous: i64, now: i64) -> i64 {
+    let now_if_far_ahead = |time: i64| if time > now + EVENT_AHEAD_NANOS_MAX { now } else { time };
+    let earliest = now_if_far_ahead(previous) + 1;
+    event.time_nano = now_if_far_ahead(event.time_nano).max(earliest);
     event.time = event.time_nano.div_euclid(1_000_000_000);
     event.time_nano
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::allocator;
 
-/// Runs a helper if this process was started under the name of one.
+/// Runs the proxy or the tunnel if `argv[0]` is its name, with the socket path in `argv[1]`. Returns `None` otherwise.
 #[must_use]
 pub fn run_if_helper() -> Option<io::Result<()>> {
     let mut arguments = std::env::args_os();

@@ -99,7 +99,7 @@ pub fn file_system_name(path: &Path) -> &'static str {
         Ok(statfs::NFS_SUPER_MAGIC) => "nfs",
         Ok(statfs::OVERLAYFS_SUPER_MAGIC) => "overlayfs",
         Ok(statfs::TMPFS_MAGIC) => "tmpfs",
-        // nix lacks the number of ZFS, and with musl that of XFS.
+        // The nix crate has no constant for ZFS, and none for XFS when it is built for musl.
         Ok(statfs::FsType(0x5846_5342)) => "xfs",
         Ok(statfs::FsType(0x2fc1_2fc1)) => "zfs",
         _ => "<unknown>",

@@ -1,4 +1,5 @@
-//! The result of this node's last registry lookup for each service with `shoal.watch-image`.
+//! Remembers the result of this node's last registry lookup for each service with `shoal.watch-image`. The image watch
+//! uses it to decide when the next lookup is due, and the metrics report its failures.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,7 +13,8 @@ pub(crate) struct ImageChecks(Arc<Mutex<BTreeMap<ServiceId, Check>>>);
 
 #[derive(Debug)]
 struct Check {
-    /// Another version of the service may have other credentials.
+    /// The version of the service that was looked up. A later version is looked up again at once, because it may have
+    /// other registry credentials.
     version: Version,
     at: Instant,
     interval: Duration,
@@ -24,7 +26,8 @@ impl ImageChecks {
     pub(crate) fn record(&self, service: &Service, interval: Duration, failure: Option<String>) {
         let mut checks = self.lock();
         checks.retain(|_, check| {
-            check.at.elapsed().saturating_sub(check.interval) < crate::limits::IMAGE_CHECK_RETENTION
+            let overdue = check.at.elapsed().saturating_sub(check.interval);
+            overdue < crate::limits::IMAGE_CHECK_RETENTION
         });
         checks.insert(
             service.id,

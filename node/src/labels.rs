@@ -48,9 +48,10 @@ pub(crate) fn service_warnings(spec: &ServiceSpec) -> Vec<String> {
     if !spec.labels.contains_key(ROUTE) {
         // The loop above finds only the exact keys of the label table. This finds a route option whose key also has a
         // selector or a header's name.
-        let is_other_form = |key: &&String| RouteOption::parse(key).is_some_and(|option| option.row.key != *key);
-        let key = spec.labels.keys().find(is_other_form);
-        found.extend(key.map(|key| format!("label {key:?} has no effect without the label {ROUTE}")));
+        let has_suffix = |key: &&String| RouteOption::parse(key).is_some_and(|option| option.row.key != *key);
+        if let Some(key) = spec.labels.keys().find(has_suffix) {
+            found.push(format!("label {key:?} has no effect without the label {ROUTE}"));
+        }
     }
     if let Ok(Some(settings)) = AutoscaleSettings::from_labels(&spec.labels)
         && settings.min > 0
@@ -65,7 +66,8 @@ pub(crate) fn service_warnings(spec: &ServiceSpec) -> Vec<String> {
     found
 }
 
-/// Returns a warning for each default of routes that an earlier release stored, and that is therefore not in effect.
+/// Returns a warning for each of the swarm's labels that looks like a default route option but is not in effect. That
+/// happens if an earlier release stored the label without adding it to `cluster.routes.defaults`.
 pub(crate) fn ignored_route_defaults(cluster: &Cluster) -> impl Iterator<Item = String> {
     let is_default =
         |key: &str| RouteOption::parse(key).is_some_and(|option| option.row.objects.contains(&Object::Swarm));
@@ -116,8 +118,9 @@ fn warning(key: &str, target: Object) -> Option<String> {
     })
 }
 
-/// Returns the label that `key` most likely stands for, by edit distance and ignoring case. Half of what
-/// follows the prefix may differ. A key without the prefix probably belongs to another tool, so only one edit may.
+/// Returns the label that `key` most likely stands for, by edit distance and ignoring case. For a key with the `shoal.`
+/// prefix, up to half of the characters after the prefix may differ. A key without the prefix probably belongs to
+/// another tool, so it may differ by only one edit.
 fn nearest(key: &str) -> Option<&'static Label> {
     let key = key
         .split_once('@')
@@ -130,7 +133,7 @@ fn nearest(key: &str) -> Option<&'static Label> {
         } else {
             1
         };
-        // This also bounds the work for a long key.
+        // The distance is at least the difference in length. Checking that first also bounds the work for a long key.
         if key.len().abs_diff(name.len()) > edits_max {
             return None;
         }

@@ -49,16 +49,17 @@ pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// forever.
 pub const KEY_AGES: std::ops::RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(720 * 60 * 60);
 
-/// Size of each of the two files of events about objects, about tasks, and about tasks beyond [`TASK_EVENTS_PER_DAY`].
-/// At 600 bytes each, 8 MiB hold a week of 2,000 events a day. Starting a service with a thousand tasks produces about
-/// ten thousand events, which fit in the last pair.
+/// The size limit of an event file, for each kind: events about objects, events about tasks, and task events beyond
+/// [`TASK_EVENTS_PER_DAY`]. Each kind has two files. At 600 bytes an event, 8 MiB hold a week of 2,000 events a day.
+/// Starting a service with a thousand tasks produces about ten thousand events, which fit in the two files of the third
+/// kind.
 pub const EVENT_FILE_BYTES: [u64; 3] = [8 << 20, 8 << 20, 4 << 20];
 
 /// The sizes of those files under the exec root, which is in memory.
 pub const EVENT_FILE_BYTES_VOLATILE: [u64; 3] = [2 << 20, 2 << 20, 4 << 20];
 
-/// A service's task events per day that are kept with those of other services: about fifty replaced tasks. A week of
-/// a crash loop takes a quarter of a file.
+/// How many of a service's task events per day go to the files that hold all services' task events: about fifty
+/// replaced tasks. Further ones go to separate files, so a week of a crash loop takes only a quarter of a shared file.
 pub const TASK_EVENTS_PER_DAY: u32 = 500;
 
 /// Number of events by which a slow subscriber may lag.
@@ -226,19 +227,19 @@ pub(crate) const AUDIT_PACE: Pace = Pace {
     burst: 1000,
 };
 
-/// Each further part of this size in an entry counts as another request.
+/// A long audit entry counts against [`AUDIT_PACE`] as one more request for each this many bytes.
 pub(crate) const AUDIT_ENTRY_BYTES: usize = 512;
 
-/// The pace of one address without a valid certificate, which bounds its failed sign-ins.
+/// The rate limit of one address without a valid certificate, which bounds its failed sign-ins.
 pub(crate) const ANONYMOUS_PACE: Pace = Pace {
     interval: Duration::from_secs(1),
     burst: 30,
 };
 
-/// A request that would have to wait longer for its turn fails.
+/// The longest that a rate limit delays a request. A request that would have to wait longer fails.
 pub(crate) const PACE_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// The most callers whose pace is tracked. Further anonymous ones fail.
+/// The most callers whose rate is tracked. Beyond that, the requests of further anonymous callers fail.
 pub(crate) const PACED_CALLERS_MAX: usize = 10_000;
 
 /// How long a manager waits for the nodes' audit entries.
@@ -250,7 +251,8 @@ pub(crate) const AUDIT_COPIES_QUEUED_MAX: usize = 1000;
 /// The pause between two batches of copies, each of which costs a TLS handshake with every manager.
 pub(crate) const AUDIT_COPY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A manager that hangs delays the copies for the others by this much.
+/// Timeout for copying audit entries to one manager. A manager that hangs delays the copies for the others by this
+/// much.
 pub(crate) const AUDIT_COPY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The most removed nodes that a warning about missing audit entries names.
@@ -265,6 +267,7 @@ pub(crate) const LEADERLESS_USERS_MAX: Duration = Duration::from_secs(5);
 /// How often a node on which a user's exec runs checks that user. On a worker, each check costs a TLS handshake.
 pub(crate) const USER_EXEC_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The delay before a manager tries again to serve the users' port.
 pub(crate) const USER_PORT_RETRY: Duration = Duration::from_secs(2);
 
 /// The default and the longest lifetime of a user's certificate.
@@ -281,10 +284,12 @@ pub(crate) const NEXT_MANAGER_DELAY: Duration = Duration::from_millis(250);
 /// holds its list of paths.
 pub(crate) const VOLUME_FILE_REQUESTS_MAX: usize = 32;
 
-/// The list of edits at the start of a request: a few hundred bytes for each of the most files that a request can edit.
+/// Maximum size of the list of edits at the start of a request to change a volume's files. It allows a few hundred
+/// bytes per file, for as many files as one request may edit.
 pub(crate) const FILE_EDITS_BYTES_MAX: u64 = 64 << 20;
 
-/// How long a client may send or read nothing of a volume's files. It holds a thread, and an upload blocks other edits.
+/// How long a transfer of a volume's files may make no progress. A stalled transfer holds a thread, and a stalled
+/// upload also blocks other edits.
 pub(crate) const FILE_TRANSFER_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The size and the number of the chunks of an archive that wait for the client: enough to keep the disk busy.

@@ -1,8 +1,8 @@
 //! Obtains the API's listening sockets: from the service manager, from the keeper, or by binding them.
 //!
 //! A bind mount of a socket refers to the file, not to its path. The keeper therefore holds a socket that a container
-//! mounts, and the next daemon serves that socket instead of binding a new one. The file of an activated or held socket
-//! is never removed.
+//! mounts, and the next daemon serves that socket instead of binding a new one. A socket that systemd passes is called
+//! *activated*. The file of an activated or held socket is never removed.
 
 use std::fs;
 use std::os::fd::OwnedFd;
@@ -57,30 +57,33 @@ impl Activation {
     /// Returns the addresses to serve: `hosts` with each `fd://` replaced, and every activated Unix socket, whose
     /// clients would otherwise wait forever. A TCP socket has no file permissions, so `hosts` must name it.
     pub(crate) fn resolve(&self, hosts: &[ListenAddress]) -> Result<Vec<ListenAddress>, ActivationError> {
-        let mut named = Vec::new();
+        let mut addresses = Vec::new();
         for host in hosts {
             let ListenAddress::Activated(name) = host else {
-                named.push(host);
+                addresses.push(host);
                 continue;
             };
-            let count = named.len();
-            let selected = self
-                .0
-                .iter()
-                .filter(|(_, socket)| name.as_ref().is_none_or(|name| *name == socket.name));
-            named.extend(selected.map(|(address, _)| address));
-            if named.len() == count {
+            // `fd://` selects every activated socket, and `fd://NAME` those with that name.
+            let mut has_match = false;
+            for (address, socket) in &self.0 {
+                if name.as_ref().is_none_or(|name| *name == socket.name) {
+                    addresses.push(address);
+                    has_match = true;
+                }
+            }
+            if !has_match {
                 return Err(ActivationError::Missing(host.clone()));
             }
         }
         for (address, _) in &self.0 {
-            if matches!(address, ListenAddress::Tcp(_)) && !named.contains(&address) {
+            if matches!(address, ListenAddress::Tcp(_)) && !addresses.contains(&address) {
                 return Err(ActivationError::Unnamed(address.clone()));
             }
-            named.push(address);
+            addresses.push(address);
         }
+        // Remove duplicates.
         let mut resolved: Vec<ListenAddress> = Vec::new();
-        for address in named {
+        for address in addresses {
             if !resolved.iter().any(|earlier| earlier.is_same(address)) {
                 resolved.push(address.clone());
             }
@@ -161,6 +164,7 @@ pub(crate) fn remove_socket_files(settings: &Settings, own: &[ListenAddress]) {
     }
 }
 
+/// Returns the socket that the keeper holds for `host` because a container mounts it, if there is one.
 fn held_socket(settings: &Settings, host: &ListenAddress) -> Option<OwnedFd> {
     match host {
         ListenAddress::Unix(path) if path.exists() => held_api_socket(&settings.exec_root, path),

@@ -47,7 +47,10 @@ fn main() -> ExitCode {
 }
 
 fn exit_code(outcome: Result<(), impl std::error::Error>) -> ExitCode {
-    outcome.map_or_else(|error| report_error(&error), |()| ExitCode::SUCCESS)
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => report_error(&error),
+    }
 }
 
 fn report_error(error: &dyn std::error::Error) -> ExitCode {

@@ -69,7 +69,7 @@ pub(crate) async fn serve(
     if let Ok(address) = listener.local_addr() {
         tracing::info!("serving metrics on http://{address}/metrics");
     }
-    // Until then, a manager would report that it is not one.
+    // Wait for the swarm state, because until it is loaded a manager would report that it is not a manager.
     swarm.wait_until_loaded().await;
     let history = History::default();
     let sources = Sources {
@@ -128,7 +128,7 @@ impl server::Source for Sources {
             self.containers.collect(self.worker.containers())
         );
         let mut registry = Registry::default();
-        // Read last, because leadership may have changed during the wait.
+        // Read this node's own state last, because leadership may have changed while the other sources were read.
         registry.register_collector(Box::new(self.local_node(ports, disks).await));
         if let Some(LeaderSeries {
             services,
@@ -162,8 +162,8 @@ impl Sources {
     /// Returns the swarm-wide series if this node is the leader.
     async fn leader(&self) -> Option<LeaderSeries> {
         let manager = self.swarm.view().manager.clone();
-        let take = async { manager.as_ref()?.leader_snapshot().await };
-        let snapshot = timeout(SOURCE_TIMEOUT, self.snapshot.get(Instant::now(), take))
+        let take_snapshot = async { manager.as_ref()?.leader_snapshot().await };
+        let snapshot = timeout(SOURCE_TIMEOUT, self.snapshot.get(Instant::now(), take_snapshot))
             .await
             .ok()?;
         let mut cache = self.node_loss.lock().unwrap_or_else(PoisonError::into_inner);
@@ -189,6 +189,7 @@ impl Sources {
         })
     }
 
+    /// Returns the proxy's series, or `None` if this node should serve no routes.
     async fn proxy(&self) -> Option<ProxySeries> {
         let proxy = self.worker.proxy();
         if !proxy.is_wanted() {
@@ -200,16 +201,17 @@ impl Sources {
 
     async fn stored(&self) -> Option<Arc<StoredSeries>> {
         let manager = self.swarm.view().manager.clone()?;
-        let take = async {
+        let take_snapshot = async {
             let tables = manager.tables().await?;
             let sees_all = Rights::of(UserRole::Viewer, WHOLE_SWARM);
+            // The empty host and path select all routes.
             Some(StoredSeries {
                 left_behind: LeftBehindSeries::new(tables.volume_records().map(|record| &**record)),
                 routes: RouteSeries(convert::route_list(&tables, &sees_all, "", "").routes),
                 backups: BackupSeries::new(&tables, crate::swarm::now()),
             })
         };
-        timeout(SOURCE_TIMEOUT, self.stored.get(Instant::now(), take))
+        timeout(SOURCE_TIMEOUT, self.stored.get(Instant::now(), take_snapshot))
             .await
             .ok()?
     }

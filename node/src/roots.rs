@@ -178,7 +178,8 @@ fn check_version(root: &Path) -> Result<(), RootError> {
 
 fn engine_id(data_root: &Path) -> Result<String, RootError> {
     let path = data_root.join(ENGINE_ID_FILE);
-    // Version 1 did not sync this file, so a power failure could leave it empty.
+    // An empty file counts as missing: format version 1 did not sync this file, so a power failure could leave it
+    // empty.
     match read(&path)?.filter(|id| !id.is_empty()) {
         None => Ok(format!("{:032x}", rand::random::<u128>())),
         Some(id) if id.len() == ENGINE_ID_DIGITS => Ok(id),

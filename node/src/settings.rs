@@ -111,11 +111,13 @@ impl Settings {
 
     fn from_flags_and_file(matches: &clap::ArgMatches) -> Result<Self, SettingsError> {
         let from_flags = Values::from_matches(matches);
-        let named = from_flags.last("config-file").map(PathBuf::from);
-        let config_file = named.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_CONFIG_FILE));
-        let from_file = file::read(&config_file, named.is_some())?;
+        let explicit_file = from_flags.last("config-file").map(PathBuf::from);
+        let config_file = explicit_file
+            .clone()
+            .unwrap_or_else(|| PathBuf::from(DEFAULT_CONFIG_FILE));
+        let from_file = file::read(&config_file, explicit_file.is_some())?;
         let values = from_flags.merged_over(from_file.values);
-        let locate = |error: SettingsError| match error.flag().and_then(|flag| values.line(flag)) {
+        let add_file_line = |error: SettingsError| match error.flag().and_then(|flag| values.line(flag)) {
             Some(line) => SettingsError::InFile {
                 path: config_file.clone(),
                 line,
@@ -123,7 +125,7 @@ impl Settings {
             },
             None => error,
         };
-        let mut settings = Self::build(&values, config_file.clone()).map_err(locate)?;
+        let mut settings = Self::build(&values, config_file.clone()).map_err(add_file_line)?;
         settings.warnings.extend(from_file.warnings);
         Ok(settings)
     }
@@ -172,6 +174,7 @@ impl Settings {
 /// Returns warnings about the flags that have no effect. An unsupported storage driver is an error.
 fn warnings(values: &Values) -> Result<Vec<String>, SettingsError> {
     let mut warnings = Vec::new();
+    // `--feature` is ignored as a whole, except for `cdi=`, so that value alone causes no warning.
     let has_only_supported_features = values.all("feature").iter().all(|feature| feature.starts_with("cdi="));
     for flag in FLAGS {
         let is_ignored = flag.support == Support::Accepted && values.is_set(flag.long);
@@ -304,6 +307,7 @@ fn parse_generic(values: &[String]) -> Result<GenericResources, SettingsError> {
         if value.is_empty() || value.starts_with('-') {
             return invalid("expected a non-negative number or a name");
         }
+        // A number is a count, and anything else is the name of a unit. A kind has one count or any number of names.
         match (value.parse::<u64>(), found.get_mut(&kind)) {
             (Ok(count), None) => {
                 found.insert(kind, GenericAmount::Count(count));

@@ -49,6 +49,8 @@ fn subject(subject: ProblemSubject) -> types::ProblemSubject {
     }
 }
 
+/// Counts the nodes, managers and services, and how many of each are healthy. Jobs are not counted as services.
+/// `channels` is left unset, because only an administrator may see it.
 pub(crate) fn swarm_summary(nodes: &[NodeView], services: &[ServiceView]) -> types::SwarmSummary {
     let managers = nodes.iter().filter(|view| view.node.manager.is_some());
     let services = services.iter().filter(|view| !view.service.spec.mode.is_job());
@@ -85,7 +87,7 @@ pub(crate) fn channel(channel: AlertChannel) -> types::Channel {
     }
 }
 
-/// A node is given by its hostname, or by its ID after its removal.
+/// Converts a silence. A silenced node is shown by its hostname, or by its ID if it has been removed from the swarm.
 pub(crate) fn silence(silence: Silence, tables: &Tables) -> types::Silence {
     let Silence {
         id,
@@ -103,6 +105,7 @@ pub(crate) fn silence(silence: Silence, tables: &Tables) -> types::Silence {
         service: scope.service,
         node: node.map_or(scope.node, |node| node.description.hostname.clone()),
         comment,
+        // Only a request has a duration. A response has `until` instead.
         duration: 0,
         until: timestamp(until),
         author,

@@ -18,7 +18,7 @@ pub fn backup_status(view: BackupView) -> types::BackupStatus {
         running,
         problems,
     } = view;
-    let point = |point: RecoveryPoint| types::RecoveryPoint {
+    let api_point = |point: RecoveryPoint| types::RecoveryPoint {
         time: timestamp(point.at),
         age_seconds: now.since(point.at).as_secs_f64().ceil() as u64,
         contents: point.trees.iter().map(|tree| tree.name().to_owned()).collect(),
@@ -31,9 +31,9 @@ pub fn backup_status(view: BackupView) -> types::BackupStatus {
         data_missing: is_data_missing,
         fence_reason,
         repository: object.repository.map(|(location, _)| location).unwrap_or_default(),
-        backup: object.backup.map(point),
+        backup: object.backup.map(api_point),
         standby_node: standby_name,
-        standby: object.standby.map(|standby| point(standby.point)),
+        standby: object.standby.map(|standby| api_point(standby.point)),
         running: running
             .into_iter()
             .map(|(activity, view)| (activity.to_string(), running_activity(view)))

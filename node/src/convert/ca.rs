@@ -20,37 +20,43 @@ struct Root {
     issuer: Issuer,
 }
 
+impl Root {
+    fn parse(pem: &str) -> Result<Self, CaError> {
+        Ok(Self {
+            fingerprint: fingerprint(pem)?,
+            pem: pem.to_owned(),
+            issuer: Issuer::from_pem(pem)?,
+        })
+    }
+}
+
 impl RootCas {
     /// Parses a swarm's root certificates.
     ///
     /// # Errors
     /// Fails if one is not a valid certificate.
     pub fn parse(authority: &RootCa) -> Result<Self, CaError> {
-        let next = authority.next_root.as_ref().map(|next| &next.certificate_pem);
-        let root = |pem: &String| {
-            Ok(Root {
-                fingerprint: fingerprint(pem)?,
-                pem: pem.clone(),
-                issuer: Issuer::from_pem(pem)?,
-            })
-        };
-        let known = std::iter::once(&authority.certificate_pem).chain(next).map(root);
-        Ok(Self {
-            known: known.collect::<Result<_, CaError>>()?,
-        })
+        let mut known = vec![Root::parse(&authority.certificate_pem)?];
+        if let Some(next) = &authority.next_root {
+            known.push(Root::parse(&next.certificate_pem)?);
+        }
+        Ok(Self { known })
     }
 
     /// Returns the TLS information that every node should converge to. Clients compare each node's with it.
     #[must_use]
     pub fn desired(&self) -> TlsInfo {
-        tls_info(self.known.first(), self.known.last())
+        // During a rotation, nodes still trust the current root while they get certificates from the new one.
+        let trusted = self.known.first();
+        let issuer = self.known.last();
+        tls_info(trusted, issuer)
     }
 
     /// Returns a node's current TLS information.
     #[must_use]
     pub fn for_node(&self, certificate: &NodeCertificate) -> TlsInfo {
-        let find = |fingerprint: &str| self.known.iter().find(|root| root.fingerprint == fingerprint);
-        tls_info(find(&certificate.trusted), find(&certificate.issuer))
+        let root_with = |fingerprint: &str| self.known.iter().find(|root| root.fingerprint == fingerprint);
+        tls_info(root_with(&certificate.trusted), root_with(&certificate.issuer))
     }
 }
 
@@ -108,10 +114,10 @@ pub fn rotation_target(config: &CaConfig, forced: u64) -> Result<Option<Rotation
     }))
 }
 
-/// Converts an external CA.
+/// Converts an external CA. If it has no CA certificate, the caller fills in the swarm's root.
 ///
 /// # Errors
-/// Fails if the protocol or the URL is invalid. Without a certificate, the caller fills in the swarm's root.
+/// Fails if the protocol or the URL is invalid.
 pub(super) fn external_ca(external: ExternalCa) -> Result<model::ExternalCa, ValidationError> {
     let invalid = |field, value: &str, remedy: &str| {
         Err(ValidationError::new(

@@ -59,7 +59,7 @@ pub fn cluster_spec(spec: types::SwarmSpec, base: &ClusterSpec) -> Result<Cluste
 }
 
 fn raft_config(given: &types::RaftConfig, base: &RaftConfig) -> Result<RaftConfig, ValidationError> {
-    let ticks = |field: &str, value: i64, default: u64| match u64::try_from(value) {
+    let ticks_or_default = |field: &str, value: i64, default: u64| match u64::try_from(value) {
         Ok(value) => Ok(nonzero_or(value, default)),
         Err(_) => Err(ValidationError::new(field, value, "expected a non-negative number")),
     };
@@ -70,12 +70,12 @@ fn raft_config(given: &types::RaftConfig, base: &RaftConfig) -> Result<RaftConfi
             given.log_entries_for_slow_followers,
             base.log_entries_for_slow_followers,
         ),
-        election_tick: ticks("Spec.Raft.ElectionTick", given.election_tick, base.election_tick)?,
-        heartbeat_tick: ticks("Spec.Raft.HeartbeatTick", given.heartbeat_tick, base.heartbeat_tick)?,
+        election_tick: ticks_or_default("Spec.Raft.ElectionTick", given.election_tick, base.election_tick)?,
+        heartbeat_tick: ticks_or_default("Spec.Raft.HeartbeatTick", given.heartbeat_tick, base.heartbeat_tick)?,
     })
 }
 
-/// In Docker's API, zero means that a number is not set.
+/// Returns `value`, or `default` if it is zero, which in Docker's API means that a number is not set.
 fn nonzero_or(value: u64, default: u64) -> u64 {
     if value == 0 { default } else { value }
 }

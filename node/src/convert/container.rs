@@ -114,7 +114,7 @@ fn privileges(privileges: Option<types::Privileges>) -> Result<Privileges, Valid
     Ok(converted)
 }
 
-/// Converts one element of the list `field`.
+/// Converts a mount. `field` is the API's name of the list that contains it, for error messages.
 pub(super) fn mount(field: &str, mount: types::Mount) -> Result<Mount, ValidationError> {
     reject_options_of_other_types(field, &mount)?;
     let kind = match mount.kind {
@@ -156,6 +156,7 @@ pub(super) fn mount(field: &str, mount: types::Mount) -> Result<Mount, Validatio
         let remedy = "expected default, consistent, cached or delegated";
         ValidationError::new(&format!("{field}.Consistency"), mount.consistency, remedy)
     })?;
+    // As in Docker, a mounted image is always read-only.
     let read_only = mount.read_only || matches!(kind, MountKind::Image { .. });
     Ok(Mount {
         kind,
@@ -165,12 +166,13 @@ pub(super) fn mount(field: &str, mount: types::Mount) -> Result<Mount, Validatio
     })
 }
 
+/// Fails if the mount has options that belong to another type of mount, such as `BindOptions` on a volume.
 fn reject_options_of_other_types(field: &str, mount: &types::Mount) -> Result<(), ValidationError> {
     fn is_set<T: Default + PartialEq>(options: Option<&T>) -> bool {
         options.is_some_and(|options| *options != T::default())
     }
     let kind = mount.kind.unwrap_or(types::MountType::Volume);
-    for (name, owner, is_set) in [
+    for (name, required_kind, is_set) in [
         (
             "BindOptions",
             types::MountType::Bind,
@@ -192,7 +194,7 @@ fn reject_options_of_other_types(field: &str, mount: &types::Mount) -> Result<()
             is_set(mount.image_options.as_ref()),
         ),
     ] {
-        if is_set && kind != owner {
+        if is_set && kind != required_kind {
             let remedy = format!("this type of mount does not take {name}; change the type or leave them out");
             return Err(ValidationError::new(
                 &format!("{field}.Type"),
@@ -356,14 +358,14 @@ fn api_privileges(privileges: Privileges) -> Option<types::Privileges> {
     if privileges == Privileges::default() {
         return None;
     }
-    let mode = if privileges.seccomp_unconfined {
+    let seccomp = if privileges.seccomp_unconfined {
         Some(("unconfined", String::new()))
     } else {
         privileges.seccomp_profile.map(|profile| ("custom", profile))
     };
     Some(types::Privileges {
         no_new_privileges: privileges.no_new_privileges,
-        seccomp: mode.map(|(mode, profile)| types::SeccompOpts {
+        seccomp: seccomp.map(|(mode, profile)| types::SeccompOpts {
             mode: mode.to_owned(),
             profile: types::Base64Bytes(profile.into_bytes()),
         }),
@@ -414,15 +416,20 @@ pub(crate) fn api_mount(mount: Mount) -> types::Mount {
 }
 
 fn api_tmpfs_options(options: &TmpfsOptions) -> types::TmpfsOptions {
-    let owner = |name: &str, id: Option<u32>| id.map(|id| vec![name.to_owned(), id.to_string()]);
-    let exec = options.exec.then(|| vec!["exec".to_owned()]);
+    let mut mount_options = Vec::new();
+    if options.exec {
+        mount_options.push(vec!["exec".to_owned()]);
+    }
+    if let Some(uid) = options.uid {
+        mount_options.push(vec!["uid".to_owned(), uid.to_string()]);
+    }
+    if let Some(gid) = options.gid {
+        mount_options.push(vec!["gid".to_owned(), gid.to_string()]);
+    }
     types::TmpfsOptions {
         size_bytes: i64::try_from(options.size_bytes).unwrap_or(i64::MAX),
         mode: options.mode.unwrap_or(0),
-        options: [exec, owner("uid", options.uid), owner("gid", options.gid)]
-            .into_iter()
-            .flatten()
-            .collect(),
+        options: mount_options,
     }
 }
 
@@ -445,12 +452,12 @@ fn api_bind_options(options: &BindOptions) -> types::BindOptions {
 }
 
 fn api_volume_options(options: VolumeOptions) -> types::VolumeOptions {
-    let named = !options.driver.is_empty() || !options.driver_options.is_empty();
+    let has_driver_config = !options.driver.is_empty() || !options.driver_options.is_empty();
     types::VolumeOptions {
         no_copy: options.no_copy,
         labels: options.labels.into_iter().collect(),
         subpath: options.subpath.unwrap_or_default(),
-        driver_config: named.then(|| types::Driver {
+        driver_config: has_driver_config.then(|| types::Driver {
             name: options.driver,
             options: options.driver_options.into_iter().collect(),
         }),

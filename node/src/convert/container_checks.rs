@@ -23,6 +23,7 @@ pub(super) fn check_config(config: &ContainerConfig) -> Result<(), ValidationErr
             config.working_dir.escape_debug()
         )));
     }
+    // An empty string alone clears the entrypoint, so it is an error only if arguments follow it.
     if matches!(config.entrypoint.as_deref(), Some([program, _, ..]) if program.is_empty()) {
         return Err(ValidationError::new(
             "Entrypoint",
@@ -30,7 +31,10 @@ pub(super) fn check_config(config: &ContainerConfig) -> Result<(), ValidationErr
             "the first element must name a program",
         ));
     }
-    config.healthcheck.as_ref().map_or(Ok(()), check_health)
+    if let Some(check) = &config.healthcheck {
+        check_health(check)?;
+    }
+    Ok(())
 }
 
 fn check_health(check: &HealthConfig) -> Result<(), ValidationError> {
@@ -41,6 +45,7 @@ fn check_health(check: &HealthConfig) -> Result<(), ValidationError> {
         ("StartInterval", check.start_interval),
     ];
     for (field, nanos) in durations {
+        // Zero means that the field is not set.
         if nanos != 0 && nanos < HEALTH_DURATION_NANOS_MIN {
             let message = format!("{field} in Healthcheck cannot be less than 1ms: it is {nanos} nanoseconds");
             return Err(ValidationError::text(message));

@@ -19,7 +19,7 @@ pub fn commit_config(
     check_config(&overrides)?;
     let base = container.clone();
     let cmd = overrides.cmd.filter(|words| !words.is_empty());
-    // The container's arguments were meant for its own entrypoint.
+    // The container's command holds the arguments of its own entrypoint, so a new entrypoint does not inherit it.
     let keeps_cmd = overrides.entrypoint.as_ref().is_none_or(Vec::is_empty);
     let inherited_cmd = if keeps_cmd { base.cmd } else { None };
     let ports = overrides.exposed_ports.keys().map(|port| with_protocol(port)).collect();
@@ -39,7 +39,11 @@ pub fn commit_config(
             Some(check) => Some(merged_health(check, base.healthcheck.unwrap_or_default())),
             None => base.healthcheck,
         },
-        shell: Some(overrides.shell).filter(|words| !words.is_empty()).or(base.shell),
+        shell: if overrides.shell.is_empty() {
+            base.shell
+        } else {
+            Some(overrides.shell)
+        },
         on_build: overrides.on_build.or(base.on_build),
     })
 }
@@ -48,22 +52,24 @@ fn variable_name(entry: &str) -> &str {
     entry.split_once('=').map_or(entry, |(name, _)| name)
 }
 
-/// Appends the entries of `base` whose key is not in `first`.
-fn union(mut first: Vec<String>, mut base: Vec<String>, key: fn(&str) -> &str) -> Vec<String> {
-    base.retain(|entry| !first.iter().any(|known| key(known) == key(entry)));
-    first.append(&mut base);
-    first
+/// Returns `overrides`, followed by the entries of `base` that they do not replace. An entry replaces another that has
+/// the same `key`.
+fn union(mut overrides: Vec<String>, mut base: Vec<String>, key: fn(&str) -> &str) -> Vec<String> {
+    base.retain(|entry| !overrides.iter().any(|given| key(given) == key(entry)));
+    overrides.append(&mut base);
+    overrides
 }
 
+/// Returns `check` with its empty and zero fields taken from `base`.
 fn merged_health(check: HealthConfig, base: Healthcheck) -> Healthcheck {
-    let or = |value: i64, base: i64| if value == 0 { base } else { value };
+    let nonzero_or = |value: i64, base: i64| if value == 0 { base } else { value };
     Healthcheck {
         test: if check.test.is_empty() { base.test } else { check.test },
-        interval: or(check.interval, base.interval),
-        timeout: or(check.timeout, base.timeout),
-        start_period: or(check.start_period, base.start_period),
-        start_interval: or(check.start_interval, base.start_interval),
-        retries: or(check.retries, base.retries),
+        interval: nonzero_or(check.interval, base.interval),
+        timeout: nonzero_or(check.timeout, base.timeout),
+        start_period: nonzero_or(check.start_period, base.start_period),
+        start_interval: nonzero_or(check.start_interval, base.start_interval),
+        retries: nonzero_or(check.retries, base.retries),
     }
 }
 

@@ -27,6 +27,7 @@ use crate::limits::STOP_TIMEOUT_UNLIMITED;
 pub struct CreateContext<'a> {
     pub image: &'a shoal_image::ContainerConfig,
     pub settings: &'a ContainerSettings,
+    /// The defaults that differ for clients of older API versions.
     pub legacy: LegacyDefaults,
     pub cgroup_version: u8,
 }
@@ -107,7 +108,8 @@ fn default_shm_size(settings: &ContainerSettings) -> i64 {
     settings.shm_size.unwrap_or(SHM_SIZE).cast_signed()
 }
 
-/// Like dockerd, accepts these settings. For example, many Compose files list ports next to `network_mode: host`.
+/// Returns a warning for each setting that has no effect. Like dockerd, Shoal accepts these settings: many Compose
+/// files, for example, list ports next to `network_mode: host`.
 fn warnings(spec: &ContainerSpec, host: &HostConfig, settings: &ContainerSettings) -> Vec<String> {
     let mode = spec.network_mode.as_str();
     let mut warnings = Vec::new();
@@ -122,7 +124,9 @@ fn warnings(spec: &ContainerSpec, host: &HostConfig, settings: &ContainerSetting
     if !host.cgroup.is_empty() {
         warnings.push("Cgroup has no effect; use CgroupParent".to_owned());
     }
-    warnings.extend(kernel_memory_warning(host));
+    if let Some(warning) = kernel_memory_warning(host) {
+        warnings.push(warning);
+    }
     warnings
 }
 
@@ -151,10 +155,7 @@ fn set_process(spec: &mut ContainerSpec, config: &ContainerConfig, host: &HostCo
     let has_console_size = config.tty && (rows, columns) != (0, 0);
     spec.console_size = has_console_size.then_some((rows, columns));
     spec.stop_signal = non_empty(config.stop_signal.clone());
-    let timeout = |seconds| u64::try_from(seconds).map_or(STOP_TIMEOUT_UNLIMITED, Duration::from_secs);
-    spec.stop_timeout = config
-        .stop_timeout
-        .map(|seconds: i64| timeout(seconds).min(STOP_TIMEOUT_UNLIMITED));
+    spec.stop_timeout = config.stop_timeout.map(stop_timeout);
     spec.health_check = config
         .healthcheck
         .clone()
@@ -170,6 +171,14 @@ fn set_process(spec: &mut ContainerSpec, config: &ContainerConfig, host: &HostCo
         }
     };
     Ok(())
+}
+
+/// Converts `StopTimeout`. As in Docker, a negative value means that the container is never killed.
+fn stop_timeout(seconds: i64) -> Duration {
+    if seconds < 0 {
+        return STOP_TIMEOUT_UNLIMITED;
+    }
+    Duration::from_secs(seconds.cast_unsigned()).min(STOP_TIMEOUT_UNLIMITED)
 }
 
 fn set_network(
@@ -263,12 +272,11 @@ pub fn normalize_networking(request: &mut ContainerCreateRequest) -> Result<(), 
     let lists_default_bridge = endpoints
         .keys()
         .any(|name| matches!(name.as_str(), "default" | "bridge"));
-    if matches!(mode.as_str(), "" | "default")
-        && !lists_default_bridge
-        && let Some(first) = endpoints.keys().find(|name| has_interfaces(name))
-    {
-        mode.clone_from(first);
+    let takes_mode_from_endpoints = matches!(mode.as_str(), "" | "default") && !lists_default_bridge;
+    if takes_mode_from_endpoints && let Some(first_network) = endpoints.keys().find(|name| has_interfaces(name)) {
+        mode.clone_from(first_network);
     }
+    // The container-wide MAC address belongs to the endpoint of the network that the mode names.
     if let Some(mac) = non_empty(request.config.mac_address.clone()) {
         if !has_interfaces(mode) {
             return Err(ValidationError::text(

@@ -45,13 +45,7 @@ impl fmt::Debug for ContainerFacts<'_> {
 pub fn container_summary(facts: &ContainerFacts<'_>, now: Timestamp) -> ContainerSummary {
     let view = facts.view;
     let record = &facts.view.record;
-    let quoted = |(index, word): (usize, &String)| {
-        if index > 0 && word.contains(' ') {
-            format!("'{word}'")
-        } else {
-            word.clone()
-        }
-    };
+    // The list leaves out these details of each endpoint, which only inspect shows.
     let mut networks = api_endpoints(view, facts.spec, facts.network_name);
     for endpoint in networks.values_mut() {
         endpoint.links = None;
@@ -64,13 +58,7 @@ pub fn container_summary(facts: &ContainerFacts<'_>, now: Timestamp) -> Containe
         names: vec![format!("/{}", record.name)],
         image: record.image.clone(),
         image_id: record.image_id.clone(),
-        command: record
-            .command
-            .iter()
-            .enumerate()
-            .map(quoted)
-            .collect::<Vec<_>>()
-            .join(" "),
+        command: command_line(&record.command),
         created: record.created_at.0.div_euclid(1_000_000_000),
         ports: api_ports(view)
             .into_iter()
@@ -89,10 +77,24 @@ pub fn container_summary(facts: &ContainerFacts<'_>, now: Timestamp) -> Containe
     }
 }
 
+/// Joins a command's words as `docker ps` shows them: an argument that contains a space is put in single quotes.
+fn command_line(command: &[String]) -> String {
+    let mut words = Vec::with_capacity(command.len());
+    for (index, word) in command.iter().enumerate() {
+        let is_argument = index > 0;
+        if is_argument && word.contains(' ') {
+            words.push(format!("'{word}'"));
+        } else {
+            words.push(word.clone());
+        }
+    }
+    words.join(" ")
+}
+
 /// Returns an entry for each binding of `port`, or one without a public port if it has none.
 fn port_summaries(port: &str, bindings: Option<Vec<PortBinding>>) -> Vec<PortSummary> {
     let (number, protocol) = port.split_once('/').unwrap_or_default();
-    // An image may expose anything.
+    // An image's exposed ports are not validated, so skip one that is not a number.
     let Ok(private_port) = number.parse() else {
         return Vec::new();
     };
@@ -213,12 +215,14 @@ pub fn health_config(check: Healthcheck) -> HealthConfig {
 
 /// Returns the part of `HostConfig` that the record holds, which is all that a task's container has.
 fn host_config(view: &ContainerView) -> HostConfig {
-    fn listed<T>(items: impl IntoIterator<Item = T>) -> Option<Vec<T>> {
+    fn non_empty_list<T>(items: impl IntoIterator<Item = T>) -> Option<Vec<T>> {
         Some(Vec::from_iter(items)).filter(|items| !items.is_empty())
     }
     let record = &view.record;
     let options = record.options.clone();
-    let paths = |paths: &[&str]| (!options.privileged).then(|| paths.iter().map(|path| (*path).to_owned()).collect());
+    // A privileged container has no masked or read-only paths.
+    let unless_privileged =
+        |paths: &[&str]| (!options.privileged).then(|| paths.iter().map(|path| (*path).to_owned()).collect());
     let (cap_add, cap_drop) = record.capabilities.clone();
     let cgroup_ns_mode = if options.host_cgroup_namespace {
         "host"
@@ -235,30 +239,30 @@ fn host_config(view: &ContainerView) -> HostConfig {
             name: "no".to_owned(),
             maximum_retry_count: 0,
         },
-        cap_add: listed(cap_add),
-        cap_drop: listed(cap_drop),
+        cap_add: non_empty_list(cap_add),
+        cap_drop: non_empty_list(cap_drop),
         cgroup_ns_mode: cgroup_ns_mode.to_owned(),
         ipc_mode: if options.shareable_ipc { "shareable" } else { "private" }.to_owned(),
         privileged: options.privileged,
         readonly_rootfs: record.read_only,
         runtime: "shoal".to_owned(),
         shm_size: options.shm_size.unwrap_or(SHM_SIZE).cast_signed(),
-        masked_paths: paths(MASKED_PATHS),
-        readonly_paths: paths(READONLY_PATHS),
-        devices: listed(options.devices.into_iter().map(api_device)),
-        device_cgroup_rules: listed(options.device_cgroup_rules),
-        device_requests: listed(options.device_requests.into_iter().map(api_device_request)),
+        masked_paths: unless_privileged(MASKED_PATHS),
+        readonly_paths: unless_privileged(READONLY_PATHS),
+        devices: non_empty_list(options.devices.into_iter().map(api_device)),
+        device_cgroup_rules: non_empty_list(options.device_cgroup_rules),
+        device_requests: non_empty_list(options.device_requests.into_iter().map(api_device_request)),
         oom_kill_disable: Some(false),
         init: record.init.then_some(true),
         port_bindings: active_bindings(view),
         dns: Some(options.dns.nameservers),
         dns_search: Some(options.dns.search),
         dns_options: Some(options.dns.options),
-        extra_hosts: listed(options.hosts.iter().flat_map(|line| extra_hosts(line))),
-        group_add: listed(options.groups),
+        extra_hosts: non_empty_list(options.hosts.iter().flat_map(|line| extra_hosts(line))),
+        group_add: non_empty_list(options.groups),
         oom_score_adj: i64::from(options.oom_score_adj),
         sysctls: options.sysctls,
-        ulimits: listed(options.ulimits.into_iter().map(api_ulimit)),
+        ulimits: non_empty_list(options.ulimits.into_iter().map(api_ulimit)),
         ..HostConfig::default()
     };
     show_resources(&mut host, &record.resources);
@@ -295,21 +299,21 @@ fn mounts(record: &ContainerRecord, spec: Option<&ContainerSpec>) -> Vec<MountPo
     record.mounts.iter().map(convert).collect()
 }
 
-/// Returns the options that `Binds` gives the mount at `target`. Without any, Docker shows `z` for a volume, unless it
-/// exists only because `Config.Volumes` declares it.
+/// Returns the `Mode` of the mount at `target`, which is the options of its entry in `Binds`, such as `ro`. Without
+/// options, Docker shows `z` for a volume, but nothing for one that exists only because `Config.Volumes` declares it.
 fn mount_mode(target: &str, is_volume: bool, record: &ContainerRecord, spec: Option<&ContainerSpec>) -> String {
     let mut binds = spec
         .iter()
         .flat_map(|spec| &spec.binds)
         .filter_map(|text| bind_parts(text));
-    let mut declared = record
+    let mut declared_volumes = record
         .config
         .volumes
         .iter()
         .chain(spec.iter().flat_map(|spec| &spec.volumes));
     match binds.find(|(_, path, _)| clean_path(path) == target) {
         Some((_, _, mode)) if !mode.is_empty() => mode.to_owned(),
-        None if declared.any(|path| clean_path(path) == target) => String::new(),
+        None if declared_volumes.any(|path| clean_path(path) == target) => String::new(),
         _ if is_volume => "z".to_owned(),
         _ => String::new(),
     }

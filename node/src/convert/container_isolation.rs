@@ -16,8 +16,8 @@ pub(super) fn set_namespaces(spec: &mut ContainerSpec, host: &HostConfig) -> Res
             mode.escape_debug()
         )))
     };
-    let container = |mode: &str| mode.strip_prefix("container:").map(str::to_owned).and_then(non_empty);
-    match (host.ipc_mode.as_str(), container(&host.ipc_mode)) {
+    let target_container = |mode: &str| mode.strip_prefix("container:").map(str::to_owned).and_then(non_empty);
+    match (host.ipc_mode.as_str(), target_container(&host.ipc_mode)) {
         ("private", _) => {}
         ("host", _) => spec.host_namespaces.ipc = true,
         ("shareable", _) => spec.ipc_mode = IpcMode::Shareable,
@@ -25,10 +25,11 @@ pub(super) fn set_namespaces(spec: &mut ContainerSpec, host: &HostConfig) -> Res
         (_, Some(other)) => spec.ipc_mode = IpcMode::Container(other),
         (mode, None) => return invalid("IPC", mode, "private, shareable, none, host or container:NAME"),
     }
+    // In the other modes, the container has no /dev/shm of its own to size.
     if !matches!(host.ipc_mode.as_str(), "private" | "shareable") {
         spec.shm_size = None;
     }
-    match (host.pid_mode.as_str(), container(&host.pid_mode)) {
+    match (host.pid_mode.as_str(), target_container(&host.pid_mode)) {
         ("", _) => {}
         ("host", _) => spec.host_namespaces.pid = true,
         (_, Some(other)) => spec.pid_container = Some(other),
@@ -79,29 +80,31 @@ fn set_security_option(spec: &mut ContainerSpec, option: &str) -> Result<(), Val
         let number = if value.is_some() { 2 } else { 1 };
         ValidationError::text(format!("invalid --security-opt {number}: {option:?}: {remedy}"))
     };
-    let switch = || match value {
+    let boolean_value = || match value {
         None => Ok(true),
         Some(text) => shoal_syntax::boolean::parse(text).ok_or_else(|| invalid("the value must be true or false")),
     };
-    let named = |profile: &str| non_empty(profile.to_owned()).filter(|profile| profile != "unconfined");
+    let custom_profile = |profile: &str| non_empty(profile.to_owned()).filter(|profile| profile != "unconfined");
     match (name, value) {
         ("no-new-privileges", _) => {
-            spec.privileges.no_new_privileges = switch()?;
+            spec.privileges.no_new_privileges = boolean_value()?;
+            // An explicit `false` overrides the daemon's default.
             spec.allow_new_privileges = !spec.privileges.no_new_privileges;
         }
-        ("writable-cgroups", _) => spec.writable_cgroups = Some(switch()?),
+        ("writable-cgroups", _) => spec.writable_cgroups = Some(boolean_value()?),
         ("seccomp", Some(profile)) => {
             spec.privileges.seccomp_unconfined = profile == "unconfined";
-            spec.privileges.seccomp_profile = named(profile);
+            spec.privileges.seccomp_profile = custom_profile(profile);
         }
         ("apparmor", Some(profile)) => {
             spec.privileges.apparmor_unconfined = profile == "unconfined";
-            spec.apparmor_profile = named(profile);
+            spec.apparmor_profile = custom_profile(profile);
         }
         ("systempaths", Some("unconfined")) => {
             spec.masked_paths = Some(Vec::new());
             spec.readonly_paths = Some(Vec::new());
         }
+        // These turn SELinux labels off, and Shoal applies none.
         ("label", Some("disable")) | ("disable", None) => {}
         ("label", Some(_)) => {
             return Err(invalid(

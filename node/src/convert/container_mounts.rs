@@ -13,16 +13,17 @@ use super::validation::{ValidationError, non_empty};
 pub(super) fn mounts(config: &ContainerConfig, host: &HostConfig) -> Result<Vec<Mount>, ValidationError> {
     let mut all = Vec::new();
     for text in host.binds.iter().flatten() {
-        all.push(cleaned(bind(text)?));
+        all.push(with_clean_paths(bind(text)?));
     }
     for requested in &host.mounts {
-        check(requested)?;
+        check_with_docker_messages(requested)?;
         if requested.kind != Some(MountType::Image) {
-            all.push(cleaned(mount("HostConfig.Mounts", requested.clone())?));
+            all.push(with_clean_paths(mount("HostConfig.Mounts", requested.clone())?));
         }
     }
     for (target, options) in &host.tmpfs {
         check_target(target).map_err(ValidationError::text)?;
+        // The last of `ro` and `rw` wins.
         let read_only = options.split(',').rfind(|option| matches!(*option, "ro" | "rw")) == Some("ro");
         // The target stays as written, because it is also the key of the options in the spec.
         let kind = MountKind::Tmpfs {
@@ -33,11 +34,13 @@ pub(super) fn mounts(config: &ContainerConfig, host: &HostConfig) -> Result<Vec<
             ..Mount::new(kind, target)
         });
     }
-    let named = all
+    // Each path of `Config.Volumes` gets an anonymous volume, unless another mount has that target. The mounts of
+    // images are only in `host.mounts`.
+    let explicit_targets = all
         .iter()
         .map(|mount| &mount.target)
         .chain(host.mounts.iter().map(|mount| &mount.target));
-    let mut taken: Vec<String> = named.map(|target| clean_path(target)).collect();
+    let mut taken: Vec<String> = explicit_targets.map(|target| clean_path(target)).collect();
     for target in config.volumes.iter().flatten().map(|(target, _)| clean_path(target)) {
         if !taken.contains(&target) {
             all.push(Mount::new(bind_kind(""), &target));
@@ -47,7 +50,8 @@ pub(super) fn mounts(config: &ContainerConfig, host: &HostConfig) -> Result<Vec<
     Ok(all)
 }
 
-/// Returns the targets of the bind mounts that name the default propagation.
+/// Returns the targets of the bind mounts that ask for `rprivate` explicitly. That is also the default propagation, so
+/// the converted mounts alone do not show it.
 pub(super) fn private_binds(host: &HostConfig) -> Vec<String> {
     let names_rprivate = |options: &str| options.split(',').any(|word| word == "rprivate");
     let mut targets = Vec::new();
@@ -68,7 +72,7 @@ pub(super) fn private_binds(host: &HostConfig) -> Vec<String> {
     targets
 }
 
-/// Returns the mounts of images, without their IDs. As in Docker, they are always read-only.
+/// Returns the mounts of images. The caller resolves their image IDs. As in Docker, they are always read-only.
 pub(super) fn image_mounts(host: &HostConfig) -> Vec<ImageMount> {
     let convert = |mount: &types::Mount| ImageMount {
         source: mount.source.clone(),
@@ -103,7 +107,7 @@ pub(crate) fn clean_path(path: &str) -> String {
     format!("/{}", parts.join("/"))
 }
 
-fn cleaned(mut mount: Mount) -> Mount {
+fn with_clean_paths(mut mount: Mount) -> Mount {
     mount.target = clean_path(&mount.target);
     if let MountKind::Bind { source, .. } = &mut mount.kind {
         *source = clean_path(source);
@@ -111,22 +115,23 @@ fn cleaned(mut mount: Mount) -> Mount {
     mount
 }
 
-/// Checks an entry of `Mounts` for the errors that have a text of their own in Docker.
-fn check(mount: &types::Mount) -> Result<(), ValidationError> {
+/// Checks an entry of `Mounts` for the mistakes that Docker has its own messages for, and reports them in those words.
+fn check_with_docker_messages(mount: &types::Mount) -> Result<(), ValidationError> {
     fn is_set<T: Default + PartialEq>(options: Option<&T>) -> bool {
         options.is_some_and(|options| *options != T::default())
     }
     let kind = mount.kind.unwrap_or(MountType::Volume);
+    // On a bind mount, even empty `VolumeOptions` are refused.
     let has_volume_options =
         is_set(mount.volume_options.as_ref()) || (kind == MountType::Bind && mount.volume_options.is_some());
     let name = format!("{kind:?}").to_lowercase();
     let invalid = |problem: String| ValidationError::text(format!("invalid mount config for type {name:?}: {problem}"));
-    for (options, owner, is_set) in [
+    for (options, required_kind, is_set) in [
         ("BindOptions", MountType::Bind, is_set(mount.bind_options.as_ref())),
         ("VolumeOptions", MountType::Volume, has_volume_options),
         ("TmpfsOptions", MountType::Tmpfs, is_set(mount.tmpfs_options.as_ref())),
     ] {
-        if is_set && kind != owner {
+        if is_set && kind != required_kind {
             return Err(ValidationError::text(format!(
                 "{options} must not be specified on mount type {name:?}"
             )));
@@ -154,14 +159,14 @@ fn check(mount: &types::Mount) -> Result<(), ValidationError> {
         _ if kind != MountType::Image && is_set(mount.image_options.as_ref()) => {
             "field ImageOptions must not be specified".to_owned()
         }
-        _ if !is_local(subpath) => format!("subpath must be a relative path within the volume: {subpath:?}"),
+        _ if !stays_within_root(subpath) => format!("subpath must be a relative path within the volume: {subpath:?}"),
         _ => return Ok(()),
     };
     Err(invalid(problem))
 }
 
 /// Returns whether a path is relative, and never leads above its starting point.
-fn is_local(path: &str) -> bool {
+fn stays_within_root(path: &str) -> bool {
     let descend = |depth: usize, part| match part {
         "" | "." => Some(depth),
         ".." => depth.checked_sub(1),
@@ -229,6 +234,8 @@ pub(super) fn bind_parts(text: &str) -> Option<(&str, &str, &str)> {
     }
 }
 
+/// Returns the kind of mount for a source in `Binds`. An absolute path is a bind mount, whose source is created if it
+/// is missing. Anything else is a volume's name, which is empty for an anonymous volume.
 fn bind_kind(source: &str) -> MountKind {
     if source.starts_with('/') {
         let options = BindOptions {
@@ -271,7 +278,8 @@ fn tmpfs_size(text: &str) -> Option<u64> {
     number.checked_mul(unit)
 }
 
-/// Validates options such as `size=64m,mode=1777`. The runtime also gets the text, and applies what the result omits.
+/// Validates options such as `size=64m,mode=1777`, and returns those that the model has fields for. The runtime also
+/// gets the original text and applies the others, so the empty arms below only accept them.
 fn tmpfs_options(text: &str) -> Result<TmpfsOptions, ValidationError> {
     const FIELD: &str = "HostConfig.Tmpfs";
     const FLAGS: &str = "ro rw suid nosuid dev nodev atime noatime diratime nodiratime relatime norelatime strictatime \

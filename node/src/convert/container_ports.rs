@@ -10,11 +10,14 @@ use shoal_proto::model::PortProtocol;
 
 use super::validation::{ValidationError, non_empty};
 
-/// Returns the ports to publish. `of_image` lists the ports that the image exposes.
+/// The host port number that asks for an automatically chosen port.
+const ANY_PORT: u16 = 0;
+
+/// Returns the ports to publish. `image_ports` lists the ports that the image exposes.
 pub(super) fn ports(
     config: &ContainerConfig,
     host: &HostConfig,
-    of_image: &[String],
+    image_ports: &[String],
 ) -> Result<Vec<PortRequest>, ValidationError> {
     let mut ports = Vec::new();
     for (key, bindings) in &host.port_bindings {
@@ -47,14 +50,14 @@ pub(super) fn ports(
             .iter()
             .map(|port| (port.target, protocol_name(port.protocol)))
             .collect();
-        for key in config.exposed_ports.keys().chain(of_image) {
+        for key in config.exposed_ports.keys().chain(image_ports) {
             let (target, protocol) = container_port(key)?;
             if published.insert((target, protocol_name(protocol))) {
                 ports.push(PortRequest {
                     protocol,
                     host_ip: None,
-                    first: 0,
-                    last: 0,
+                    first: ANY_PORT,
+                    last: ANY_PORT,
                     target,
                 });
             }
@@ -63,10 +66,10 @@ pub(super) fn ports(
     Ok(ports)
 }
 
-/// Parses `8080` or `8000-8010`. An empty text means any port, which is zero.
+/// Parses `8080` or `8000-8010` into the first and the last port of the range. An empty text means [`ANY_PORT`].
 fn host_ports(text: &str) -> Result<(u16, u16), ValidationError> {
     if text.is_empty() {
-        return Ok((0, 0));
+        return Ok((ANY_PORT, ANY_PORT));
     }
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.parse(), last.parse()) {
@@ -81,12 +84,13 @@ fn host_ports(text: &str) -> Result<(u16, u16), ValidationError> {
 /// Parses `80/tcp`. The protocol defaults to tcp.
 fn container_port(key: &str) -> Result<(u16, PortProtocol), ValidationError> {
     let (number, name) = key.split_once('/').unwrap_or((key, "tcp"));
-    let all = [PortProtocol::Tcp, PortProtocol::Udp, PortProtocol::Sctp];
-    let protocol = all
+    let protocol = [PortProtocol::Tcp, PortProtocol::Udp, PortProtocol::Sctp]
         .into_iter()
         .find(|protocol| protocol_name(*protocol).eq_ignore_ascii_case(name));
-    let port = number.parse().ok().filter(|number| *number != 0).zip(protocol);
-    port.ok_or_else(|| invalid_port(key, "a port and tcp, udp or sctp, such as 80/tcp"))
+    match (number.parse::<u16>(), protocol) {
+        (Ok(port), Some(protocol)) if port != 0 => Ok((port, protocol)),
+        _ => Err(invalid_port(key, "a port and tcp, udp or sctp, such as 80/tcp")),
+    }
 }
 
 fn invalid_port(text: &str, expected: &str) -> ValidationError {
@@ -115,7 +119,7 @@ pub(super) fn requested_bindings(spec: &ContainerSpec) -> BTreeMap<String, Vec<P
     let mut bindings: BTreeMap<String, Vec<PortBinding>> = BTreeMap::new();
     for port in &spec.ports {
         let host_port = match (port.first, port.last) {
-            (0, _) => String::new(),
+            (ANY_PORT, _) => String::new(),
             (first, last) if first == last => first.to_string(),
             (first, last) => format!("{first}-{last}"),
         };

@@ -8,6 +8,12 @@ use shoal_proto::model::{ResourceLimits, ResourceReservations, Resources, Ulimit
 
 use super::validation::{ValidationError, non_empty};
 
+/// Docker's value for a swap limit, a CPU quota or a PID limit that is explicitly unlimited.
+const UNLIMITED: i64 = -1;
+
+/// Docker's value for a `MemorySwappiness` that is not set.
+const SWAPPINESS_UNSET: i64 = -1;
+
 /// Why a container cannot be updated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UpdateError {
@@ -65,18 +71,21 @@ fn resources(host: &HostConfig) -> Result<Resources, ValidationError> {
             memory_bytes: host.memory_reservation,
         },
         swap_bytes,
-        memory_swappiness: host.memory_swappiness.filter(|swappiness| *swappiness != -1),
+        memory_swappiness: host
+            .memory_swappiness
+            .filter(|swappiness| *swappiness != SWAPPINESS_UNSET),
         ..Resources::default()
     })
 }
 
-/// Converts `MemorySwap`, which includes the memory limit, to the swap alone. -1 means unlimited.
+/// Converts `MemorySwap`, which includes the memory limit, to the swap alone. Zero means that it is not set, and a
+/// negative value means unlimited.
 fn swap_bytes(swap: i64, memory: i64) -> Result<Option<i64>, ValidationError> {
     if swap == 0 {
         return Ok(None);
     }
     if swap < 0 {
-        return Ok(Some(-1));
+        return Ok(Some(UNLIMITED));
     }
     if memory == 0 {
         let message = "You should always set the Memory limit when using Memoryswap limit, see usage";
@@ -92,28 +101,31 @@ fn swap_bytes(swap: i64, memory: i64) -> Result<Option<i64>, ValidationError> {
 }
 
 fn cpu_options(host: &HostConfig) -> Result<CpuOptions, ValidationError> {
-    let shares = |shares| format!("invalid CPU shares ({shares}): value must be a positive integer");
-    let period = |period| {
+    let shares_error = |shares| format!("invalid CPU shares ({shares}): value must be a positive integer");
+    let period_error = |period| {
         format!("CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000): it is {period}")
     };
-    let realtime_period = |period| format!("invalid CPU real-time period ({period}): value must be a positive integer");
+    let realtime_period_error =
+        |period| format!("invalid CPU real-time period ({period}): value must be a positive integer");
     Ok(CpuOptions {
-        shares: unsigned(host.cpu_shares, shares)?,
+        shares: unsigned(host.cpu_shares, shares_error)?,
         quota: match host.cpu_quota {
             1.. => Some(host.cpu_quota),
-            // In the runtime, even an unlimited quota would override `NanoCpus`.
-            ..=-1 if host.nano_cpus == 0 => Some(-1),
+            // A negative quota means unlimited. It is dropped if `NanoCpus` is set, because in the runtime any quota
+            // overrides `NanoCpus`.
+            ..=-1 if host.nano_cpus == 0 => Some(UNLIMITED),
             _ => None,
         },
-        period: unsigned(host.cpu_period, period)?,
+        period: unsigned(host.cpu_period, period_error)?,
         realtime_runtime: (host.cpu_realtime_runtime != 0).then_some(host.cpu_realtime_runtime),
-        realtime_period: unsigned(host.cpu_realtime_period, realtime_period)?,
+        realtime_period: unsigned(host.cpu_realtime_period, realtime_period_error)?,
         cpuset_cpus: non_empty(host.cpuset_cpus.clone()),
         cpuset_mems: non_empty(host.cpuset_mems.clone()),
     })
 }
 
-/// Zero means that the field is not set. `if_negative` builds the error's message.
+/// Converts a number that must not be negative. Zero means that the field is not set, and gives `None`. `if_negative`
+/// builds the error's message.
 fn unsigned(value: i64, if_negative: impl Fn(i64) -> String) -> Result<Option<u64>, ValidationError> {
     let value = u64::try_from(value).map_err(|_| ValidationError::text(if_negative(value)))?;
     Ok((value != 0).then_some(value))
@@ -169,11 +181,13 @@ pub(super) fn show_resources(host: &mut HostConfig, resources: &Resources) {
     host.memory = limits.memory_bytes;
     host.memory_reservation = resources.reservations.memory_bytes;
     host.memory_swap = match resources.swap_bytes {
-        Some(-1) => -1,
+        Some(UNLIMITED) => UNLIMITED,
         // The default is as much swap as memory.
         swap => limits.memory_bytes.saturating_add(swap.unwrap_or(limits.memory_bytes)),
     };
-    host.memory_swappiness = resources.memory_swappiness.filter(|swappiness| *swappiness != -1);
+    host.memory_swappiness = resources
+        .memory_swappiness
+        .filter(|swappiness| *swappiness != SWAPPINESS_UNSET);
     host.pids_limit = (limits.pids != 0).then_some(limits.pids.max(0));
 }
 
@@ -228,7 +242,7 @@ pub fn updated_spec(spec: &ContainerSpec, update: &HostConfig) -> Result<(Contai
     let mut resources = resources(&host)?;
     if host.pids_limit.is_some_and(|limit| limit <= 0) {
         // Docker shows a limit that an update has removed as 0, and one that was never set as null.
-        resources.limits.pids = -1;
+        resources.limits.pids = UNLIMITED;
     }
     let updated = ContainerSpec {
         resources,
@@ -241,9 +255,14 @@ pub fn updated_spec(spec: &ContainerSpec, update: &HostConfig) -> Result<(Contai
         ..spec.clone()
     };
     let mut warnings = resource_warnings(&updated);
-    let fixed =
-        fixed_fields(update).map(|field| format!("{field} cannot be updated; recreate the container to change it"));
-    warnings.extend(fixed.chain(kernel_memory_warning(update)));
+    for field in fixed_fields(update) {
+        warnings.push(format!(
+            "{field} cannot be updated; recreate the container to change it"
+        ));
+    }
+    if let Some(warning) = kernel_memory_warning(update) {
+        warnings.push(warning);
+    }
     Ok((updated, warnings))
 }
 
@@ -255,6 +274,8 @@ fn replace_if_set<T: Clone + Default + PartialEq>(current: &mut T, new: &T) {
 
 /// Returns Docker's message if the update conflicts with a setting that the container already has.
 fn conflict(current: &HostConfig, update: &HostConfig, auto_remove: bool) -> Option<&'static str> {
+    // `MemorySwap` includes the memory limit, so the memory limit may not exceed it. A negative one is unlimited.
+    let outgrows_swap_limit = (0..update.memory).contains(&current.memory_swap);
     Some(if update.nano_cpus > 0 && current.cpu_period > 0 {
         "Conflicting options: Nano CPUs cannot be updated as CPU Period has already been set"
     } else if update.nano_cpus > 0 && current.cpu_quota > 0 {
@@ -263,7 +284,7 @@ fn conflict(current: &HostConfig, update: &HostConfig, auto_remove: bool) -> Opt
         "Conflicting options: CPU Period cannot be updated as NanoCPUs has already been set"
     } else if update.cpu_quota > 0 && current.nano_cpus > 0 {
         "Conflicting options: CPU Quota cannot be updated as NanoCPUs has already been set"
-    } else if update.memory_swap == 0 && (0..update.memory).contains(&current.memory_swap) {
+    } else if update.memory_swap == 0 && outgrows_swap_limit {
         "Memory limit should be smaller than already set memoryswap limit, update the memoryswap at the same time"
     } else if auto_remove && !matches!(update.restart_policy.name.as_str(), "" | "no") {
         "Restart policy cannot be updated because AutoRemove is enabled for the container"
@@ -289,7 +310,9 @@ fn fixed_fields(update: &HostConfig) -> impl Iterator<Item = &'static str> {
         ("DeviceRequests", is_set(update.device_requests.as_ref())),
         (
             "MemorySwappiness",
-            update.memory_swappiness.is_some_and(|swappiness| swappiness != -1),
+            update
+                .memory_swappiness
+                .is_some_and(|swappiness| swappiness != SWAPPINESS_UNSET),
         ),
         ("OomKillDisable", update.oom_kill_disable == Some(true)),
         ("Ulimits", is_set(update.ulimits.as_ref())),

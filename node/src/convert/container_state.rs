@@ -21,7 +21,8 @@ pub fn container_status(view: &ContainerView) -> &'static str {
     }
 }
 
-/// Returns whether the command could not be run. Docker keeps the status `created` then, along with the exit code.
+/// Returns whether the command could not be run, which Docker reports with the exit codes 126 to 128. Docker keeps the
+/// status `created` then, along with the exit code.
 fn failed_to_start(exit: &ExitInfo) -> bool {
     exit.started_at == Timestamp::default() && (126..=128).contains(&exit.code)
 }
@@ -52,7 +53,7 @@ fn with_exit(state: ContainerState, exit: &ExitInfo) -> ContainerState {
         oom_killed: exit.oom_killed,
         exit_code: i64::from(exit.code),
         error: exit.error.clone(),
-        // A container that never started has Go's zero time.
+        // A container that never started keeps the default, which the API shows as Go's zero time.
         started_at: if exit.started_at.0 == 0 {
             state.started_at
         } else {
@@ -95,7 +96,7 @@ fn api_health(health: Health) -> Option<ContainerHealth> {
 
 /// Returns Docker's status text, such as `Up 5 minutes (healthy)` or `Exited (0) 2 hours ago`.
 pub(super) fn status_text(view: &ContainerView, health: &Health, now: Timestamp) -> String {
-    let since = |exit: &ExitInfo| format!("({}) {} ago", exit.code, human_duration(now, exit.finished_at));
+    let code_and_age = |exit: &ExitInfo| format!("({}) {} ago", exit.code, human_duration(now, exit.finished_at));
     let suffix = match health.status {
         _ if view.paused => " (Paused)",
         HealthStatus::None => "",
@@ -105,11 +106,11 @@ pub(super) fn status_text(view: &ContainerView, health: &Health, now: Timestamp)
     };
     match (&view.restarting, &view.state) {
         _ if view.removing => "Removal In Progress".to_owned(),
-        (Some(exit), _) => format!("Restarting {}", since(exit)),
+        (Some(exit), _) => format!("Restarting {}", code_and_age(exit)),
         (None, RunState::Created { .. }) => "Created".to_owned(),
         (None, RunState::Running { started_at, .. }) => format!("Up {}{suffix}", human_duration(now, *started_at)),
         (None, RunState::Exited(exit)) if failed_to_start(exit) => "Created".to_owned(),
-        (None, RunState::Exited(exit)) => format!("Exited {}", since(exit)),
+        (None, RunState::Exited(exit)) => format!("Exited {}", code_and_age(exit)),
         (None, RunState::Lost | RunState::Removed { .. }) => "Dead".to_owned(),
     }
 }

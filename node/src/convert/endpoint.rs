@@ -24,25 +24,26 @@ pub fn standalone_endpoint_spec(
     const FIELD: &str = "EndpointConfig";
     reject_control_characters(&format!("{FIELD}.Aliases"), settings.aliases.iter().flatten())?;
     reject_control_characters(&format!("{FIELD}.Links"), settings.links.iter().flatten())?;
-    let mac = parsed(
+    let mac: Option<MacAddress> = parse_optional(
         "MacAddress",
         settings.mac_address.clone(),
         "expected an address such as 02:42:ac:11:00:02",
     )?;
     // Settings copied from inspect output carry the MAC address that was generated from the old IP address. Reusing it
-    // would clash with the next container that gets that IP address.
+    // would clash with the next container that gets that IP address, so it is dropped.
     let old_address = settings
         .ip_address
-        .parse()
+        .parse::<IpAddr>()
         .or_else(|_| settings.global_ipv6_address.parse::<IpAddr>());
-    let mac = mac.filter(|mac| old_address.map(MacAddress::from_ip) != Ok(*mac));
+    let generated_mac = old_address.ok().map(MacAddress::from_ip);
+    let mac = if mac == generated_mac { None } else { mac };
     let ipam = settings.ipam_config.clone().unwrap_or_default();
     let link_local = ipam.link_local_ips.iter().map(|text| link_local_address(text));
     Ok(EndpointConfig {
         network,
         aliases: settings.aliases.clone().unwrap_or_default(),
-        address: parsed("IPAMConfig.IPv4Address", ipam.ipv4_address, "expected an IPv4 address")?,
-        address6: parsed("IPAMConfig.IPv6Address", ipam.ipv6_address, "expected an IPv6 address")?,
+        address: parse_optional("IPAMConfig.IPv4Address", ipam.ipv4_address, "expected an IPv4 address")?,
+        address6: parse_optional("IPAMConfig.IPv6Address", ipam.ipv6_address, "expected an IPv6 address")?,
         link_local: link_local.collect::<Result<_, _>>()?,
         mac,
         options: settings.driver_opts.clone().unwrap_or_default().into_iter().collect(),
@@ -69,7 +70,7 @@ fn link_local_address(text: &str) -> Result<IpAddr, ValidationError> {
 }
 
 /// Parses an endpoint settings field. Returns `None` if it is empty.
-fn parsed<T: FromStr>(field: &str, text: String, remedy: &str) -> Result<Option<T>, ValidationError> {
+fn parse_optional<T: FromStr>(field: &str, text: String, remedy: &str) -> Result<Option<T>, ValidationError> {
     let read = |text: String| {
         text.parse()
             .map_err(|_| ValidationError::new(&format!("EndpointConfig.{field}"), &text, remedy))
@@ -113,7 +114,8 @@ pub(super) fn api_endpoints(
     spec.networks.iter().map(endpoint).collect()
 }
 
-/// The bridge is listed only if it is the task's sole network. Otherwise it only provides egress.
+/// Returns the endpoints of a task's container. The bridge is listed only if it is the task's sole network, because
+/// otherwise it only provides egress.
 fn task_endpoints(record: &ContainerRecord) -> BTreeMap<String, EndpointSettings> {
     let all = &record.network.interfaces;
     let endpoint = |interface: &ContainerInterface| {
@@ -132,8 +134,8 @@ fn task_endpoints(record: &ContainerRecord) -> BTreeMap<String, EndpointSettings
 
 fn requested_settings(config: &EndpointConfig) -> EndpointSettings {
     let ipam = EndpointIpamConfig {
-        ipv4_address: text(config.address),
-        ipv6_address: text(config.address6),
+        ipv4_address: text_or_empty(config.address),
+        ipv6_address: text_or_empty(config.address6),
         link_local_ips: config.link_local.iter().map(ToString::to_string).collect(),
     };
     EndpointSettings {
@@ -145,7 +147,7 @@ fn requested_settings(config: &EndpointConfig) -> EndpointSettings {
         aliases: (!config.aliases.is_empty()).then(|| config.aliases.clone()),
         links: (!config.links.is_empty()).then(|| config.links.clone()),
         gw_priority: config.gateway_priority,
-        mac_address: text(config.mac),
+        mac_address: text_or_empty(config.mac),
         driver_opts: (!config.options.is_empty()).then(|| config.options.clone()),
         ..EndpointSettings::default()
     }
@@ -156,15 +158,16 @@ fn with_addresses(
     interface: &ContainerInterface,
     record: &ContainerRecord,
 ) -> EndpointSettings {
+    // The argument of `address_in` and `gateway_in` is true for IPv4 and false for IPv6.
     let ipv4 = interface.address_in(true);
     let ipv6 = interface.address_in(false);
     EndpointSettings {
         endpoint_id: record.id.clone(),
-        gateway: text(interface.gateway_in(true)),
-        ipv6_gateway: text(interface.gateway_in(false)),
-        ip_address: text(ipv4.map(|cidr| cidr.address)),
+        gateway: text_or_empty(interface.gateway_in(true)),
+        ipv6_gateway: text_or_empty(interface.gateway_in(false)),
+        ip_address: text_or_empty(ipv4.map(|cidr| cidr.address)),
         ip_prefix_len: ipv4.map_or(0, |cidr| cidr.prefix),
-        global_ipv6_address: text(ipv6.map(|cidr| cidr.address)),
+        global_ipv6_address: text_or_empty(ipv6.map(|cidr| cidr.address)),
         global_ipv6_prefix_len: ipv6.map_or(0, |cidr| cidr.prefix),
         mac_address: interface.mac().to_string(),
         dns_names: (interface.network != "bridge").then(|| dns_names(record, settings.aliases.as_deref())),
@@ -173,9 +176,9 @@ fn with_addresses(
 }
 
 fn dns_names(record: &ContainerRecord, aliases: Option<&[String]>) -> Vec<String> {
-    let own = [record.id.chars().take(SHORT_ID).collect(), record.hostname.clone()];
+    let short_id_and_hostname = [record.id.chars().take(SHORT_ID).collect(), record.hostname.clone()];
     let mut names = vec![record.name.clone()];
-    for name in aliases.into_iter().flatten().chain(&own) {
+    for name in aliases.into_iter().flatten().chain(&short_id_and_hostname) {
         if !names.contains(name) {
             names.push(name.clone());
         }
@@ -183,7 +186,7 @@ fn dns_names(record: &ContainerRecord, aliases: Option<&[String]>) -> Vec<String
     names
 }
 
-fn text(value: Option<impl ToString>) -> String {
+fn text_or_empty(value: Option<impl ToString>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 

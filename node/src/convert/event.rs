@@ -30,7 +30,7 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
         let Some(mut event) = change_event(change, now) else {
             continue;
         };
-        // An object's label with this key must not pass for the author.
+        // Labels are copied into the attributes, so a label with this key could forge the author. Remove it.
         event.actor.attributes.remove(AUTHOR);
         if let Ok(index) = set.authors.binary_search_by_key(&change.key(), |(key, _)| *key) {
             let (_, author) = &set.authors[index];
@@ -80,7 +80,7 @@ fn change_event(change: &Change, now: Timestamp) -> Option<EventMessage> {
 }
 
 /// Returns the event for a manager whose leadership or reachability from this node changed. Neither is recorded in the
-/// Raft log.
+/// Raft log. `statuses` holds the old status and then the new one.
 #[must_use]
 pub fn manager_event(node: &Node, statuses: [&MemberStatus; 2], now: Timestamp) -> EventMessage {
     let mut attributes = Attributes::of(node);
@@ -178,7 +178,8 @@ fn message(kind: &str, action: &str, actor: EventActor, time: Timestamp) -> Even
     }
 }
 
-/// Returns an event if a slot no longer has backups, or any copy. An automatic rollback has no client to warn.
+/// Returns an `unprotected` event if a slot's data is no longer backed up, or no longer has any copy. This needs an
+/// event because an automatic rollback can cause it, and then there is no client to receive a warning.
 fn backups_ended_event(difference: &Difference<BackupRecord>, now: Timestamp) -> Option<EventMessage> {
     let before = difference.before.as_ref()?;
     let text = match &difference.after {
@@ -218,7 +219,8 @@ fn backup_event(difference: &Difference<BackupRecord>) -> Option<EventMessage> {
     ))
 }
 
-/// Returns an event if a slot was started without this copy of its volume, or if that is no longer so.
+/// Returns a `left_behind` event if a slot was started without this copy of its volume. Returns a `resolved` event if
+/// such a copy has become the current one again, or its record was dropped.
 fn left_behind_event(difference: &Difference<VolumeRecord>, now: Timestamp) -> Option<EventMessage> {
     let before = difference.before.as_deref().filter(|record| record.is_left_behind());
     let after = difference.after.as_deref().filter(|record| record.is_left_behind());
@@ -309,10 +311,13 @@ impl EventObject for Service {
         attributes.change("updatestate", [state(before), state(after)], |state| {
             update_state_name(state).to_owned()
         });
-        let stages = [before, after].map(|service| service.canary.as_ref().map(|canary| canary.stage));
-        attributes.change("canary", stages, |stage| stage.as_str().to_owned());
+        let stage = |service: &Service| service.canary.as_ref().map(|canary| canary.stage);
+        attributes.change("canary", [stage(before), stage(after)], |stage| {
+            stage.as_str().to_owned()
+        });
+        // The reason explains a canary's new stage or, failing that, the autoscaler's new number of replicas.
         if let Some(status) = &after.update_status
-            && stages[0] != stages[1]
+            && stage(before) != stage(after)
         {
             attributes.set(REASON, &status.message);
         } else if let Some(scale) = &after.scale
@@ -406,7 +411,7 @@ impl EventObject for Task {
     }
 }
 
-/// Returns the parts of a task whose changes produce an event.
+/// Returns the parts of a task whose changes produce an event: its state, its desired state, and whether it has a node.
 fn reported_state(task: &Task) -> (TaskState, TaskState, bool) {
     (task.status.state, task.desired, task.node.is_some())
 }

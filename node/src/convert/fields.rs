@@ -100,14 +100,14 @@ fn service_examples() -> Vec<Value> {
 
 /// Returns the leaves of a schema, by dotted path. `*` stands for a map key.
 fn rows(schema: Schema) -> Vec<(String, Handling)> {
-    let below = |prefix: String, schema| {
+    let nested_rows = |prefix: String, schema| {
         rows(schema)
             .into_iter()
             .map(move |(path, handling)| (prefix.clone() + &path, handling))
     };
     let expand = |&(name, handling): &(&str, Handling)| match handling {
-        Handling::Object(schema) => below(format!("{name}."), schema).collect(),
-        Handling::Map(schema) => below(format!("{name}.*."), schema).collect(),
+        Handling::Object(schema) => nested_rows(format!("{name}."), schema).collect(),
+        Handling::Map(schema) => nested_rows(format!("{name}.*."), schema).collect(),
         _ => vec![(name.to_owned(), handling)],
     };
     schema.iter().flat_map(expand).collect()
@@ -132,7 +132,8 @@ fn remove(document: &mut Value, path: &str) {
     }
 }
 
-/// Builds requests that set only the field at `path`. The table has no types, so there is one for each possible shape.
+/// Builds requests that set only the field at `path`. The table does not say which fields are lists, so each value
+/// gives two requests: one with the value itself, then one with the value inside an array.
 fn requests(path: &str, values: &[Value]) -> Vec<Value> {
     let wrap = |value: &Value| {
         path.rsplit('.').fold(value.clone(), |inner, name| match name {
@@ -146,6 +147,8 @@ fn requests(path: &str, values: &[Value]) -> Vec<Value> {
         .collect()
 }
 
+/// Checks each row of `schema`: removing an applied field from some example changes the result of `convert`, a refused
+/// field is named in an error, and no field is refused when it has a zero value.
 fn check_rows<T: PartialEq>(schema: Schema, examples: &[Value], convert: fn(&Value) -> Result<T, String>) {
     assert_eq!(examples.iter().find_map(|example| convert(example).err()), None);
     let non_zero = [
@@ -156,10 +159,10 @@ fn check_rows<T: PartialEq>(schema: Schema, examples: &[Value], convert: fn(&Val
     ];
     for (path, handling) in rows(schema) {
         let is_refused = |values: &[Value]| {
-            let names_it = |message: String| message.contains(&format!("for {path}: Shoal "));
+            let names_field = |message: String| message.contains(&format!("for {path}: Shoal "));
             requests(&path, values)
                 .iter()
-                .any(|request| convert(request).err().is_some_and(names_it))
+                .any(|request| convert(request).err().is_some_and(names_field))
         };
         let listed = |values: &[&str]| values.iter().map(|value| json!(value)).collect::<Vec<_>>();
         let changes_the_model = |example: &Value| {

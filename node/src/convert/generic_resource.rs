@@ -5,7 +5,8 @@ use shoal_proto::model::{GenericAmount, GenericResources, Resources};
 
 use super::validation::ValidationError;
 
-/// Converts a service's reservations to a count per kind, and to the units that it names.
+/// Converts a service's generic reservations. The result has only `generic`, a count for each kind, and
+/// `named_generic`, the units that are reserved by name.
 pub(super) fn reserved_generic(list: Vec<types::GenericResource>) -> Result<Resources, ValidationError> {
     const FIELD: &str = "TaskTemplate.Resources.Reservations.GenericResources";
     let mut reserved = Resources::default();

@@ -1,7 +1,8 @@
-//! Returns a service spec in the form in which the client sent it.
+//! Lets inspect return a service spec in the form in which the client sent it.
 //!
-//! The model does not tell an omitted part from one that holds only defaults, but tools that compare specs do. The
-//! names of the parts that the client sent are therefore stored with the spec, so they must never change.
+//! A *part* is an optional piece of the API's spec, such as `Placement` or `UpdateConfig.Monitor`. The model does not
+//! tell an omitted part from one that holds only defaults, but tools that compare specs do. The names of the parts that
+//! the client sent are therefore stored with the spec, so those names must never change.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,15 +25,16 @@ pub enum Defaults {
     Insert,
 }
 
-/// Lists the optional parts that a client's spec has. The spec is not changed.
+/// Lists the optional parts that a client's spec has. The spec is not changed: it is borrowed mutably only because
+/// [`Visitor`] also restores parts.
 pub(super) fn given_parts(spec: &mut types::ServiceSpec) -> GivenParts {
     let mut names = BTreeSet::new();
     Visitor::Record(&mut names).service(spec);
     GivenParts(Some(names))
 }
 
-/// Gives a spec that was converted from the model the parts that the client sent, and no others unless `defaults` asks
-/// for them.
+/// Restores the client's form of a spec that was converted from the model. Adds each part that the client sent. A part
+/// that it did not send is removed if it holds only defaults, unless `defaults` is [`Defaults::Insert`].
 pub(super) fn restore_parts(spec: &mut types::ServiceSpec, given: &GivenParts, defaults: Defaults) {
     if let Some(names) = &given.0 {
         Visitor::Restore(names, defaults).service(spec);
@@ -49,7 +51,9 @@ pub(super) fn restore_parts(spec: &mut types::ServiceSpec, given: &GivenParts, d
 
 /// Walks the optional parts of a spec, so that recording and restoring agree on them.
 enum Visitor<'a> {
+    /// Collects the names of the parts that are present.
     Record(&'a mut BTreeSet<String>),
+    /// Adds the named parts, and removes the unnamed ones as [`restore_parts`] describes.
     Restore(&'a BTreeSet<String>, Defaults),
 }
 
@@ -69,9 +73,9 @@ impl Visitor<'_> {
         part.as_mut()
     }
 
-    /// Visits a field that the API omits when it is zero.
+    /// Visits a field that the API omits when it is zero, by treating it as a part that is absent when zero.
     fn field<T: Copy + Default + PartialEq>(&mut self, name: &str, field: &mut T, default: T) {
-        let mut part = Some(*field).filter(|value| *value != T::default());
+        let mut part = if *field == T::default() { None } else { Some(*field) };
         *field = self.part(name, &mut part, default).copied().unwrap_or_default();
     }
 

@@ -35,10 +35,11 @@ pub fn local_network_spec(request: types::NetworkCreateRequest) -> Result<LocalN
         .filter(|config| *config != types::IpamConfig::default())
         .collect();
     let reserved = reserved_addresses(&configs)?;
-    let mut named: Vec<IpamConfig> = configs.into_iter().map(ipam_config).collect::<Result<_, _>>()?;
-    named.sort_by_key(|config| config.subnet.address.is_ipv6());
-    let mut named = named.into_iter();
-    let first = named.next();
+    let mut subnets: Vec<IpamConfig> = configs.into_iter().map(ipam_config).collect::<Result<_, _>>()?;
+    // The spec has separate fields for its primary subnet, which is the first IPv4 one if there is any.
+    subnets.sort_by_key(|config| config.subnet.address.is_ipv6());
+    let mut subnets = subnets.into_iter();
+    let primary = subnets.next();
     let config_from = request
         .config_from
         .map(|from| from.network)
@@ -53,10 +54,10 @@ pub fn local_network_spec(request: types::NetworkCreateRequest) -> Result<LocalN
             driver
         },
         options: request.options.into_iter().collect(),
-        subnet: first.as_ref().map(|first| first.subnet),
-        range: first.as_ref().and_then(|first| first.range),
-        gateway: first.as_ref().and_then(|first| first.gateway),
-        extra_subnets: named.collect(),
+        subnet: primary.as_ref().map(|config| config.subnet),
+        range: primary.as_ref().and_then(|config| config.range),
+        gateway: primary.as_ref().and_then(|config| config.gateway),
+        extra_subnets: subnets.collect(),
         ipam_options: ipam.options.unwrap_or_default(),
         families: families(request.enable_ipv4, request.enable_ipv6)?,
         reserved,
@@ -71,19 +72,21 @@ pub fn local_network_spec(request: types::NetworkCreateRequest) -> Result<LocalN
 #[must_use]
 pub fn local_network_resource(view: LocalNetworkView, with_containers: bool) -> types::NetworkResource {
     let LocalNetworkView { record, members } = view;
-    let reserved = |subnet: Cidr| {
-        let own = record
+    let reserved_in = |subnet: Cidr| {
+        let in_subnet = record
             .spec
             .reserved
             .iter()
             .filter(move |(_, address)| subnet.contains(**address));
-        own.map(|(name, address)| (name.clone(), address.to_string())).collect()
+        in_subnet
+            .map(|(name, address)| (name.clone(), address.to_string()))
+            .collect()
     };
     let ipam_entry = |subnet: Cidr, range: Option<Cidr>, gateway: Option<IpAddr>| types::IpamConfig {
         subnet: subnet.to_string(),
         ip_range: range.map(|range| range.to_string()).unwrap_or_default(),
         gateway: gateway.map(|gateway| gateway.to_string()).unwrap_or_default(),
-        auxiliary_addresses: reserved(subnet),
+        auxiliary_addresses: reserved_in(subnet),
     };
     let mut config: Vec<_> = record
         .subnets()
@@ -100,9 +103,9 @@ pub fn local_network_resource(view: LocalNetworkView, with_containers: bool) -> 
     } else {
         record.spec.driver.name()
     };
-    let has = |ipv4: bool| record.spec.has_family(ipv4);
-    let enable_ipv4 = has(true);
-    let enable_ipv6 = has(false);
+    let has_family = |ipv4: bool| record.spec.has_family(ipv4);
+    let enable_ipv4 = has_family(true);
+    let enable_ipv6 = has_family(false);
     let members = if with_containers { members } else { Default::default() };
     types::NetworkResource {
         name: record.spec.name,
@@ -130,9 +133,10 @@ pub fn local_network_resource(view: LocalNetworkView, with_containers: bool) -> 
 #[must_use]
 pub fn member((id, member): (String, LocalMember)) -> (String, types::EndpointResource) {
     let address_in = |ipv4: bool| {
-        let mut own = std::iter::once(member.address).chain(member.ipv6);
-        own.find(|own| own.address.is_ipv4() == ipv4)
-            .map(|own| own.to_string())
+        let mut addresses = std::iter::once(member.address).chain(member.ipv6);
+        addresses
+            .find(|cidr| cidr.address.is_ipv4() == ipv4)
+            .map(|cidr| cidr.to_string())
             .unwrap_or_default()
     };
     let endpoint = types::EndpointResource {

@@ -19,6 +19,7 @@ pub fn api_move(view: MoveView) -> types::Move {
         MoveSubject::Task { service_name, slot, .. } => ("task", format!("{service_name}.{slot}")),
     };
     let is_past_copying = object.phase >= MovePhase::Stopping && object.phase != MovePhase::Aborted;
+    let had_no_task_to_stop = is_past_copying && object.subject.slot().is_some() && object.stopped.is_empty();
     types::Move {
         id: object.id.to_string(),
         created_at: timestamp(object.meta.created_at),
@@ -35,7 +36,7 @@ pub fn api_move(view: MoveView) -> types::Move {
         },
         phase: phase(object.phase),
         finished: object.is_finished(),
-        idle: is_past_copying && object.subject.slot().is_some() && object.stopped.is_empty(),
+        idle: had_no_task_to_stop,
         progress: types::MoveProgress {
             total: progress.total,
             done: progress.done,

@@ -17,6 +17,8 @@ use super::validation::{ValidationError, meta, non_empty, timestamp};
 /// Fails if a field is invalid or unsupported.
 pub fn network_spec(request: types::NetworkCreateRequest) -> Result<NetworkSpec, ValidationError> {
     let configuration = request.config_from.map(|from| from.network).unwrap_or_default();
+    // With a node-local driver such as macvlan, each node creates its own network. `PerHost` holds that driver, and the
+    // name of the node's config-only network.
     let (driver, per_host) = match request.driver.as_str() {
         "" | "overlay" if configuration.is_empty() => (NetworkDriver::Overlay, None),
         "" | "overlay" => {
@@ -75,14 +77,14 @@ pub(super) fn families(ipv4: Option<bool>, ipv6: Option<bool>) -> Result<Address
 
 /// Parses the `--aux-address` entries, which are never allocated to containers.
 pub(super) fn reserved_addresses(configs: &[types::IpamConfig]) -> Result<BTreeMap<String, IpAddr>, ValidationError> {
-    let read = |(name, text): (&String, &String)| {
+    let parse_entry = |(name, text): (&String, &String)| {
         let invalid = |_| ValidationError::new("IPAM.Config.AuxiliaryAddresses", text, "expected an IP address");
         Ok((name.clone(), text.parse().map_err(invalid)?))
     };
     configs
         .iter()
         .flat_map(|config| &config.auxiliary_addresses)
-        .map(read)
+        .map(parse_entry)
         .collect()
 }
 
@@ -125,11 +127,11 @@ pub fn network_resource(network: Network) -> types::NetworkResource {
         .subnets()
         .map(|subnet| api_ipam_config(&network, subnet))
         .collect();
-    let has = |ipv4: bool| network.subnets().any(|subnet| subnet.address.is_ipv4() == ipv4);
+    let has_family = |ipv4: bool| network.subnets().any(|subnet| subnet.address.is_ipv4() == ipv4);
     let is_swarm_scoped = network.is_user_defined() || network.spec.ingress;
     let driver = network.spec.driver_name().to_owned();
-    let enable_ipv4 = has(true) || network.subnet.is_none();
-    let enable_ipv6 = has(false);
+    let enable_ipv4 = has_family(true) || network.subnet.is_none();
+    let enable_ipv6 = has_family(false);
     let configuration = network
         .spec
         .per_host

@@ -1,5 +1,5 @@
-//! The details in a network inspect response: the services and tasks on the network, its peer nodes, and this node's
-//! containers.
+//! Builds the details of a network inspect response: the services and tasks on the network, its peer nodes, and this
+//! node's containers.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -89,14 +89,18 @@ fn endpoint_resource(view: &ContainerView, interface: &ContainerInterface) -> ty
 
 /// Returns the nodes that participate in a network, including this one if it does.
 #[must_use]
-pub fn network_peers(id: NetworkId, own: (NodeId, IpAddr), assignments: &AssignmentSet) -> Vec<types::NetworkPeer> {
+pub fn network_peers(
+    id: NetworkId,
+    this_node: (NodeId, IpAddr),
+    assignments: &AssignmentSet,
+) -> Vec<types::NetworkPeer> {
     let peer = |node: NodeId, address: IpAddr| types::NetworkPeer {
         name: node.to_string(),
         ip: address.to_string(),
     };
     let mut peers = Vec::new();
     if assignments.networks.contains_key(&id) {
-        let (node, address) = own;
+        let (node, address) = this_node;
         peers.push(peer(node, address));
     }
     for ((network, node), endpoints) in assignments.peers.iter() {
@@ -117,7 +121,7 @@ pub fn network_services(
 ) -> BTreeMap<String, types::NetworkService> {
     let hosts: BTreeMap<NodeId, &Node> = nodes.iter().map(|view| (view.node.id, &view.node)).collect();
     let mut by_name = BTreeMap::new();
-    for view in services.iter().filter(|view| is_on(view, network, tasks)) {
+    for view in services.iter().filter(|view| uses_network(view, network, tasks)) {
         let service = &view.service;
         let vip = service
             .endpoint
@@ -176,13 +180,15 @@ fn standalone_containers(node: &Node, network: NetworkId) -> impl Iterator<Item 
 /// Returns whether a network is in use by a service spec, a virtual IP, a task or a standalone container.
 #[must_use]
 pub fn is_used(network: &Network, services: &[ServiceView], tasks: &[Task], nodes: &[NodeView]) -> bool {
-    services.iter().any(|view| is_on(view, network, tasks))
+    services.iter().any(|view| uses_network(view, network, tasks))
         || nodes
             .iter()
             .any(|view| standalone_containers(&view.node, network.id).next().is_some())
 }
 
-fn is_on(view: &ServiceView, network: &Network, tasks: &[Task]) -> bool {
+/// Returns whether a service uses the network: its spec names it, it has a virtual IP there, or a task that should
+/// still run is attached to it.
+fn uses_network(view: &ServiceView, network: &Network, tasks: &[Task]) -> bool {
     let service = &view.service;
     let id = network.id.to_string();
     let in_spec = service
@@ -192,13 +198,13 @@ fn is_on(view: &ServiceView, network: &Network, tasks: &[Task]) -> bool {
         .iter()
         .any(|spec| spec.target == id || spec.target == network.spec.name);
     let has_vip = service.endpoint.virtual_ips.iter().any(|vip| vip.network == network.id);
-    let mut own = tasks
+    let mut live_tasks = tasks
         .iter()
         .filter(|task| task.service == service.id && task.desired <= TaskState::Running);
-    in_spec || has_vip || own.any(|task| attachment(task, network.id).is_some())
+    in_spec || has_vip || live_tasks.any(|task| task_address(task, network.id).is_some())
 }
 
-fn attachment(task: &Task, network: NetworkId) -> Option<Cidr> {
+fn task_address(task: &Task, network: NetworkId) -> Option<Cidr> {
     task.attachments
         .iter()
         .find(|attachment| attachment.network == network)
@@ -214,7 +220,7 @@ fn network_task(
     if !matches!(task.status.state, TaskState::Starting | TaskState::Running) {
         return None;
     }
-    let address = attachment(task, network)?;
+    let address = task_address(task, network)?;
     let host = &hosts.get(&task.node?)?.status;
     let state = EndpointState::for_task(task, Some(&view.service), host.state != NodeState::Down)
         .as_str()

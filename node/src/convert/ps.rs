@@ -46,6 +46,7 @@ struct Column {
 const FULL_FORMAT: &str = "uid,pid,ppid,c,stime,tty,time,cmd";
 const AUX: &str = "user,pid,%cpu,%mem,vsz,rss,tty,stat,start,time,command";
 
+/// Parses the `ps` arguments. `format` is the predefined list of columns, which applies only if `-o` selects none.
 fn columns(arguments: &str) -> Result<Vec<&'static Column>, ValidationError> {
     let invalid = |value: &str| {
         let known: Vec<&str> = COLUMNS.iter().flat_map(|column| column.names).copied().collect();
@@ -59,20 +60,24 @@ fn columns(arguments: &str) -> Result<Vec<&'static Column>, ValidationError> {
     let mut selected = Vec::new();
     let mut words = arguments.split_whitespace();
     while let Some(word) = words.next() {
+        // After `-o`, further words are column names too, as in `-o pid comm`.
         if !selected.is_empty() && !word.starts_with('-') {
             selected.push(word);
             continue;
         }
         let letters = word.strip_prefix('-').unwrap_or(word);
+        // In `-eopid,comm`, the flags are `e` and the list of columns is `pid,comm`.
         let (flags, list) = match letters.split_once('o') {
             Some((flags, list)) => (flags, Some(list)),
             None => (letters, None),
         };
-        // Apart from `u`, these select processes or the width, and the list is always complete.
+        // Apart from `u`, these flags select processes or the output width. They are accepted and ignored, because all
+        // processes are always listed in full.
         if !flags.chars().all(|flag| "Aaefuwx".contains(flag)) {
             return Err(invalid(arguments));
         }
         match list {
+            // The list is the next word.
             Some("") => selected.push(words.next().ok_or_else(|| invalid(arguments))?),
             Some(list) => selected.push(list),
             None if flags.contains('u') || flags == "ax" => format = AUX,
@@ -197,14 +202,17 @@ const COLUMNS: &[Column] = &[
 
 /// Looks the user up in the host's user database.
 fn user_name(process: &Process, _: PsContext) -> String {
-    let known = User::from_uid(Uid::from_raw(process.user)).ok().flatten();
-    known.map_or_else(|| process.user.to_string(), |user| user.name)
+    match User::from_uid(Uid::from_raw(process.user)) {
+        Ok(Some(user)) => user.name,
+        Ok(None) | Err(_) => process.user.to_string(),
+    }
 }
 
 fn terminal(process: &Process, _: PsContext) -> String {
-    process
-        .terminal
-        .map_or_else(|| "?".to_owned(), |number| format!("pts/{number}"))
+    match process.terminal {
+        Some(number) => format!("pts/{number}"),
+        None => "?".to_owned(),
+    }
 }
 
 fn age(process: &Process, context: PsContext) -> Duration {

@@ -21,6 +21,7 @@ pub fn release_policy(options: &ReleaseOptions) -> ReleasePolicy {
         keeps_secrets: options.keep_secrets,
         keeps_failed: options.keep_failed,
         is_compose: options.compose,
+        // A Compose release succeeds as soon as its containers have started, so it is not monitored.
         monitor: if options.compose {
             Duration::ZERO
         } else {
@@ -154,7 +155,8 @@ pub fn api_home(view: HomeView) -> types::Home {
     }
 }
 
-/// A new service is compared with the defaults.
+/// Returns the fields that differ between two specs, with sensitive values hidden. For a new service, `before` is
+/// `None`, and the result has the fields of `after` that differ from the defaults, without old values.
 fn changes(before: Option<&ServiceSpec>, after: &ServiceSpec, networks: &BTreeMap<String, String>) -> Vec<FieldChange> {
     let old = fields(before.cloned().unwrap_or_default(), networks);
     let new = fields(after.clone(), networks);
@@ -163,7 +165,7 @@ fn changes(before: Option<&ServiceSpec>, after: &ServiceSpec, networks: &BTreeMa
         names.extend(old.keys());
     }
     let change = |field: &String| {
-        // The options of log and volume drivers hold tokens and passwords.
+        // Environment variables and the options of log and volume drivers can hold tokens and passwords.
         let is_hidden = field.starts_with("Env.") || field.contains(".Options.") || field == CREDENTIALS;
         let show = |value: &String| {
             if is_hidden {
@@ -174,7 +176,11 @@ fn changes(before: Option<&ServiceSpec>, after: &ServiceSpec, networks: &BTreeMa
         };
         FieldChange {
             field: field.clone(),
-            before: before.and(old.get(field)).map(show),
+            before: if before.is_some() {
+                old.get(field).map(show)
+            } else {
+                None
+            },
             after: new.get(field).map(show),
         }
     };
@@ -213,6 +219,7 @@ const CREDENTIALS: &str = "RegistryAuth";
 /// Returns the values of a spec as text, by the names that users see in a list of changes.
 fn fields(mut spec: ServiceSpec, networks: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut fields = BTreeMap::new();
+    // The name and the form in which the client sent the spec are not compared.
     spec.name.clear();
     spec.given_parts = GivenParts::default();
     let container = &mut spec.task.container;
@@ -238,6 +245,7 @@ fn fields(mut spec: ServiceSpec, networks: &BTreeMap<String, String>) -> BTreeMa
         serde_json::to_value(api_service_spec(spec, Defaults::Insert)).unwrap_or_default(),
         &mut fields,
     );
+    // Leave out the labels that a stack deployment adds by itself.
     fields.retain(|name, _| !name.contains("Labels.com.docker.stack."));
     fields
 }
@@ -248,6 +256,7 @@ fn flatten(path: &str, value: Value, fields: &mut BTreeMap<String, String>) {
         .iter()
         .any(|end| path.ends_with(end));
     let text = match value {
+        // An empty object under `Mode`, such as `Mode.Global`, selects the mode. It is kept as a value by the last arm.
         Value::Object(members) if !members.is_empty() || !path.starts_with("Mode") => {
             for (key, member) in members {
                 let path = match (path, key.as_str()) {
@@ -286,11 +295,13 @@ fn flatten_element(list_path: &str, index: usize, mut element: Value, fields: &m
         Some(name) => format!("{list_path}[{name}]"),
         None => format!("{list_path}[{index}]"),
     };
+    // The map is sorted, so if any field starts with this path, the first one at or after the path does.
     let next_field = fields.range(path.clone()..).next();
     let is_taken = next_field.is_some_and(|(known, _)| known.starts_with(&path));
     if is_taken {
         path = format!("{path}[{index}]");
     }
+    // An element without other fields still needs an entry, so that adding or removing it shows as a change.
     let count = fields.len();
     flatten(&path, element, fields);
     if fields.len() == count {

@@ -21,8 +21,10 @@ use shoal_syntax::human::counted;
 use super::validation::timestamp;
 use crate::labels::ignored_route_defaults;
 
-/// Fewer recent errors do not make a route a problem.
+/// The fewest recent errors with which a route is marked as a problem.
 const ROUTE_ERRORS_MIN: u64 = 3;
+/// The fewest recent errors with which a task is marked as a problem.
+const TASK_ERRORS_MIN: u64 = 1;
 
 pub(crate) fn floating_status(status: FloatingStatus) -> types::FloatingStatus {
     let node = |node: FloatingNode| types::FloatingNode {
@@ -36,15 +38,15 @@ pub(crate) fn floating_status(status: FloatingStatus) -> types::FloatingStatus {
         previous: view.previous.map(node),
         fault: view.fault.unwrap_or_default(),
     };
-    let runs = |run: FloatingCommandStatus| types::FloatingCommand {
+    let command = |run: FloatingCommandStatus| types::FloatingCommand {
         current: run.is_current,
         error: run.error.unwrap_or_default(),
     };
     types::FloatingStatus {
         addresses: status.addresses.into_iter().map(address).collect(),
         serving: status.serving.into_iter().map(node).collect(),
-        command: status.command.map(runs),
-        records: status.records.map(runs),
+        command: status.command.map(command),
+        records: status.records.map(command),
         paused: status.is_paused,
     }
 }
@@ -64,6 +66,8 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
         tables,
         parsed: BTreeMap::new(),
     };
+    // Whether a listed service uses a feature that the proxies of older releases ignore. If so, the versions of the
+    // serving nodes are checked below.
     let mut needs_new_nodes = false;
     for (service, spec) in tables.routed_services() {
         let routes: Vec<&Route> = spec
@@ -78,6 +82,7 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
         let backends = route_backends(tables, service.id, Side::Stable);
         let has_paused_host = spec.routes.iter().any(|route| tables.host_pause(&route.host).is_some());
         needs_new_nodes |= !spec.suits_older_nodes() || has_paused_host;
+        // Warn about each group of routes whose forward authentication has no usable sign-in service.
         for group in &spec.groups {
             let is_listed = selected.is_none_or(|route| group.routes.contains(route));
             if is_listed
@@ -145,6 +150,8 @@ fn route_pause(pause: &HostPause) -> RoutePause {
     }
 }
 
+/// Returns the route that would get a request for `host` and `path`. The exact host is preferred to its wildcard, and
+/// that to the catch-all. Among the routes of that host, the longest matching path wins.
 fn matching_route<'a>(tables: &'a Tables, host: &str, path: &str) -> Option<&'a Route> {
     if host.is_empty() {
         return None;
@@ -161,9 +168,10 @@ fn matching_route<'a>(tables: &'a Tables, host: &str, path: &str) -> Option<&'a 
         .max_by_key(|route| route.path.len())
 }
 
+/// Describes the certificates of hosts, and parses each secret only once.
 struct Certificates<'a> {
     tables: &'a Tables,
-    /// Many hosts can share a secret, and checking its key is slow.
+    /// The secrets that have been parsed. Many hosts can share a secret, and checking its key is slow.
     parsed: BTreeMap<SecretOrConfigId, Result<Leaf, String>>,
 }
 
@@ -236,7 +244,7 @@ pub(crate) fn judge_traffic(list: &mut RouteList) {
         }
     }
     for task in &mut list.tasks {
-        if let Some(problem) = traffic_problem(task.traffic.as_ref(), 1) {
+        if let Some(problem) = traffic_problem(task.traffic.as_ref(), TASK_ERRORS_MIN) {
             task.problem = problem;
         }
     }

@@ -166,7 +166,8 @@ fn reference(
 }
 
 fn file_target(field: &str, file: &types::FileTarget) -> Result<FileTarget, ValidationError> {
-    let owner = |part: &str, text: &str| match text {
+    let parse_id = |part: &str, text: &str| match text {
+        // Without an owner, the file belongs to root.
         "" => Ok(0),
         number => number.parse::<u32>().map_err(|_| {
             ValidationError::new(
@@ -178,8 +179,8 @@ fn file_target(field: &str, file: &types::FileTarget) -> Result<FileTarget, Vali
     };
     Ok(FileTarget {
         name: file.name.clone(),
-        uid: owner("UID", &file.uid)?,
-        gid: owner("GID", &file.gid)?,
+        uid: parse_id("UID", &file.uid)?,
+        gid: parse_id("GID", &file.gid)?,
         mode: file.mode,
     })
 }

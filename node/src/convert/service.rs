@@ -22,14 +22,18 @@ use super::validation::{ErrorCollector, ValidationError, duration, meta, nanosec
 /// Fails with all invalid fields.
 pub fn service_spec(spec: types::ServiceSpec) -> Result<ServiceSpec, ValidationError> {
     let (spec, error) = service_spec_lenient(spec);
-    error.map_or(Ok(spec), Err)
+    match error {
+        Some(error) => Err(error),
+        None => Ok(spec),
+    }
 }
 
 /// Like [`service_spec`], but substitutes defaults for invalid fields, so that the rest can still be validated.
 #[must_use]
 pub fn service_spec_lenient(mut spec: types::ServiceSpec) -> (ServiceSpec, Option<ValidationError>) {
     let mut errors = ErrorCollector::default();
-    // `types::ServiceSpec` has every field of the schema. Checking here also covers `plan` and `simulate`.
+    // Refuse unsupported fields here, so that `plan` and `simulate` refuse them too. Serializing the spec again loses
+    // none of them, because `types::ServiceSpec` has every field of the schema.
     match serde_json::to_value(&spec) {
         Ok(document) => {
             for refusal in fields::refusals(fields::SERVICE_SPEC, &document) {
@@ -47,6 +51,7 @@ pub fn service_spec_lenient(mut spec: types::ServiceSpec) -> (ServiceSpec, Optio
     if mode.is_job() && spec.rollback_config.is_some() {
         errors.add(&"Jobs may not have a rollback config: leave out RollbackConfig");
     }
+    // The top-level `Networks` is the deprecated place of `TaskTemplate.Networks`.
     if task.networks.is_empty() {
         task.networks = spec.networks.into_iter().map(network_attachment).collect();
     } else if !spec.networks.is_empty() {
@@ -136,13 +141,14 @@ pub fn keep_bindings(spec: &mut types::ServiceSpec, current: &EndpointSpec) {
             target,
         )
     };
-    let mut bound: HashMap<_, VecDeque<String>> = HashMap::new();
+    // Several ports can have the same key. They take the current addresses in order.
+    let mut current_addresses: HashMap<_, VecDeque<String>> = HashMap::new();
     for port in current.ports.iter().cloned().map(api_port) {
-        bound.entry(key(&port)).or_default().push_back(port.host_ip);
+        current_addresses.entry(key(&port)).or_default().push_back(port.host_ip);
     }
     let ports = spec.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
     for port in ports.filter(|port| port.host_ip.is_empty()) {
-        port.host_ip = bound
+        port.host_ip = current_addresses
             .get_mut(&key(port))
             .and_then(VecDeque::pop_front)
             .unwrap_or_default();
@@ -154,7 +160,8 @@ fn host_binding(config: &types::PortConfig) -> Result<Option<HostBinding>, Valid
     const NAME_BYTES: usize = 15;
     let text = config.host_ip.as_str();
     let invalid = |remedy| Err(ValidationError::new("EndpointSpec.Ports.HostIP", text, remedy));
-    let is_name = text.len() <= NAME_BYTES && text.starts_with(char::is_alphabetic) && !text.contains([':', '/', ' ']);
+    let is_interface_name =
+        text.len() <= NAME_BYTES && text.starts_with(char::is_alphabetic) && !text.contains([':', '/', ' ']);
     match text.parse::<IpAddr>() {
         _ if text.is_empty() => Ok(None),
         Ok(address) if address.is_unspecified() => Ok(None),
@@ -162,7 +169,7 @@ fn host_binding(config: &types::PortConfig) -> Result<Option<HostBinding>, Valid
             invalid("ingress ports are published on all addresses of every node: use mode=host, or omit this field")
         }
         Ok(address) => Ok(Some(HostBinding::Address(address))),
-        Err(_) if is_name => Ok(Some(HostBinding::Interface(text.to_owned()))),
+        Err(_) if is_interface_name => Ok(Some(HostBinding::Interface(text.to_owned()))),
         Err(_) => invalid("expected an IP address or an interface name"),
     }
 }
@@ -196,7 +203,8 @@ pub fn service(
     networks: &BTreeMap<NetworkId, Network>,
 ) -> types::Service {
     let mut service = view.service;
-    // Clients wait until as many tasks run as the spec says.
+    // Show an autoscaled service's current number of replicas in its spec, because clients wait until as many tasks run
+    // as the spec says.
     service.spec.mode = service.mode();
     let api_meta = meta(service.meta);
     let status = types::ServiceStatus {
@@ -345,6 +353,7 @@ fn api_endpoint_spec(spec: EndpointSpec) -> types::EndpointSpec {
 }
 
 fn api_endpoint(endpoint: Endpoint, networks: &BTreeMap<NetworkId, Network>) -> types::Endpoint {
+    // On a dual-stack network, each virtual IP is listed along with the IPv6 address that is derived from it.
     let api_ips = |ip: VirtualIp| {
         let ipv6 = networks
             .get(&ip.network)
@@ -384,7 +393,7 @@ pub(super) fn api_port(port: PortConfig) -> types::PortConfig {
 /// Clients wait for a job unless the state is `completed`, so that is the state between runs.
 fn api_cron_status(service: &Service, schedule: CronStatus) -> types::UpdateStatus {
     let cron_state = service.cron_state.as_ref();
-    let last = cron_state.and_then(|cron_state| cron_state.runs.last());
+    let last_run = cron_state.and_then(|cron_state| cron_state.runs.last());
     let is_active =
         service.active_iterations().next().is_some() || cron_state.is_some_and(|cron_state| cron_state.run_requested);
     types::UpdateStatus {
@@ -393,8 +402,8 @@ fn api_cron_status(service: &Service, schedule: CronStatus) -> types::UpdateStat
         } else {
             types::UpdateState::Completed
         }),
-        started_at: last.map(|run| timestamp(run.started_at)),
-        completed_at: last.and_then(|run| run.end).map(|end| timestamp(end.at)),
+        started_at: last_run.map(|run| timestamp(run.started_at)),
+        completed_at: last_run.and_then(|run| run.end).map(|end| timestamp(end.at)),
         message: schedule.message,
         reason: None,
     }

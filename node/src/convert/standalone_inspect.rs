@@ -22,7 +22,7 @@ pub(super) struct StoredRequest {
     attach_stdout: bool,
     attach_stderr: bool,
     args_escaped: bool,
-    /// With the daemon's defaults.
+    /// The request's `HostConfig`, with the daemon's defaults filled in.
     host_config: HostConfig,
 }
 
@@ -61,6 +61,7 @@ pub(super) fn add_standalone_spec(inspect: &mut ContainerInspect, spec: &Contain
     config.shell.clone_from(&spec.shell);
     config.on_build = (!spec.on_build.is_empty()).then(|| spec.on_build.clone());
     if spec.stop_timeout >= Some(STOP_TIMEOUT_UNLIMITED) {
+        // This is Docker's value for a container that is never killed.
         config.stop_timeout = Some(-1);
     }
     for target in &spec.volumes {
@@ -72,9 +73,10 @@ pub(super) fn add_standalone_spec(inspect: &mut ContainerInspect, spec: &Contain
             config.attach_stdout = stored.attach_stdout;
             config.attach_stderr = stored.attach_stderr;
             config.args_escaped = stored.args_escaped;
-            *host = resolved(stored.host_config, std::mem::take(host), spec);
+            *host = with_resolved_values(stored.host_config, std::mem::take(host), spec);
         }
-        Err(_) => reconstruct(host, spec),
+        // An older release created the container, and did not store the request.
+        Err(_) => reconstruct_host_config(host, spec),
     }
     show_updatable(host, spec);
     host.masked_paths = spec.masked_paths.clone().or(host.masked_paths.take());
@@ -82,7 +84,7 @@ pub(super) fn add_standalone_spec(inspect: &mut ContainerInspect, spec: &Contain
 }
 
 /// Replaces the parts of `requested` that the daemon resolved. `recorded` comes from the container's record.
-fn resolved(mut requested: HostConfig, recorded: HostConfig, spec: &ContainerSpec) -> HostConfig {
+fn with_resolved_values(mut requested: HostConfig, recorded: HostConfig, spec: &ContainerSpec) -> HostConfig {
     if let Some(id) = &spec.pid_container {
         requested.pid_mode = format!("container:{id}");
     }
@@ -92,7 +94,8 @@ fn resolved(mut requested: HostConfig, recorded: HostConfig, spec: &ContainerSpe
     if requested.runtime.is_empty() {
         requested.runtime = recorded.runtime;
     }
-    // Docker adds this option to a container that could not use the host's resources under an SELinux label.
+    // Docker adds `label=disable` to a privileged container and to one that shares the host's PID or IPC namespace,
+    // because an SELinux label would block that access. Show the same option.
     let is_unlabelled = spec.privileged || spec.host_namespaces.pid || spec.host_namespaces.ipc;
     let has_label_option = requested
         .security_opt
@@ -121,7 +124,7 @@ fn resolved(mut requested: HostConfig, recorded: HostConfig, spec: &ContainerSpe
 }
 
 /// Derives `HostConfig` from the spec of a container that was created before format version 4, without its request.
-fn reconstruct(host: &mut HostConfig, spec: &ContainerSpec) {
+fn reconstruct_host_config(host: &mut HostConfig, spec: &ContainerSpec) {
     host.auto_remove = spec.auto_remove;
     host.init = spec.init;
     host.port_bindings = requested_bindings(spec);

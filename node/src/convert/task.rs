@@ -17,7 +17,8 @@ pub fn task(task: Task, networks: &BTreeMap<NetworkId, Network>) -> types::Task 
     let api_meta = meta(task.meta);
     let attachments = task.attachments.iter().filter_map(|attachment| {
         let network = networks.get(&attachment.network)?;
-        // The ingress network is always dual-stack. Service discovery would list a task once for each of its addresses.
+        // The ingress network is always dual-stack. Show only the first address there, because service discovery would
+        // list the task once for each address.
         let shown = if network.spec.ingress { 1 } else { usize::MAX };
         Some(types::NetworkAttachment {
             network: attached_network(network),
@@ -51,9 +52,10 @@ pub fn task(task: Task, networks: &BTreeMap<NetworkId, Network>) -> types::Task 
 fn status(task: TaskId, status: TaskStatus) -> types::TaskStatus {
     let effective = status.effective_state();
     let reason = status.reason();
-    let known = status.container_id.is_some() || status.pid.is_some() || status.exit.is_some();
+    let has_container = status.container_id.is_some() || status.pid.is_some() || status.exit.is_some();
     let container = types::ContainerStatus {
-        // Clients act on this ID, so a worker must not be able to name another container with it.
+        // Clients act on this ID, so it is derived from the task's ID. If the reported one were shown, a worker could
+        // name another container.
         container_id: status.container_id.map(|_| container_id(task)).unwrap_or_default(),
         pid: status.pid.map_or(0, i64::from),
         exit_code: status.exit.map_or(0, |exit| i64::from(exit.code)),
@@ -64,7 +66,7 @@ fn status(task: TaskId, status: TaskStatus) -> types::TaskStatus {
         reason,
         message: status.message,
         err: status.error,
-        container_status: known.then_some(container),
+        container_status: has_container.then_some(container),
         port_status: types::PortStatus {
             ports: status.ports.ports.into_iter().map(api_port).collect(),
         },

@@ -25,10 +25,12 @@ pub fn task_stats(usage: &ContainerUsage) -> TaskStats {
     } = usage;
     let (network_received, network_sent) = network.as_ref().map_or((0, 0), NetworkUsage::bytes);
     let name = label(record, TASK_NAME_LABEL);
+    // A task is named `SERVICE.SLOT.TASK_ID`. The stats show the name without the ID.
+    let short_name = name.rsplit_once('.').map_or(name, |(prefix, _task_id)| prefix);
     TaskStats {
         task_id: label(record, TASK_ID_LABEL).to_owned(),
         service_id: label(record, SERVICE_ID_LABEL).to_owned(),
-        name: name.rsplit_once('.').map_or(name, |(slot, _task_id)| slot).to_owned(),
+        name: short_name.to_owned(),
         container_id: record.id.clone(),
         cpu_usage: cgroup.cpu_total,
         memory_used: cgroup.working_set(),

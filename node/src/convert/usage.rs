@@ -13,12 +13,12 @@ use super::validation::timestamp;
 /// total in bytes.
 #[must_use]
 pub fn container_stats(record: &ContainerRecord, sample: Option<StatsSample>, memory: u64) -> ContainerStats {
-    let named = ContainerStats {
+    let id_and_name = ContainerStats {
         id: record.id.clone(),
         name: format!("/{}", record.name),
         ..ContainerStats::default()
     };
-    let Some(sample) = sample else { return named };
+    let Some(sample) = sample else { return id_and_name };
     let stats = sample.stats;
     // Counters that the kernel does not provide are reported as zero.
     let or_zero = Option::unwrap_or_default;
@@ -32,7 +32,7 @@ pub fn container_stats(record: &ContainerRecord, sample: Option<StatsSample>, me
             });
         }
     }
-    // An older keeper reports no other memory counter.
+    // An older keeper leaves `memory_counters` empty and reports only this counter, so it is added separately.
     let inactive = stats
         .memory_inactive_file
         .map(|bytes| ("inactive_file".to_owned(), bytes));
@@ -67,7 +67,7 @@ pub fn container_stats(record: &ContainerRecord, sample: Option<StatsSample>, me
             io_service_bytes_recursive: block_io,
         },
         networks: interfaces(sample.interfaces),
-        ..named
+        ..id_and_name
     }
 }
 

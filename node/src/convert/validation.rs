@@ -99,6 +99,7 @@ pub(super) fn version(version: Version) -> types::Version {
     types::Version { index: version.0 }
 }
 
+/// An object's version and timestamps, in their API form.
 pub(super) struct ApiMeta {
     pub(super) version: types::Version,
     pub(super) created_at: types::Timestamp,

@@ -17,7 +17,7 @@ use super::validation::{ValidationError, meta};
 /// Fails unless exactly one access type is set.
 pub fn volume_spec(request: types::VolumeCreateRequest) -> Result<VolumeSpec, ValidationError> {
     let spec = request.cluster_volume_spec.unwrap_or_default();
-    let topologies = |all: Vec<types::Topology>| all.into_iter().map(|topology| topology.segments).collect();
+    let topologies = |list: Vec<types::Topology>| list.into_iter().map(|topology| topology.segments).collect();
     Ok(VolumeSpec {
         name: request.name,
         labels: request.labels,

@@ -70,9 +70,12 @@ impl SwarmDoctor {
     }
 
     async fn route_problems(&self) -> Vec<DoctorCheck> {
-        let list = self.routes.routes("", "", true).await.unwrap_or_default();
+        // An empty host and path select all routes. The nodes are asked for their traffic, which shows failing routes.
+        let asks_nodes = true;
+        let list = self.routes.routes("", "", asks_nodes).await.unwrap_or_default();
         let mut checks = Vec::new();
-        let mut hosts = BTreeSet::new();
+        // Routes of the same host share a certificate, which is reported once.
+        let mut reported_hosts = BTreeSet::new();
         for route in list.routes {
             let fix = format!("run 'shoal explain {}'", route.url);
             if !route.problem.is_empty() {
@@ -80,7 +83,7 @@ impl SwarmDoctor {
             }
             if let Some(certificate) = route.certificate
                 && !certificate.problem.is_empty()
-                && hosts.insert(route.host.clone())
+                && reported_hosts.insert(route.host.clone())
             {
                 let message = format!("{}: {}", certificate.state, certificate.problem);
                 checks.push(warning(&format!("certificate of {}", route.host), message, fix));

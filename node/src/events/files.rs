@@ -1,8 +1,11 @@
-//! The files that hold one manager's history of swarm events.
+//! Stores one manager's history of swarm events in files.
 //!
-//! They are under the data root, so that they survive a reboot. While autolock is on they are under the exec root
-//! instead, because a locked manager's disk must not reveal them. Objects, tasks, and the tasks of very busy services
-//! each have their own files, so that a crash loop displaces only the last kind. The files are never synced.
+//! The files are under the data root, so that they survive a reboot. While autolock is on they are under the exec root
+//! instead, because a locked manager's disk must not reveal them. The files are never synced.
+//!
+//! There are three kinds of files ([`FileKind`]): for the events of objects, for those of tasks, and for the task
+//! events beyond a service's daily share. Each kind is rotated separately, so a service in a crash loop displaces only
+//! events of the third kind.
 //!
 //! Invariant: when the history moves between the two roots, the old files are removed last, and all at once. As long as
 //! they exist, they are the history.
@@ -53,7 +56,9 @@ pub(super) struct Record {
 /// The two places for the files. Each has a directory for the Raft member ID.
 #[derive(Debug, Clone)]
 pub(super) struct Roots {
+    /// Under the data root.
     pub(super) durable: PathBuf,
+    /// Under the exec root, which is in memory.
     pub(super) volatile: PathBuf,
 }
 
@@ -61,11 +66,12 @@ pub(super) struct Roots {
 pub(super) struct EventFiles {
     directory: PathBuf,
     file_bytes: [u64; 3],
-    /// A file is opened at its first write. It is opened again after a failed write, because opening ends a partial
-    /// line.
+    /// A file is opened at its first write. After a failed write it is opened again, because opening a file terminates
+    /// a partly written last line.
     open: [Option<Archive>; 3],
-    /// Days since the Unix epoch, and each service's task events on that day.
+    /// The day that `task_events` counts, in days since the Unix epoch.
     day: i64,
+    /// The number of task events on that day, by service ID.
     task_events: BTreeMap<String, u32>,
 }
 
@@ -90,7 +96,8 @@ impl EventFiles {
         }
     }
 
-    /// Deletes the history of any earlier membership, which belongs to another swarm or has other log indexes.
+    /// Uses the directory of `member` under `root`. If it does not exist, this deletes `root`: any history there is
+    /// that of an earlier membership, which belongs to another swarm or has other log indexes.
     fn new(root: &Path, member: u64, file_bytes: [u64; 3]) -> Self {
         let directory = root.join(member.to_string());
         if !directory.exists() {
@@ -190,7 +197,8 @@ impl EventFiles {
     }
 }
 
-/// Returns each file's records from a little before the first one that is wanted. Later records must be wanted too.
+/// Returns each file's records, starting a little before the first one that is wanted. The start is found by binary
+/// search, so `is_wanted` must be true for every record after a wanted one.
 pub(super) fn records_since(histories: Vec<History>, is_wanted: impl Fn(&Record) -> bool) -> io::Result<Vec<Record>> {
     let mut records = Vec::new();
     for mut history in histories {

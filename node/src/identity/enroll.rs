@@ -156,6 +156,7 @@ pub async fn renew(remote: &str, tls: &NodeTls, current: &Credentials) -> Result
 /// Returns whether the new certificate is for this node's new key and chains to the root that the node already trusts.
 /// Only the real CA can produce such a certificate, so the rest of the response can be trusted too.
 fn is_trusted_renewal(next: &Credentials, current: &Credentials) -> Result<bool, EnrollError> {
+    // This fails unless the certificate matches the new key.
     let key = certified_key(next)?;
     let Some((certificate, intermediates)) = key.cert.split_first() else {
         return Ok(false);
@@ -164,8 +165,8 @@ fn is_trusted_renewal(next: &Credentials, current: &Credentials) -> Result<bool,
     let chains_to_root = trust
         .verify_client_cert(certificate, intermediates, UnixTime::now())
         .is_ok();
-    let (next, current) = (next.holder, current.holder);
-    Ok(chains_to_root && next.node == current.node && next.cluster == current.cluster)
+    let is_same_holder = next.holder.node == current.holder.node && next.holder.cluster == current.holder.cluster;
+    Ok(chains_to_root && is_same_holder)
 }
 
 fn trust(roots: RootCertStore, expired: ExpiredPolicy) -> SwarmVerifier {
@@ -195,6 +196,7 @@ fn enrolled(reply: IssueReply, key: Sensitive) -> Result<Enrolled, EnrollError> 
 fn enroll_error(remote: &str, status: tonic::Status) -> EnrollError {
     match status.code() {
         _ if is_expired_certificate(&status) => EnrollError::Expired(remote.to_owned()),
+        // A status that the manager sent has a message and no source error. Any other comes from the transport.
         tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled
             if status.message().is_empty() || std::error::Error::source(&status).is_some() =>
         {
@@ -211,8 +213,8 @@ fn enroll_error(remote: &str, status: tonic::Status) -> EnrollError {
 fn is_expired_certificate(status: &tonic::Status) -> bool {
     let mut causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
     causes.any(|cause| {
-        let within = cause.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
-        let tls = within.and_then(|error| error.downcast_ref::<rustls::Error>());
+        let wrapped = cause.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
+        let tls = wrapped.and_then(|error| error.downcast_ref::<rustls::Error>());
         matches!(
             tls,
             Some(rustls::Error::InvalidCertificate(

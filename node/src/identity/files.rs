@@ -80,13 +80,13 @@ impl CertificateFiles {
     /// # Errors
     /// Fails if either is missing or invalid.
     pub fn expiry(&self) -> Result<[Timestamp; 2], FilesError> {
-        let of = |name: &str| {
+        let expiry_of = |name: &str| {
             let path = self.directory.join(name);
             Validity::from_pem(&read(&path)?)
                 .map(|validity| validity.not_after)
                 .map_err(invalid(&path))
         };
-        Ok([of(CERTIFICATE)?, of(ROOT)?])
+        Ok([expiry_of(CERTIFICATE)?, expiry_of(ROOT)?])
     }
 
     /// Loads the credentials, or returns `None` if the node has none. `keys` decrypts an encrypted private key.
@@ -105,6 +105,7 @@ impl CertificateFiles {
             Some(keys) => keys.decrypt_pem(&key).map_err(invalid(&key_path))?,
             None => return Err(KeyError::Locked.into()),
         };
+        // The root and the key are parsed here only to report an unusable file by its path.
         roots(&root).map_err(invalid(&root_path))?;
         let credentials = Credentials::new(read(&certificate_path)?, key, root).map_err(invalid(&self.directory))?;
         certified_key(&credentials).map_err(invalid(&key_path))?;

@@ -83,6 +83,7 @@ impl Keystore {
         Ok(())
     }
 
+    /// Stores the credentials. The private key is encrypted only on a manager with autolock on.
     fn write(&self, credentials: &Credentials) -> Result<(), FilesError> {
         let encrypt = self.unlock.is_some() && credentials.holder.role == Role::Manager;
         let keys = if encrypt { self.keys.as_ref() } else { None };

@@ -38,6 +38,7 @@ pub fn node_tls(identity: &NodeIdentity) -> Result<NodeTls, TlsError> {
 /// Builds the configuration for the manager's listener. It accepts clients with a swarm certificate and, for joining
 /// nodes, clients without one. Expired certificates pass the handshake, and the manager decides what they may do.
 fn server_config(identity: &NodeIdentity) -> Result<Arc<ServerConfig>, TlsError> {
+    // Fail now if the credentials are unusable, rather than at the first handshake.
     certified_key(&identity.current())?;
     let mut config = ServerConfig::builder()
         .with_client_cert_verifier(trust(identity, ExpiredPolicy::Allow)?)
@@ -50,6 +51,7 @@ fn server_config(identity: &NodeIdentity) -> Result<Arc<ServerConfig>, TlsError>
 
 /// Builds the configuration for calls to managers. It trusts the swarm's root and presents this node's certificate.
 fn client_config(identity: &NodeIdentity, expired: ExpiredPolicy) -> Result<Arc<ClientConfig>, TlsError> {
+    // Fail now if the credentials are unusable, rather than at the first handshake.
     certified_key(&identity.current())?;
     let mut config = ClientConfig::builder()
         .dangerous()

@@ -36,7 +36,7 @@ impl BackupSeries {
             let problems = backups::problems(tables, object, now);
             let standby = object.standby.as_ref().map(|standby| &standby.point);
             for (kind, point) in [(Activity::Backup, object.backup.as_ref()), (Activity::Standby, standby)] {
-                let has_problem = problems.iter().any(|(of, _)| *of == kind);
+                let has_problem = problems.iter().any(|(activity, _)| *activity == kind);
                 if has_problem || point.is_some() {
                     samples.push(Sample {
                         subject: object.subject(),

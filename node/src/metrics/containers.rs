@@ -34,15 +34,17 @@ impl Default for ContainerMetrics {
 impl ContainerMetrics {
     /// Samples the containers and the host. The series of whatever cannot be read are omitted.
     pub(super) async fn collect(&self, engine: &Engine) -> ContainerSeries {
-        let samples = logged(timeout(SOURCE_TIMEOUT, engine.usage(|_| true)).await);
-        let samples = samples.and_then(logged).unwrap_or_default();
+        let samples = match ok_or_log(timeout(SOURCE_TIMEOUT, engine.usage(|_| true)).await) {
+            Some(usage) => ok_or_log(usage).unwrap_or_default(),
+            None => Vec::new(),
+        };
         let read = now();
         let services = self
             .0
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .update(&samples, read);
-        let host = spawn_blocking(HostSample::read).await.ok().and_then(logged);
+        let host = spawn_blocking(HostSample::read).await.ok().and_then(ok_or_log);
         ContainerSeries {
             samples,
             services,
@@ -53,7 +55,7 @@ impl ContainerMetrics {
 }
 
 /// Logs an error, and returns `None` for it.
-fn logged<T>(outcome: Result<T, impl fmt::Display>) -> Option<T> {
+fn ok_or_log<T>(outcome: Result<T, impl fmt::Display>) -> Option<T> {
     outcome
         .inspect_err(|error| tracing::warn!(%error, "failed to sample resource usage for metrics"))
         .ok()
@@ -92,6 +94,8 @@ impl Collector for ContainerSeries {
             .iter()
             .map(|sample| ContainerLabels::new(&sample.record))
             .collect();
+        // `containers` yields each container's labels and sample. `values` yields the labels and the value of one
+        // series, for each container that has it.
         let containers = || labels.iter().map(ContainerLabels::as_one_label).zip(&self.samples);
         let values = |value: Value| containers().filter_map(move |(labels, sample)| Some(([labels], value(sample)?)));
         for (family, nanos) in TIMES {
@@ -110,10 +114,10 @@ impl Collector for ContainerSeries {
             &mut out,
             containers().map(|(labels, _)| ([labels], unix_seconds(self.read))),
         )?;
-        let frozen = |sample: &ContainerUsage| if sample.paused { sample.cgroup.pids } else { 0 };
+        let frozen_threads = |sample: &ContainerUsage| if sample.paused { sample.cgroup.pids } else { 0 };
         STATE.gauge(
             &mut out,
-            containers().map(|(labels, sample)| ([labels, ("state", "stopped")], frozen(sample))),
+            containers().map(|(labels, sample)| ([labels, ("state", "stopped")], frozen_threads(sample))),
         )?;
         for (family, bytes) in NETWORK {
             let of_containers = containers().flat_map(|(labels, sample)| {
@@ -139,7 +143,7 @@ impl Collector for ContainerSeries {
     }
 }
 
-/// Returns `None` if the container does not have the series.
+/// Reads one series' value from a container's sample. Returns `None` if the container does not have the series.
 type Value = fn(&ContainerUsage) -> Option<u64>;
 
 /// Counters whose values are converted from nanoseconds.

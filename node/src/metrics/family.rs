@@ -47,7 +47,8 @@ impl Family {
         })
     }
 
-    /// Each sample has its sum, and each bucket's bound and own count.
+    /// Writes the family as a histogram, or nothing if there are no samples. A sample's value is `(sum, buckets)`, and
+    /// each bucket is its upper bound and its own, non-cumulative count.
     pub(super) fn histogram<L: EncodeLabelSet>(
         &self,
         out: &mut DescriptorEncoder<'_>,

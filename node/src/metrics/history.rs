@@ -1,9 +1,10 @@
 //! Remembers what the store does not keep: how often each service's tasks were restarted, and the results of scheduled
 //! jobs that have left the run history.
 //!
-//! Every manager follows its own change feed, so a new leader knows the results of jobs. Restarts count only on the
-//! leader, which serves them: a manager that leads again would otherwise report those of the leaders in between a second
-//! time. Nothing is stored, and a manager that restarts begins again.
+//! Every manager follows its own change feed, so a new leader knows the results of jobs. Restarts are counted only
+//! while this manager is the leader, which serves them. Otherwise a manager that becomes the leader again would repeat
+//! the restarts that other leaders have reported meanwhile. Nothing is stored, so a manager that restarts begins at
+//! zero.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -33,11 +34,12 @@ impl ServiceHistory {
                 self.last_success = self.last_success.max(Some(end.at));
             }
         }
-        self.last_run = self
-            .last_run
-            .into_iter()
-            .chain(last_run(service))
-            .max_by_key(|end| end.at);
+        if let Some(end) = last_run(service) {
+            let is_latest = self.last_run.is_none_or(|known| end.at >= known.at);
+            if is_latest {
+                self.last_run = Some(end);
+            }
+        }
     }
 }
 
@@ -69,18 +71,26 @@ impl History {
         let since = now();
         loop {
             match changes.recv().await {
-                Ok(set) => self.apply(&set, manager.local_status().is_leader.then_some(since)),
+                Ok(set) => {
+                    let count_restarts_since = if manager.local_status().is_leader {
+                        Some(since)
+                    } else {
+                        None
+                    };
+                    self.apply(&set, count_restarts_since);
+                }
                 Err(RecvError::Lagged(missed)) => tracing::warn!(missed, "metrics missed some swarm changes"),
                 Err(RecvError::Closed) => return,
             }
         }
     }
 
-    /// Counts restarts only if `since` is set, and only from that time on, because a starting manager replays old log
-    /// entries, which would look like a burst of restarts.
+    /// Updates the histories from a change set. Restarts are counted only if `since` is set, and only from that time
+    /// on, because a starting manager replays old log entries, which would look like a burst of restarts.
     fn apply(&self, set: &ChangeSet, since: Option<Timestamp>) {
         let mut services = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // A snapshot lists every service that still exists.
+        // A change set from a snapshot lists every service that still exists, and no removals. Set the histories aside,
+        // and take back only those of the listed services.
         let mut previous = if set.resynced {
             std::mem::take(&mut *services)
         } else {

@@ -100,6 +100,7 @@ impl Collector for LocalNodeSeries {
         BUILD.gauge(out, [([("version", env!("CARGO_PKG_VERSION"))], 1)])?;
         INFO.gauge(out, [([("node", &self.hostname), ("node_id", &self.id)], 1)])?;
         MANAGER.gauge(out, [(NO_LABELS, u64::from(self.raft.is_some()))])?;
+        // `expiry` has the times in this order, or none if the files could not be read.
         let certificates = ["node", "root_ca"].into_iter().zip(self.expiry.into_iter().flatten());
         EXPIRY.gauge(
             out,

@@ -15,7 +15,7 @@ use crate::limits::metrics::{ANALYSIS_AGE_FACTOR, ANALYSIS_AGE_MIN};
 use crate::panics::REQUEST_THREAD_NAME;
 use crate::swarm::now;
 
-/// What survives the loss of a node. An object is missing if the analysis could not tell.
+/// What survives the loss of a node. A service or a node has no entry if the analysis could not tell.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct NodeLoss {
     /// Whether the service keeps its tasks, whichever node is lost.
@@ -27,6 +27,8 @@ pub(super) struct NodeLoss {
 impl NodeLoss {
     fn new(survival: &Survival, services: impl Iterator<Item = ServiceId>) -> Self {
         let mut result = Self::default();
+        // Each failure domain is one node. A service is known to survive only if every simulation ran to its end and
+        // listed all of its losses.
         let covers_all_services = survival
             .domains
             .iter()
@@ -38,6 +40,7 @@ impl NodeLoss {
             for loss in &domain.losses {
                 result.services.insert(loss.service, false);
             }
+            // A lost quorum decides the result even if the simulation was cut short.
             if domain.is_complete || domain.loses_quorum {
                 for host in &domain.hosts {
                     result.nodes.insert(host.node, domain.survives());
@@ -59,7 +62,7 @@ struct Analysis {
 #[derive(Debug, PartialEq, Eq)]
 struct AnalysisInput {
     log_index: u64,
-    /// See [`LeaderSnapshot::voters`].
+    /// The number of Raft voters, and how many of them are reachable.
     voters: (usize, usize),
 }
 
@@ -77,10 +80,11 @@ impl NodeLossCache {
             self.last = finished.join().ok();
         }
         let is_fresh = |last: &Analysis| Instant::now() < last.stale_at || last.input == input(snapshot);
-        if self.running.is_none() && !self.last.as_ref().is_some_and(is_fresh) {
+        let needs_analysis = self.running.is_none() && !self.last.as_ref().is_some_and(is_fresh);
+        if needs_analysis {
             let snapshot = Arc::clone(snapshot);
-            // Not the runtime's blocking pool, which the daemon waits for when it stops. With this name, a panic ends
-            // only the thread.
+            // Use a thread of its own, because the daemon waits for the runtime's blocking pool when it stops. With the
+            // name of the request threads, a panic ends only this thread.
             let thread = std::thread::Builder::new().name(REQUEST_THREAD_NAME.to_owned());
             match thread.spawn(move || analyze(&snapshot)) {
                 Ok(running) => self.running = Some(running),

@@ -15,7 +15,8 @@ impl<T> Recent<T> {
         Self(Mutex::new(None))
     }
 
-    /// Awaits `take` only if there is no snapshot younger than [`SNAPSHOT_AGE_MAX`].
+    /// Returns the last snapshot if it is younger than [`SNAPSHOT_AGE_MAX`]. Otherwise awaits `take` for a new one. If
+    /// that yields `None`, the next call tries again.
     pub(super) async fn get(&self, now: Instant, take: impl Future<Output = Option<T>>) -> Option<Arc<T>> {
         let mut last = self.0.lock().await;
         if last.as_ref().is_none_or(|(at, _)| now >= *at + SNAPSHOT_AGE_MAX) {

@@ -49,13 +49,13 @@ impl Collector for ProxySeries {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         PROXY_UP.gauge(&mut encoder, [(NO_LABELS, i64::from(self.0.is_some()))])?;
         let Some(reply) = &self.0 else { return Ok(()) };
-        for (label, all, requests, duration) in [
+        for (label, counters, requests, duration) in [
             ("route", &reply.routes, REQUESTS, DURATION),
             ("task", &reply.tasks, TASK_REQUESTS, TASK_DURATION),
         ] {
             let mut counts = Vec::new();
             let mut times = Vec::new();
-            for traffic in all {
+            for traffic in counters {
                 let service = ("service", traffic.service.as_str());
                 let name = (label, traffic.name.as_str());
                 for (class, count) in STATUS_CLASSES.into_iter().zip(traffic.responses) {

@@ -34,8 +34,9 @@ pub(super) trait Source: Send + Sync + 'static {
     async fn read(&self) -> Registry;
 }
 
-/// Binds the address, and waits for it if the host does not have it yet. Returns `None` if the port is in use. That is
-/// not retried: dockerd fails to start if its metrics port was taken while it restarted.
+/// Binds the address, and waits for it if the host does not have it yet. Returns `None` if the port is in use. That
+/// case is not retried: the port may be dockerd's, and if shoald took it while dockerd restarts, dockerd would fail to
+/// start.
 pub(super) async fn listen(address: &MetricsAddress) -> Option<TcpListener> {
     let mut is_reported = false;
     loop {

@@ -43,11 +43,32 @@ const AVAILABILITIES: [(&str, Availability); 3] = [
 /// The series of all nodes.
 #[derive(Debug)]
 pub(super) struct SwarmNodeSeries {
-    /// Each node with its ID as text.
-    nodes: Vec<(Arc<Node>, String)>,
+    nodes: Vec<LabeledNode>,
     voters: usize,
     reachable: usize,
     node_loss: Arc<NodeLoss>,
+}
+
+/// A node with its ID as text, which the labels of its series borrow.
+#[derive(Debug)]
+struct LabeledNode {
+    node: Arc<Node>,
+    id: String,
+}
+
+impl LabeledNode {
+    fn new(node: Arc<Node>) -> Self {
+        let id = node.id.to_string();
+        Self { node, id }
+    }
+
+    /// Returns the labels that identify the node. Hostnames need not be unique, so they include the ID.
+    fn labels(&self) -> [(&str, &str); 2] {
+        [
+            ("node", self.node.description.hostname.as_str()),
+            ("node_id", self.id.as_str()),
+        ]
+    }
 }
 
 impl SwarmNodeSeries {
@@ -57,26 +78,16 @@ impl SwarmNodeSeries {
         reachable: usize,
         node_loss: Arc<NodeLoss>,
     ) -> Self {
-        let with_id = |node: Arc<Node>| {
-            let id = node.id.to_string();
-            (node, id)
-        };
         Self {
-            nodes: nodes.map(with_id).collect(),
+            nodes: nodes.map(LabeledNode::new).collect(),
             voters,
             reachable,
             node_loss,
         }
     }
 
-    /// Hostnames need not be unique, so the labels include the ID.
-    fn labeled(&self) -> impl Iterator<Item = ([(&str, &str); 2], &Node)> {
-        self.nodes
-            .iter()
-            .map(|(node, id)| ([("node", &*node.description.hostname), ("node_id", &**id)], &**node))
-    }
-
-    /// Writes one series of 0 or 1 for each node and each value of a label.
+    /// Writes one series of 0 or 1 for each node and each value of `label`. `values` returns those values, each with
+    /// whether it applies to the node.
     fn flags<const N: usize>(
         &self,
         out: &mut DescriptorEncoder<'_>,
@@ -84,8 +95,11 @@ impl SwarmNodeSeries {
         label: &str,
         values: impl Fn(&Node) -> [(&'static str, bool); N],
     ) -> fmt::Result {
-        let samples = self.labeled().flat_map(|(labels, node)| {
-            values(node).map(|(value, is_set)| ((labels, [(label, value)]), u64::from(is_set)))
+        let samples = self.nodes.iter().flat_map(|entry| {
+            values(&entry.node).map(|(value, is_set)| {
+                let labels = (entry.labels(), [(label, value)]);
+                (labels, u64::from(is_set))
+            })
         });
         family.gauge(out, samples)
     }
@@ -98,14 +112,16 @@ impl Collector for SwarmNodeSeries {
         REACHABLE.gauge(out, [(NO_LABELS, self.reachable)])?;
         let quorum = self.voters / 2 + 1;
         TOLERANCE.gauge(out, [(NO_LABELS, self.reachable.saturating_sub(quorum))])?;
-        let infos = self.labeled().map(|(labels, node)| {
+        let infos = self.nodes.iter().map(|entry| {
+            let node = &entry.node;
             let role = if node.role == Role::Manager {
                 "manager"
             } else {
                 "worker"
             };
             let details = [("role", role), ("version", node.description.engine_version.as_str())];
-            ((labels, details), 1)
+            let labels = (entry.labels(), details);
+            (labels, 1)
         });
         INFO.gauge(out, infos)?;
         self.flags(out, STATE, "state", |node| {
@@ -123,9 +139,9 @@ impl Collector for SwarmNodeSeries {
                 ("disk-space", pressure.disk_space),
             ]
         })?;
-        let survivable = self.labeled().filter_map(|(labels, node)| {
-            let is_survivable = *self.node_loss.nodes.get(&node.id)?;
-            Some((labels, u64::from(is_survivable)))
+        let survivable = self.nodes.iter().filter_map(|entry| {
+            let is_survivable = *self.node_loss.nodes.get(&entry.node.id)?;
+            Some((entry.labels(), u64::from(is_survivable)))
         });
         SURVIVABLE.gauge(out, survivable)
     }

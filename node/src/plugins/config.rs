@@ -56,18 +56,19 @@ fn check_interface(config: &PluginConfig) -> Result<(), Error> {
         .capabilities()
         .map(Capability::parse)
         .collect::<Result<Vec<_>, _>>()?;
-    let foreign = interface
+    let unsupported_type = interface
         .types
         .iter()
         .find(|kind| !kind.starts_with("docker.") || !kind.contains("/1."));
-    if foreign.is_some() || capabilities.is_empty() {
+    if unsupported_type.is_some() || capabilities.is_empty() {
         let remedy = "use a type such as docker.volumedriver/1.0";
         return Err(Error::config(
             "interface.types",
-            foreign.map_or("", String::as_str),
+            unsupported_type.map_or("", String::as_str),
             remedy,
         ));
     }
+    // CSI plugins speak gRPC. All others must use the HTTP protocol.
     let is_csi = capabilities
         .iter()
         .all(|capability| matches!(capability, Capability::CsiNode | Capability::CsiController));
@@ -78,10 +79,10 @@ fn check_interface(config: &PluginConfig) -> Result<(), Error> {
             "use moby.plugins.http/v1",
         ));
     }
-    let is_name = Path::new(&interface.socket)
+    let stays_in_directory = Path::new(&interface.socket)
         .components()
         .all(|part| matches!(part, Component::Normal(_)));
-    if interface.socket.is_empty() || !is_name {
+    if interface.socket.is_empty() || !stays_in_directory {
         let remedy = "use the name of the plugin's socket in /run/docker/plugins";
         return Err(Error::config("interface.socket", &interface.socket, remedy));
     }

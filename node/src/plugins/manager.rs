@@ -1,7 +1,8 @@
-//! The lifecycle of the installed plugins: requests, and the threads that keep the enabled ones running.
+//! Runs the lifecycle of the installed plugins: the requests that change them, and the threads that keep the enabled
+//! ones running.
 //!
-//! Each plugin has a lock, which is held while it changes. Reads never wait for one. Lookups do not block; all other
-//! methods do.
+//! Each plugin has a lock, which is held while the plugin changes. The methods that only look plugins up never take
+//! that lock, and do not block. All other methods block.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -49,7 +50,7 @@ struct Inner {
 #[derive(Debug, Clone)]
 struct Slot {
     plugin: Installed,
-    /// The plugin's lock. The value says whether a thread supervises the plugin.
+    /// Held while the plugin changes. The value is true while a thread supervises the plugin.
     lock: Arc<Mutex<bool>>,
 }
 
@@ -102,7 +103,8 @@ impl LoadedPlugins {
             is_shutting_down: false.into(),
         };
         let manager = ManagedPlugins(Arc::new(inner));
-        // A disabled plugin still has a process if the daemon was killed while it enabled or disabled it.
+        // Every plugin gets a supervisor, even a disabled one: it still has a process if the daemon was killed while
+        // enabling or disabling it, and the supervisor stops that process.
         for plugin in &plugins {
             manager.spawn_supervisor(plugin);
         }
@@ -122,8 +124,8 @@ impl ManagedPlugins {
     pub(crate) fn find(&self, key: &str) -> Result<Installed, Error> {
         let name = Reference::parse(key).map(|name| name.familiar()).unwrap_or_default();
         let mut plugins = self.list();
-        if let Some(named) = plugins.iter().rposition(|plugin| plugin.name() == name) {
-            return Ok(plugins.swap_remove(named));
+        if let Some(index) = plugins.iter().rposition(|plugin| plugin.name() == name) {
+            return Ok(plugins.swap_remove(index));
         }
         plugins.retain(|plugin| !key.is_empty() && plugin.id().starts_with(key));
         if plugins.len() > 1 {
@@ -212,7 +214,7 @@ impl ManagedPlugins {
                 return Err(Error::ShuttingDown);
             }
             process::stop(keeper, plugin)?;
-            // An error must not quote the output of an earlier run.
+            // Delete the old log, so that an error does not quote the output of an earlier run.
             drop(std::fs::remove_file(plugin.log()));
             plugin.record.enabled = true;
             let started = process::start(keeper, plugin)
@@ -270,24 +272,24 @@ impl ManagedPlugins {
         });
     }
 
-    /// Runs `work` on a copy of the plugin, with its lock. `work` also gets the flag for whether a thread supervises
-    /// it.
+    /// Locks the plugin that `key` names, and runs `work` on a copy of it. Changes to the copy last only if `work`
+    /// saves them. The second argument of `work` says whether a thread supervises the plugin.
     fn change<T>(
         &self,
         key: &str,
         work: impl FnOnce(&mut Installed, &mut bool) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let id = self.find(key)?.record.id;
-        let current = || {
+        let current_slot = || {
             lock(&self.0.slots)
                 .get(&id)
                 .cloned()
                 .ok_or_else(|| Error::NotFound(key.to_owned()))
         };
-        let slot = current()?;
+        let slot = current_slot()?;
         let mut is_supervised = lock(&slot.lock);
-        // The previous holder of the lock may have changed or removed the plugin.
-        work(&mut current()?.plugin, &mut is_supervised)
+        // Read the plugin again, because the previous holder of the lock may have changed or removed it.
+        work(&mut current_slot()?.plugin, &mut is_supervised)
     }
 
     fn check_not_in_use(&self, plugin: &Installed, force: bool) -> Result<(), Error> {
@@ -380,7 +382,8 @@ impl ManagedPlugins {
         }
     }
 
-    /// Takes one step from the state of the plugin's container towards its record.
+    /// Takes one step to make the plugin's container match its record: stops a disabled plugin, starts a missing
+    /// container, or deletes one that is not running so that the next step starts it again.
     fn converge(&self, plugin: &Installed, is_supervised: &mut bool) -> Result<Next, Error> {
         let keeper = &self.0.keeper;
         if !plugin.record.enabled || self.0.is_shutting_down.load(Ordering::SeqCst) {
@@ -388,7 +391,7 @@ impl ManagedPlugins {
             *is_supervised = false;
             return Ok(Next::End);
         }
-        let nanos = match process::status(keeper, plugin)? {
+        let uptime_nanos = match process::status(keeper, plugin)? {
             None => return process::start(keeper, plugin).map(|()| Next::AwaitExit),
             Some(ContainerStatus::Running { .. }) => return Ok(Next::AwaitExit),
             Some(ContainerStatus::Created) => 0,
@@ -406,7 +409,7 @@ impl ManagedPlugins {
         };
         keeper.delete(&plugin.container)?;
         Ok(Next::Restart(Duration::from_nanos(
-            nanos.try_into().unwrap_or_default(),
+            uptime_nanos.try_into().unwrap_or_default(),
         )))
     }
 }

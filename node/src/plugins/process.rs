@@ -1,5 +1,7 @@
-//! Starts and stops a plugin's container on the keeper, with the host's side of its propagated mount. Everything blocks,
-//! and requires the plugin's lock.
+//! Starts and stops a plugin's container on the keeper, and manages the host's side of its propagated mount.
+//!
+//! The *propagated mount* is a host directory that is a shared mount, so that the host sees what the plugin mounts
+//! there. Every function blocks, and the caller must hold the plugin's lock.
 
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::UnixStream;
@@ -31,7 +33,7 @@ pub(super) fn status(keeper: &Keeper, plugin: &Installed) -> Result<Option<Conta
 /// Starts a plugin that has no container.
 pub(super) fn start(keeper: &Keeper, plugin: &Installed) -> Result<(), Error> {
     let spec = container_spec(plugin)?;
-    // Many plugins fail if their socket exists.
+    // Start with an empty socket directory, because many plugins fail if their socket already exists.
     discard(&plugin.socket_directory);
     create_private(&plugin.socket_directory)?;
     create_private(&plugin.mountpoint())?;
@@ -126,7 +128,8 @@ fn share(directory: &Path) -> Result<(), Error> {
         fs::create_dir_all(directory).map_err(Error::file("create", directory))?;
         let bound = mount(Some(directory), directory, None::<&str>, MsFlags::MS_BIND, None::<&str>);
         bound.map_err(Error::file("mount", directory))?;
-        // As a peer of the mount that contains it, it would repeat each of the plugin's mounts there.
+        // The new mount may be a peer of the mount that contains it, which would then repeat each of the plugin's
+        // mounts. Making it private first gives it a peer group of its own.
         set_propagation(directory, MsFlags::MS_PRIVATE)?;
     }
     set_propagation(directory, MsFlags::MS_SHARED)
@@ -135,7 +138,8 @@ fn share(directory: &Path) -> Result<(), Error> {
 /// Detaches every mount that is stacked on the directory.
 fn unshare(directory: &Path) -> Result<(), Error> {
     for _ in mounts_in(directory)?.iter().filter(|entry| entry.point == directory) {
-        // The plugin may have bound a host directory here, whose own submounts must stay.
+        // The plugin may have bound a host directory here. Make the mounts private first, so that detaching them does
+        // not propagate and unmount that directory's own submounts.
         set_propagation(directory, MsFlags::MS_PRIVATE | MsFlags::MS_REC)?;
         detach(directory)?;
     }

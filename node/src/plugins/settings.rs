@@ -49,6 +49,7 @@ pub(super) fn parse_assignment(config: &PluginConfig, text: &str) -> Result<(Str
             "invalid format, must be <name>[.<field>][=<value>]: {key:?}"
         )));
     }
+    // A setting's name may itself contain a dot, so the key is split only if it is not a name as a whole.
     let (name, field) = match key.rsplit_once('.') {
         Some((name, field)) if find(config, key).is_none() => (name, Some(field)),
         _ => (key, None),

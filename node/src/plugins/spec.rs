@@ -33,9 +33,9 @@ pub(super) fn container_spec(plugin: &Installed) -> Result<ContainerSpec, Error>
     process.capabilities = linux_capabilities(config)?;
     let rootfs = RootFs::new(Layers::Directory(plugin.rootfs()), plugin.mountpoint());
     let mut spec = ContainerSpec::new(plugin.container.clone(), rootfs, process);
-    let shared_if = |is_shared| if is_shared { Namespace::Host } else { Namespace::New };
-    spec.namespaces.pid = shared_if(config.pid_host);
-    spec.namespaces.ipc = shared_if(config.ipc_host);
+    let host_namespace_if = |is_shared| if is_shared { Namespace::Host } else { Namespace::New };
+    spec.namespaces.pid = host_namespace_if(config.pid_host);
+    spec.namespaces.ipc = host_namespace_if(config.ipc_host);
     spec.namespaces.cgroup = Namespace::Host;
     spec.namespaces.network = if config.network.kind == "host" {
         NetworkNamespace::Host
@@ -51,7 +51,7 @@ pub(super) fn container_spec(plugin: &Installed) -> Result<ContainerSpec, Error>
         };
         let nodes = shoal_engine::mapped_nodes(Path::new(path), Path::new(path));
         spec.devices
-            .extend(nodes.map_err(|error| missing(path, &error, &device.name, &device.settable))?);
+            .extend(nodes.map_err(|error| missing_host_path(path, &error, &device.name, &device.settable))?);
     }
     spec.resources.device_rules = spec.devices.iter().map(|node| node.rule(DeviceAccess::ALL)).collect();
     if config.linux.allow_all_devices {
@@ -71,7 +71,8 @@ pub(super) fn linux_capabilities(config: &PluginConfig) -> Result<Capabilities, 
         .map_err(|error| Error::config("linux.capabilities", &error.value, "use a name such as CAP_SYS_ADMIN"))
 }
 
-/// Returns the mounts. Of two with the same target, the later one here applies.
+/// Returns the container's mounts. If two have the same target, the one that this function adds later replaces the
+/// other.
 fn mounts(plugin: &Installed, declared: &[PluginMount]) -> Result<Vec<Mount>, Error> {
     let mut all = BTreeMap::<PathBuf, MountKind>::new();
     if !plugin.config.network.kind.is_empty() {
@@ -99,7 +100,8 @@ fn mounts(plugin: &Installed, declared: &[PluginMount]) -> Result<Vec<Mount>, Er
             if source.is_empty() {
                 continue;
             }
-            std::fs::metadata(source).map_err(|error| missing(source, &error, &mount.name, &mount.settable))?;
+            std::fs::metadata(source)
+                .map_err(|error| missing_host_path(source, &error, &mount.name, &mount.settable))?;
         }
         all.insert(mount.destination.clone().into(), kind);
     }
@@ -148,7 +150,7 @@ pub(super) fn mount_kind(mount: &PluginMount) -> Result<MountKind, Error> {
 }
 
 /// Returns the error for a device or a bind source that the host lacks. `name` and `settable` are those of its setting.
-fn missing(path: &str, error: &std::io::Error, name: &str, settable: &[String]) -> Error {
+fn missing_host_path(path: &str, error: &std::io::Error, name: &str, settable: &[String]) -> Error {
     let alternative = if settable.is_empty() {
         String::new()
     } else {

@@ -172,8 +172,12 @@ impl Installed {
         Ok(())
     }
 
+    /// Deletes the content directories that the record does not name, which an upgrade leaves behind.
     fn remove_other_content(&self) {
-        for entry in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
+        let Ok(entries) = fs::read_dir(&self.directory) else {
+            return;
+        };
+        for entry in entries.flatten() {
             let is_other_content = |name: &str| name.starts_with(CONTENT_PREFIX) && name != self.record.content;
             if entry.file_name().to_str().is_some_and(is_other_content) {
                 discard(&entry.path());
@@ -186,14 +190,15 @@ impl Store {
     pub(super) fn open(data_root: &Path, exec_root: &Path) -> Result<Self, Error> {
         let prepare = |path: PathBuf| {
             create_private(&path)?;
-            // The mount table has canonical paths.
+            // These paths are compared with the mount table, which has canonical paths.
             fs::canonicalize(&path).map_err(Error::file("resolve", &path))
         };
         let store = Self {
             data: prepare(data_root.join(DATA_DIRECTORY))?,
             exec: prepare(exec_root.join(EXEC_DIRECTORY))?,
         };
-        // The directory itself stays, because a full disk may not allow creating it again.
+        // Empty the temporary directory, but keep the directory itself, because a full disk may not allow creating it
+        // again.
         let temporary = store.temporary();
         create_private(&temporary)?;
         for entry in fs::read_dir(&temporary)
@@ -247,7 +252,7 @@ impl Store {
     /// Combines a record and its configuration with the paths that the plugin has in this store.
     pub(super) fn locate(&self, record: Record, config: PluginConfig) -> Result<Installed, Error> {
         let container = ContainerId::for_plugin(&record.id).map_err(|_| Error::NotFound(record.id.clone()))?;
-        // A socket's path may have only 107 bytes.
+        // Use the short ID, because a socket's path may have only 107 bytes.
         let socket_directory = self.exec.join(record.id.get(..12).unwrap_or(&record.id));
         Ok(Installed {
             directory: self.data.join(&record.id),
@@ -286,7 +291,7 @@ impl Store {
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), Error> {
         fs::rename(from, to).map_err(Error::file("rename", from))?;
-        // The plugins' directory may be new itself.
+        // Sync the plugins' directory, and also its parent, because the plugins' directory may be new itself.
         for directory in self.data.ancestors().take(2) {
             sync_directory(directory).map_err(Error::file("sync", &self.data))?;
         }

@@ -47,14 +47,13 @@ impl ApiSettings {
                 hosts.push(ListenAddress::Tcp(local));
             }
         }
-        // A socket from systemd may be a TCP socket.
+        // `fd://` counts as TCP, because a socket from systemd may be a TCP socket.
         let serves_tcp = hosts.iter().any(|host| !matches!(host, ListenAddress::Unix(_)));
         let is_plain_by_default = tls.is_none() && !values.is_set("tls");
         let given_file = FILE_FLAGS.iter().find_map(|flag| Some((flag, values.text(flag)?)));
-        if serves_tcp
-            && is_plain_by_default
-            && let Some((flag, path)) = given_file
-        {
+        // Someone who names a TLS file expects TLS, so refuse to serve plain HTTP on TCP unless that was asked for.
+        let serves_plain_tcp_by_default = serves_tcp && is_plain_by_default;
+        if serves_plain_tcp_by_default && let Some((flag, path)) = given_file {
             let remedy = "TLS is off, so the file would not be used; add --tlsverify, or --tls=false for plain HTTP";
             return Err(SettingsError::invalid(flag, path, remedy));
         }
@@ -85,10 +84,12 @@ impl ApiSettings {
     }
 }
 
-/// As in dockerd, `--tls` alone also verifies clients; only an explicit `--tlsverify=false` turns that off.
+/// Returns the TLS files, or `None` if TLS is off. As in dockerd, `--tls` alone also verifies clients; only an explicit
+/// `--tlsverify=false` turns that off.
 fn tls_files(values: &Values) -> Result<Option<TlsFiles>, SettingsError> {
     let tls = values.flag("tls")?;
     let verify = values.flag_or("tlsverify", tls)?;
+    // `--tlsverify=false` with a certificate turns TLS on, without the verification of clients.
     let encrypt_only = values.is_set("tlsverify") && values.text("tlscert").is_some();
     if !(tls || verify || encrypt_only) {
         return Ok(None);

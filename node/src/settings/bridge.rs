@@ -47,6 +47,7 @@ fn parse_host_ip(text: &str) -> Result<IpAddr, SettingsError> {
 fn parse_bridge_address(text: &str) -> Result<Cidr, SettingsError> {
     let is_host_address = |cidr: &Cidr| {
         let (network, broadcast) = cidr.bounds();
+        // `bounds` returns numbers. Both bounds of a single-host subnet are the address itself.
         let (address, _) = Cidr::host(cidr.address).bounds();
         cidr.address.is_ipv4() && network < address && address < broadcast
     };
@@ -70,10 +71,10 @@ fn parse_pool(text: &str) -> Result<AddressPool, SettingsError> {
         }
     }
     let (base, size) = base.zip(size).ok_or_else(invalid)?;
-    // dockerd accepts IPv6 pools of any size.
+    // Only IPv4 subnets must leave room for hosts, because dockerd accepts IPv6 pools of any size.
     let host_bits = if base.address.is_ipv4() { HOST_BITS_MIN } else { 0 };
-    let longest = Cidr::host(base.address).prefix - host_bits;
-    if (base.prefix..=longest).contains(&size) {
+    let longest_prefix = Cidr::host(base.address).prefix - host_bits;
+    if (base.prefix..=longest_prefix).contains(&size) {
         Ok(AddressPool { base, size })
     } else {
         Err(invalid())

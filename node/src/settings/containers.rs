@@ -37,6 +37,7 @@ pub(super) fn parse(values: &Values) -> Result<ContainerSettings, SettingsError>
         settings.cdi_spec_dirs = directories.map(PathBuf::from).collect();
     }
     let features = values.all("feature");
+    // The last `--feature cdi=VALUE` wins.
     let cdi = features.iter().rev().find_map(|feature| feature.strip_prefix("cdi="));
     if cdi.is_some_and(|value| matches!(value.to_lowercase().as_str(), "false" | "f" | "0")) {
         settings.cdi_spec_dirs.clear();
@@ -44,7 +45,7 @@ pub(super) fn parse(values: &Values) -> Result<ContainerSettings, SettingsError>
     Ok(settings)
 }
 
-/// Returns whether a flag that defaults to `private` has its only other value.
+/// Parses a flag whose value is `private`, the default, or `other`. Returns whether it is `other`.
 fn is_mode(values: &Values, flag: &str, other: &str) -> Result<bool, SettingsError> {
     match values.text(flag) {
         None | Some("private") => Ok(false),
@@ -57,7 +58,7 @@ fn is_mode(values: &Values, flag: &str, other: &str) -> Result<bool, SettingsErr
     }
 }
 
-/// As in dockerd, zero means that the flag is not set.
+/// Parses a flag that is a number of microseconds. As in dockerd, zero means that the flag is not set.
 fn microseconds<T: FromStr>(values: &Values, flag: &str) -> Result<Option<T>, SettingsError> {
     let read = |text: &str| {
         text.parse()
@@ -69,9 +70,9 @@ fn microseconds<T: FromStr>(values: &Values, flag: &str) -> Result<Option<T>, Se
 fn host_gateway_ips(values: &Values) -> Result<Vec<IpAddr>, SettingsError> {
     let mut addresses: Vec<IpAddr> = Vec::new();
     for text in values.all("host-gateway-ip").iter().filter(|text| !text.is_empty()) {
-        let is_first = |address: &IpAddr| addresses.iter().all(|known| known.is_ipv4() != address.is_ipv4());
+        let is_first_of_family = |address: &IpAddr| addresses.iter().all(|known| known.is_ipv4() != address.is_ipv4());
         let remedy = "expected at most one IPv4 address and one IPv6 address";
-        let address = text.parse().ok().filter(is_first);
+        let address = text.parse().ok().filter(is_first_of_family);
         addresses.push(address.ok_or_else(|| SettingsError::invalid("host-gateway-ip", text, remedy))?);
     }
     Ok(addresses)

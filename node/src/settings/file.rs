@@ -24,17 +24,17 @@ const PROXY_KEYS: [&str; 3] = ["http-proxy", "https-proxy", "no-proxy"];
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Contents {
     pub(super) values: Values,
-    /// One for each value that a later one replaces.
+    /// A warning for each value that a later one replaces.
     pub(super) warnings: Vec<String>,
 }
 
-/// Reads the file. A missing file sets nothing, unless the user named it explicitly (`named`).
-pub(super) fn read(path: &Path, named: bool) -> Result<Contents, FileError> {
+/// Reads the file. A missing file sets nothing, unless the user gave its path (`is_explicit`).
+pub(super) fn read(path: &Path, is_explicit: bool) -> Result<Contents, FileError> {
     let mut bytes = Vec::new();
     match File::open(path).and_then(|file| file.take(CONFIG_FILE_BYTES_MAX + 1).read_to_end(&mut bytes)) {
         Ok(length) if length as u64 > CONFIG_FILE_BYTES_MAX => return Err(FileError::TooLarge(path.to_owned())),
         Ok(_) => {}
-        Err(error) if error.kind() == io::ErrorKind::NotFound && !named => return Ok(Contents::default()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !is_explicit => return Ok(Contents::default()),
         Err(source) => {
             return Err(FileError::Read {
                 path: path.to_owned(),
@@ -104,6 +104,7 @@ impl<'a> Document<'a> {
 
     fn add(&mut self, key: &str, raw: &'a RawValue) -> Result<(), FileError> {
         let Some(flag) = FLAGS.iter().find(|flag| flag.key == key && !key.is_empty()) else {
+            // If the key is a flag's name on the command line, suggest the key that the file uses for that flag.
             let intended = FLAGS.iter().find(|flag| flag.long == key && !flag.key.is_empty());
             let hint = intended.map(|flag| format!(": use '{}'", flag.key)).unwrap_or_default();
             return Err(self.invalid(raw, format!("unknown key '{key}'{hint}")));
@@ -113,7 +114,8 @@ impl<'a> Document<'a> {
             return Err(self.invalid(raw, format!("invalid value for '{key}': a list cannot contain a list")));
         }
         let line = self.line(raw);
-        // This is the only list whose default is not empty.
+        // An empty list adds no values, which would leave the default in effect. This is the only list whose default is
+        // not empty, so record an empty value, which turns CDI off.
         if key == "cdi-spec-dirs" && value.as_array().is_some_and(Vec::is_empty) {
             self.contents.values.push(flag.long, String::new(), line);
         }
@@ -185,6 +187,8 @@ struct Members<'a>(Vec<(String, &'a RawValue)>);
 impl<'a> Members<'a> {
     /// Returns the last occurrence of each key, in the order of the file.
     fn without_repeats(self) -> Vec<(String, &'a RawValue)> {
+        // The map keeps the last value of each key. The values are slices of the file's text, so sorting by address
+        // restores the file's order.
         let mut members = Vec::from_iter(BTreeMap::from_iter(self.0));
         members.sort_by_key(|(_, raw)| raw.get().as_ptr().addr());
         members

@@ -116,6 +116,7 @@ fn argument(flag: &'static Flag) -> clap::Arg {
     }
 }
 
+/// Builds the row of a flag that Shoal implements. The arguments are the fields of [`Flag`].
 const fn implemented(
     long: &'static str,
     short: Option<char>,

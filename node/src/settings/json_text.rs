@@ -30,8 +30,9 @@ fn decode(bytes: &[u8]) -> Result<String, TextError> {
 /// Replaces comments and trailing commas with spaces.
 fn blank_comments(text: &str) -> Result<String, TextError> {
     let mut json = String::with_capacity(text.len());
-    // The position in `json` of a comma that only white space and comments have followed.
-    let mut comma = None;
+    // The position in `json` of a comma that only white space and comments have followed. It is a trailing comma if a
+    // closing bracket comes next.
+    let mut pending_comma = None;
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
         let comment = comment_length(rest).map_err(|problem| TextError {
@@ -44,14 +45,14 @@ fn blank_comments(text: &str) -> Result<String, TextError> {
             rest = &rest[comment..];
             continue;
         }
-        match (first, comma) {
+        match (first, pending_comma) {
             (' ' | '\t' | '\n', _) => {}
-            (',', _) => comma = Some(json.len()),
+            (',', _) => pending_comma = Some(json.len()),
             ('}' | ']', Some(at)) => {
                 json.replace_range(at..=at, " ");
-                comma = None;
+                pending_comma = None;
             }
-            _ => comma = None,
+            _ => pending_comma = None,
         }
         let length = if first == '"' {
             string_length(rest)

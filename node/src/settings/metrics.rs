@@ -18,8 +18,8 @@ pub struct MetricsAddress {
 }
 
 impl MetricsAddress {
-    /// A malformed value turns metrics off with a warning. It does not stop the daemon, because a release without
-    /// metrics started with any value.
+    /// Parses the flag. A malformed value turns metrics off with a warning. It does not stop the daemon, because
+    /// releases without metrics accepted any value, and an upgraded daemon must still start.
     pub(super) fn parse(values: &Values, warnings: &mut Vec<String>) -> Option<Self> {
         let text = values.text(FLAG)?;
         let Some(address) = Self::from_text(text) else {

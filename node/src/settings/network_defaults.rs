@@ -32,14 +32,14 @@ impl NetworkDefaults {
         let mut defaults = Self::default();
         for text in values.all(FLAG).iter().filter(|text| !text.is_empty()) {
             let Some((driver, options)) = parse_options(text) else {
-                ignore(text.clone(), warnings)?;
+                warn_or_refuse(text.clone(), warnings)?;
                 continue;
             };
             for (key, value) in options {
                 if is_supported(driver, &key, &value) {
                     defaults.0.entry(driver.to_owned()).or_default().insert(key, value);
                 } else {
-                    ignore(format!("{driver}={key}={value}"), warnings)?;
+                    warn_or_refuse(format!("{driver}={key}={value}"), warnings)?;
                 }
             }
         }
@@ -97,7 +97,7 @@ fn is_supported(driver: &str, key: &str, value: &str) -> bool {
 }
 
 /// Warns about an unsupported option, or fails if the option would protect a network.
-fn ignore(value: String, warnings: &mut Vec<String>) -> Result<(), SettingsError> {
+fn warn_or_refuse(value: String, warnings: &mut Vec<String>) -> Result<(), SettingsError> {
     if PROTECTIVE.iter().any(|name| value.contains(name)) {
         let missing = "does not have this option or value for that driver";
         return Err(SettingsError::Unsupported {

@@ -23,7 +23,7 @@ struct Unsupported {
     flag: &'static str,
     /// Whether this value asks for the protection. Other values are accepted and have no effect.
     protects: fn(&str) -> bool,
-    /// Completes "Shoal ...".
+    /// What Shoal lacks, as the rest of a sentence that starts with "Shoal" in the error message.
     missing: &'static str,
 }
 

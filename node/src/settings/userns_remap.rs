@@ -26,45 +26,48 @@ fn resolve(value: &str) -> Result<IdMappings, String> {
         find_user(user)?
     };
     let group = group.map(find_group).transpose()?;
-    // Returns the ranges of the first of `owners` that has any. Each owner is the list of its names.
-    let read = |path: &str, owners: &[&Vec<String>]| {
-        let text = match std::fs::read_to_string(path) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            read => read.map_err(|error| format!("failed to read {path}: {error}"))?,
-        };
-        for names in owners {
-            let found = ranges(&text, names).map_err(|line| {
-                format!("the line {line:?} of {path} is invalid: expected NAME:FIRST:COUNT with 32-bit numbers above 0")
-            })?;
-            if !found.is_empty() {
-                return Ok(found);
-            }
-        }
-        Err(format!(
-            "{path} has no ranges for {0}: add a line with unused IDs, such as {0}:231072:65536",
-            user[0]
-        ))
+    // The group's ranges are preferred. If it has none, the user's ranges in /etc/subgid apply.
+    let gid_owners = match &group {
+        Some(group) => vec![group.as_slice(), user.as_slice()],
+        None => vec![user.as_slice()],
     };
-    let groups = match &group {
-        Some(group) => vec![group, &user],
-        None => vec![&user],
-    };
+    let user_name = &user[0];
     Ok(IdMappings {
-        uids: read("/etc/subuid", &[&user])?,
-        gids: read("/etc/subgid", &groups)?,
+        uids: read_ranges("/etc/subuid", &[user.as_slice()], user_name)?,
+        gids: read_ranges("/etc/subgid", &gid_owners, user_name)?,
     })
 }
 
-/// Returns the name and the number, either of which can own a range.
+/// Returns the ranges in the file `path` of the first of `owners` that has any. Each owner is given as the list of
+/// names under which the file may list it. `user_name` is for the error message.
+fn read_ranges(path: &str, owners: &[&[String]], user_name: &str) -> Result<Vec<IdRange>, String> {
+    let text = match std::fs::read_to_string(path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+        Err(error) => return Err(format!("failed to read {path}: {error}")),
+    };
+    for names in owners {
+        let found = ranges(&text, names).map_err(|line| {
+            format!("the line {line:?} of {path} is invalid: expected NAME:FIRST:COUNT with 32-bit numbers above 0")
+        })?;
+        if !found.is_empty() {
+            return Ok(found);
+        }
+    }
+    Err(format!(
+        "{path} has no ranges for {user_name}: add a line with unused IDs, such as {user_name}:231072:65536"
+    ))
+}
+
+/// Looks up a user by name or ID. Returns its name and its ID, because /etc/subuid may list it under either.
 fn find_user(text: &str) -> Result<Vec<String>, String> {
     let found = match text.parse() {
         Ok(uid) => User::from_uid(Uid::from_raw(uid)),
         Err(_) => User::from_name(text),
     };
-    let user = found
-        .ok()
-        .flatten()
-        .ok_or("no such user: expected default, or an existing USER[:GROUP]")?;
+    let Ok(Some(user)) = found else {
+        return Err("no such user: expected default, or an existing USER[:GROUP]".to_owned());
+    };
     Ok(vec![user.name, user.uid.to_string()])
 }
 
@@ -73,10 +76,9 @@ fn find_group(text: &str) -> Result<Vec<String>, String> {
         Ok(gid) => Group::from_gid(Gid::from_raw(gid)),
         Err(_) => Group::from_name(text),
     };
-    let group = found
-        .ok()
-        .flatten()
-        .ok_or("no such group: expected default, or an existing USER[:GROUP]")?;
+    let Ok(Some(group)) = found else {
+        return Err("no such group: expected default, or an existing USER[:GROUP]".to_owned());
+    };
     Ok(vec![group.name])
 }
 

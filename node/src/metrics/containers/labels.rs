@@ -6,8 +6,9 @@ use crate::convert::{SERVICE_ID_LABEL, SERVICE_NAME_LABEL, STACK_LABEL, TASK_ID_
 
 /// The labels that all series of a container share.
 ///
-/// The library would check and copy each of up to nine labels for each of twenty series. They are therefore rendered
-/// once, and passed as the name of the last label, which the text formats write unchanged.
+/// The Prometheus library would check and copy each of up to nine labels for each of twenty series. The labels are
+/// therefore rendered once, and passed to the library as a single label. Its name is the text
+/// `id="...",image="...",name`, which the text formats write unchanged, and its value is the container's name.
 #[derive(Debug)]
 pub(super) struct ContainerLabels<'a> {
     rendered: String,
@@ -16,7 +17,9 @@ pub(super) struct ContainerLabels<'a> {
 
 impl<'a> ContainerLabels<'a> {
     pub(super) fn new(record: &'a ContainerRecord) -> Self {
-        // A container inherits its image's labels, which can be those of a committed task or of a Compose build.
+        // Choose the labels by the container's owner; `Owner::Client` marks a task's container. The labels alone cannot
+        // tell, because a container inherits its image's labels, which can be those of a committed task or of a Compose
+        // build.
         let exported: &[&str] = if record.owner == Owner::Client {
             &TASK_LABELS
         } else {
@@ -49,7 +52,8 @@ fn push_label(rendered: &mut String, name: &str, value: &str) {
     rendered.extend([name, "=\"", &value, "\","]);
 }
 
-/// Other labels are not exported, because they can hold anything and every value creates a series.
+/// The labels that are exported for a task's container. Others are not, because they can hold anything and every value
+/// creates a series.
 const TASK_LABELS: [&str; 6] = [
     STACK_LABEL,
     "com.docker.swarm.node.id",

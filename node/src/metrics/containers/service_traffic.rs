@@ -21,8 +21,8 @@ pub(super) struct ServiceTotals {
 
 #[derive(Debug)]
 pub(super) struct ServiceTraffic {
-    /// Older tasks count only from their first sample. An earlier daemon has reported their traffic, and Prometheus
-    /// would count it again.
+    /// When this daemon began to count. A task that started earlier counts only from its first sample, because an
+    /// earlier daemon has reported its traffic, and Prometheus would count it again.
     created_at: Timestamp,
     /// By container ID.
     tasks: HashMap<String, Seen>,
@@ -30,6 +30,7 @@ pub(super) struct ServiceTraffic {
     services: BTreeMap<(String, String), Seen>,
 }
 
+/// The counters of a task or the totals of a service, and when they were last updated.
 #[derive(Debug, Default)]
 struct Seen {
     traffic: Traffic,
@@ -47,6 +48,7 @@ impl ServiceTraffic {
 
     /// Adds what the tasks have transferred since their previous samples, and returns the totals.
     pub(super) fn update(&mut self, samples: &[ContainerUsage], now: Timestamp) -> Vec<ServiceTotals> {
+        // `Owner::Client` marks a task's container.
         for sample in samples.iter().filter(|sample| sample.record.owner == Owner::Client) {
             let record = &sample.record;
             let Some(network) = &sample.network else {
@@ -69,15 +71,15 @@ impl ServiceTraffic {
             );
             let service = self.services.entry(key).or_default();
             for (index, count) in current.into_iter().enumerate() {
-                // A count can drop, because a task that is exiting can lack its interfaces.
-                let last = task.traffic[index];
-                service.traffic[index] += count.saturating_sub(last);
-                task.traffic[index] = count.max(last);
+                // A count can drop, because a task that is exiting can lack its interfaces. Keep the highest one.
+                let highest = task.traffic[index];
+                service.traffic[index] += count.saturating_sub(highest);
+                task.traffic[index] = count.max(highest);
             }
             task.at = now;
             service.at = now;
         }
-        // A task that is missing from one sample must not be counted again from its start.
+        // Keep entries for a while, so that a task that is missing from one sample is not counted again from its start.
         let is_recent = |seen: &Seen| now.since(seen.at) < SERVICE_TRAFFIC_RETENTION;
         self.tasks.retain(|_, seen| is_recent(seen));
         self.services.retain(|_, seen| is_recent(seen));
