@@ -22,7 +22,7 @@ pub(crate) struct ActivatedSocket {
     pub(crate) socket: OwnedFd,
 }
 
-/// Reports the daemon's state. Does nothing without a service manager.
+/// Reports the daemon's state to the socket that `NOTIFY_SOCKET` named. Does nothing without a service manager.
 #[derive(Debug, Clone)]
 pub(crate) struct Notifier(Option<OsString>);
 
@@ -48,7 +48,7 @@ pub(crate) fn take_environment() -> io::Result<(Notifier, Vec<ActivatedSocket>)>
 
 impl Notifier {
     pub(crate) fn send(&self, state: &NotifyState<'_>) {
-        // `sd_notify::notify` cannot be used, because it reads the variable on every call.
+        // `sd_notify::notify` cannot be used, because it reads `NOTIFY_SOCKET`, which `take_environment` has removed.
         let Some(socket) = &self.0 else { return };
         let address = match socket.as_bytes().strip_prefix(b"@") {
             Some(name) => SocketAddr::from_abstract_name(name),

@@ -1,7 +1,12 @@
-//! `shoald copy-volumes`, with which `shoal migrate` copies volumes between Docker's and Shoal's directories on one host.
+//! `shoald copy-volumes`, with which `shoal migrate` copies volumes between Docker's and Shoal's directories on one
+//! host.
 //!
-//! Each line of stdin asks for one pass, as `[IS_FINAL, [[FROM, TO], ...]]` in JSON. Once it is on disk, a line on stdout
-//! has the Unix time. The process exits as soon as stdin ends, so that the copy of a client that was killed does not continue.
+//! A pass brings each copy up to date with its source. Live passes run while the source may change. The final pass
+//! runs when nothing writes to it, and verifies the copy.
+//!
+//! Each line of stdin asks for one pass, as `[IS_FINAL, [[FROM, TO], ...]]` in JSON. When the pass is on disk, the
+//! process writes the Unix time as a line to stdout. It exits as soon as stdin ends, so that copying does not continue
+//! after the client was killed.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read, Write};
@@ -18,6 +23,7 @@ const REQUEST_BYTES_MAX: u64 = 32 << 20;
 pub fn run() -> io::Result<()> {
     let (sender, requests) = sync_channel(1);
     std::thread::spawn(move || read_requests(&sender));
+    // Each copy stays open between passes, under the path of its destination.
     let mut copies = BTreeMap::new();
     for line in requests {
         let (is_final, trees): (bool, Vec<(PathBuf, PathBuf)>) = serde_json::from_str(&line)?;

@@ -99,7 +99,7 @@ pub trait SystemBackend: Send + Sync + 'static {
     /// Returns this node's swarm membership, for the `_ping` response header. Must not block.
     fn swarm_membership(&self) -> SwarmMembership;
 
-    /// The server fills in the API versions.
+    /// Returns the daemon's version. The server fills in the API versions.
     async fn version(&self) -> Result<SystemVersion, ApiError>;
 
     async fn info(&self) -> Result<SystemInfo, ApiError>;
@@ -147,7 +147,7 @@ pub trait SwarmBackend: Send + Sync + 'static {
 
     async fn update_swarm(&self, query: SwarmUpdateQuery, spec: SwarmSpec) -> Result<(), ApiError>;
 
-    /// Returns an empty string if autolock is off.
+    /// Returns the key that unlocks the managers, or an empty string if autolock is off.
     async fn unlock_key(&self) -> Result<String, ApiError>;
 
     async fn unlock_swarm(&self, key: String) -> Result<(), ApiError>;
@@ -285,10 +285,12 @@ pub trait ImageBackend: Send + Sync + 'static {
         self.inspect_distribution(name, auth).await
     }
 
-    /// Returns the `VOLUME`s of the image that a lookup of `name` has found, or `None` if they cannot be read.
+    /// Returns the paths of an image's `VOLUME`s, or `None` if they cannot be read. `digest` is what an earlier lookup
+    /// of `name` returned.
     async fn image_volumes(&self, name: &str, digest: &str, auth: AuthConfig) -> Option<Vec<String>>;
 
-    /// Describes the image of a stack's files whose tar archive has this digest. With `archive`, also creates it.
+    /// The files of a stack's project reach the nodes as an image. Describes the image for the tar archive with this
+    /// digest. If `archive` is given, also creates the image from it.
     async fn project_files(
         &self,
         stack: &str,

@@ -1,4 +1,5 @@
-//! Who makes the request that the current task serves.
+//! Identifies the client whose request the current Tokio task serves, and collects the details for that request's audit
+//! entry. Both are task-local values.
 //!
 //! Outside [`Caller::scope`] the caller has no rights, so work that loses its caller fails instead of running as root.
 
@@ -25,18 +26,17 @@ pub struct Caller {
     pub rights: Rights,
 }
 
+/// How a caller was identified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CallerKind {
     /// A client of the daemon's own sockets, or the daemon itself.
     Host,
-    /// A client of the read-only socket.
+    /// A container that uses the read-only API socket.
     Task,
-    User {
-        id: u128,
-        serial: u64,
-    },
-    /// A user whom a manager has admitted to one container. To run commands there, its volumes must be the stack's own
-    /// or among these.
+    /// A user of the swarm, who has presented a certificate.
+    User { id: u128, serial: u64 },
+    /// A user whom a manager has admitted to one container of `stack`. The user may run commands there only if each
+    /// volume of the container belongs to the stack or is listed in `volumes`.
     Admitted {
         stack: String,
         volumes: Vec<String>,
@@ -44,9 +44,8 @@ pub enum CallerKind {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         user: Option<(u128, u64)>,
     },
-    Anonymous {
-        reason: String,
-    },
+    /// A client that could not be identified. `reason` tells it why its requests are refused.
+    Anonymous { reason: String },
 }
 
 impl Caller {
@@ -81,6 +80,7 @@ impl Caller {
         }
     }
 
+    /// Returns the caller of the current request. Outside [`Caller::scope`], that is an anonymous caller.
     #[must_use]
     pub fn current() -> Arc<Self> {
         CALLER
@@ -110,7 +110,8 @@ impl Caller {
             .has(right, labels.get("com.docker.stack.namespace").map(String::as_str))
     }
 
-    /// Users other than administrators see only the containers of tasks.
+    /// Returns whether the caller may see a container with these labels. Administrators and clients of the read-only
+    /// socket see all containers. Other users see only those of the tasks that they may view.
     #[must_use]
     pub fn sees_container(&self, labels: &StringMap) -> bool {
         if self.is_admin() || self.kind == CallerKind::Task {
@@ -142,9 +143,9 @@ impl Caller {
 pub(crate) async fn with_notes<F: Future>(work: F) -> (F::Output, AuditEntry) {
     let noted = async {
         let output = work.await;
-        let mut taken = AuditEntry::default();
-        Caller::note(|entry| std::mem::swap(entry, &mut taken));
-        (output, taken)
+        let mut notes = AuditEntry::default();
+        Caller::note(|entry| std::mem::swap(entry, &mut notes));
+        (output, notes)
     };
     ENTRY.scope(Mutex::default(), noted).await
 }

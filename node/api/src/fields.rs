@@ -44,6 +44,7 @@ pub fn refusals(schema: Schema, document: &Value) -> Vec<String> {
     messages
 }
 
+/// Checks the field at the dotted `path` and everything inside it, and adds a message for each refused value.
 fn check(path: &str, handling: Handling, value: &Value, messages: &mut Vec<String>) {
     if is_zero(value) || messages.len() >= REFUSED_FIELDS_MAX {
         return;
@@ -58,7 +59,8 @@ fn check(path: &str, handling: Handling, value: &Value, messages: &mut Vec<Strin
             return;
         }
         (Handling::Object(schema), _) => {
-            for (key, member) in value.as_object().into_iter().flatten() {
+            let Some(members) = value.as_object() else { return };
+            for (key, member) in members {
                 if let Some((name, handling)) = schema.iter().find(|(name, _)| name.eq_ignore_ascii_case(key)) {
                     let member_path = format!("{path}.{name}");
                     check(member_path.trim_start_matches('.'), *handling, member, messages);
@@ -67,7 +69,8 @@ fn check(path: &str, handling: Handling, value: &Value, messages: &mut Vec<Strin
             return;
         }
         (Handling::Map(schema), _) => {
-            for (key, member) in value.as_object().into_iter().flatten() {
+            let Some(members) = value.as_object() else { return };
+            for (key, member) in members {
                 let member_path = format!("{path}.{}", printable(key));
                 check(&member_path, Handling::Object(schema), member, messages);
             }
@@ -80,7 +83,10 @@ fn check(path: &str, handling: Handling, value: &Value, messages: &mut Vec<Strin
         }
         _ => return,
     };
-    let text = printable(&value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+    let text = match value.as_str() {
+        Some(unquoted) => printable(unquoted),
+        None => printable(&value.to_string()),
+    };
     messages.push(format!(
         "{}invalid value '{text}' for {path}: {remedy}",
         dockerd_prefix(path, &text)

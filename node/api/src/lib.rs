@@ -2,8 +2,8 @@
 //! `Backend`, whose traits this crate declares and the daemon implements.
 //!
 //! This crate owns everything on the wire: paths, queries, bodies, API versions, status codes and streams. It does not
-//! depend on the store, the runtime or any other Shoal crate. Clients that need only the types use `default-features =
-//! false`.
+//! depend on the store, the runtime or the domain model. Clients that need only the types use
+//! `default-features = false`.
 
 pub mod types;
 
@@ -32,5 +32,6 @@ pub use server::{
     get_from_node, remove_volume_from_node, serve, serve_with_idle_timeout,
 };
 
-/// Set on logs to which the parameter `grep` was applied. A daemon before format version 14 ignores the parameter.
+/// The response header that confirms that logs were filtered by the parameter `grep`. A daemon before format version 14
+/// ignores the parameter, which a client can tell by the missing header.
 pub const GREP_HEADER: &str = "x-shoal-grep";

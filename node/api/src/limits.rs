@@ -37,7 +37,8 @@ pub(crate) const CONNECTIONS_MAX: usize = 1024;
 /// and some never close them.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The same while a listener has [`CONNECTIONS_MAX`] connections: enough for a new client to send its request.
+/// Replaces [`IDLE_TIMEOUT`] while a listener has [`CONNECTIONS_MAX`] connections: enough for a new client to send its
+/// request.
 pub(crate) const IDLE_TIMEOUT_AT_LIMIT: Duration = Duration::from_secs(1);
 
 /// Minimum time between warnings about [`CONNECTIONS_MAX`], which a leaking client reaches with every connection.
@@ -55,14 +56,15 @@ pub(crate) const UPLOAD_CHUNKS_MAX: usize = 16;
 /// How long a client may keep sending to a process that has exited, so that it can still read the end of the output.
 pub(crate) const HIJACK_LINGER: Duration = Duration::from_secs(2);
 
-/// How long the output of a hijacked Unix connection waits for the client to read the response headers. It covers a
-/// client that an overloaded host does not schedule, and is the whole cost to one that reads only later.
+/// How long the output of a hijacked Unix connection waits for the client to read the response headers. That is enough
+/// for a client on an overloaded host. A client that reads only later is delayed by at most this time.
 pub(crate) const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Interval between checks during that wait: the resolution of the runtime's timer.
 pub(crate) const HEADER_READ_POLL: Duration = Duration::from_millis(1);
 
-/// The same wait over TCP, where reads are not visible: long enough for a client to wake up, too short to notice.
+/// The fixed delay of that output over TCP, where the server cannot see the client's reads: long enough for a client to
+/// wake up, too short to notice.
 pub(crate) const HEADER_DELAY_TCP: Duration = Duration::from_millis(30);
 
 /// Largest backup accepted. The managers' largest snapshot is 1 GiB, and the rest of the file is a few hundred bytes.
@@ -94,14 +96,16 @@ pub(crate) const REMOTE_EXECS_MAX: usize = 4096;
 /// Largest JSON document that is read from another node: the usage of many thousands of tasks or volumes.
 pub(crate) const NODE_RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-/// Largest stdcopy frame from another node, which is buffered whole. It holds one read, or one log line and its details.
+/// Largest stdcopy frame from another node, which is buffered whole. It holds one read, or one log line and its
+/// details.
 pub(crate) const RELAYED_FRAME_BYTES_MAX: usize = 4 << 20;
 
 /// How long a manager may take to send its request. It connects only when it has one.
 pub(crate) const FORWARDED_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long another node may take to start its response, or to finish one that is read whole. It only frees the
-/// connections to a stalled daemon, so it allows for the slowest endpoint: measuring a large container for `inspect --size`.
+/// connections to a stalled daemon, so it allows for the slowest endpoint: measuring a large container for `inspect
+/// --size`.
 pub(crate) const FORWARDED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The most log lines in one HTTP chunk, for a client that asks for batches. With the longest lines, that is 16 MiB.

@@ -1,4 +1,7 @@
 //! The actor that owns this node's swarm membership. It handles one request or event at a time.
+//!
+//! `SwarmNode` has further methods in the sibling modules: `enter`, `recover` and `restore` start a membership,
+//! `autolock` resumes one, and `renewal` and `address_change` keep its certificate and addresses current.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -35,9 +38,11 @@ pub struct SwarmNode {
     events: mpsc::Receiver<WorkerEvent>,
     requests: mpsc::Receiver<SwarmCommand>,
     view: watch::Sender<Arc<SwarmView>>,
+    /// `None` while this node is in no swarm, is locked, or has failed to resume its membership.
     pub(super) member: Option<Member>,
     /// Set instead of `member` while this manager is locked.
     pub(super) locked: Option<Locked>,
+    /// Why the previous membership could not be resumed at startup. Empty if there is no such failure.
     error: String,
     /// Why the manager is not running, although it should be. Empty if there is no failure.
     pub(super) manager_failure: String,
@@ -75,10 +80,10 @@ impl SwarmNode {
     ) -> (Self, SwarmHandle) {
         let (requests_in, requests) = mpsc::channel(SWARM_REQUESTS);
         let (view, view_out) = watch::channel(Arc::new(SwarmView::default()));
-        let current = view_out.clone();
+        let view_for_peers = view_out.clone();
         config
             .peers
-            .follow_managers(move || current.borrow().current_managers());
+            .follow_managers(move || view_for_peers.borrow().current_managers());
         let node = Self {
             state_file: StateFile::new(&config.directory),
             directory: config.directory,
@@ -118,12 +123,12 @@ impl SwarmNode {
         self.publish_view();
         // Renew immediately if the certificate expired while the node was down, because nothing else works without it.
         let has_expired = self.member.as_ref().is_some_and(|member| member.identity.has_expired());
-        let first = if has_expired {
+        let first_check = if has_expired {
             Duration::ZERO
         } else {
             self.until_renewal_check()
         };
-        let mut renewal = Box::pin(tokio::time::sleep(first));
+        let mut renewal = Box::pin(tokio::time::sleep(first_check));
         let watch = AddressWatch::open();
         if let Err(error) = &watch {
             tracing::warn!(%error, "cannot watch host addresses; changes will not be noticed until the next start");
@@ -167,6 +172,7 @@ impl SwarmNode {
         }
     }
 
+    /// Stores why the manager is not running, which makes the timer restart it. A repeated failure is logged only once.
     pub(super) fn record_manager_failure(&mut self, error: &(dyn std::error::Error + 'static)) {
         let cause = shoal_api::ApiError::from_source(error).message;
         let text = format!(
@@ -194,6 +200,7 @@ impl SwarmNode {
         }
     }
 
+    /// Performs a request. The view is published before the reply, so that the requester sees the result in it.
     async fn handle_request(&mut self, request: SwarmCommand) {
         match request {
             SwarmCommand::Init(parameters, reply) => {
@@ -226,6 +233,7 @@ impl SwarmNode {
                 self.publish_view();
                 drop(reply.send(outcome));
             }
+            // `run` handles this request itself, because it ends the loop.
             SwarmCommand::Stop(done) => {
                 let _sent = done.send(());
             }
@@ -246,9 +254,11 @@ impl SwarmNode {
         member.update_peer_port(!self.manager_failure.is_empty()).await;
         let holder = member.identity.current().holder;
         let validity = member.identity.current().validity;
+        // The largest jitter gives the end of the renewal window. After that time, the renewal is overdue.
+        let latest_renewal = validity.renew_at(u64::MAX);
         self.worker
             .history()
-            .watch_certificate(validity.renew_at(u64::MAX), validity.not_after);
+            .watch_certificate(latest_renewal, validity.not_after);
         let session = SwarmSession {
             node: holder.node,
             managers: member.state.managers.clone(),
@@ -301,6 +311,7 @@ impl SwarmNode {
             WorkerEvent::Managers(managers) => self.remember_managers(managers),
             WorkerEvent::RoleWanted(role) => {
                 self.registered = true;
+                // The role is part of the certificate, so a promotion or a demotion takes effect through a renewal.
                 if self.member.as_ref().is_some_and(|member| member.role() != role) {
                     self.renew().await;
                 }

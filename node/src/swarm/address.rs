@@ -100,16 +100,12 @@ pub fn host_addresses() -> Vec<InterfaceAddress> {
         return Vec::new();
     };
     let floating = floating_addresses();
-    let address = |storage: &nix::sys::socket::SockaddrStorage| {
-        let v4 = storage.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
-        v4.or_else(|| storage.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
-    };
     interfaces
         .filter_map(|interface| {
             let address = interface
                 .address
                 .as_ref()
-                .and_then(address)
+                .and_then(ip_address)
                 .filter(|address| !floating.contains(address))?;
             let usable = interface.flags.contains(InterfaceFlags::IFF_UP)
                 && !interface.flags.contains(InterfaceFlags::IFF_LOOPBACK);
@@ -120,6 +116,14 @@ pub fn host_addresses() -> Vec<InterfaceAddress> {
             })
         })
         .collect()
+}
+
+/// Returns the IP address in a socket address, or `None` for another family, such as a link-layer address.
+fn ip_address(storage: &nix::sys::socket::SockaddrStorage) -> Option<IpAddr> {
+    if let Some(v4) = storage.as_sockaddr_in() {
+        return Some(IpAddr::V4(v4.ip()));
+    }
+    storage.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip()))
 }
 
 /// Resolves `--listen-addr`. An empty value means all addresses and the default port.
@@ -177,20 +181,23 @@ pub fn advertise(
 
 /// Returns the source address of this host's route to the first routable remote. Sends no packets.
 pub async fn source_address_for(remotes: &[String]) -> Option<IpAddr> {
-    let source = |remote: SocketAddr| {
-        let socket = UdpSocket::bind(if remote.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
-        socket.connect(remote).ok()?;
-        let local = socket.local_addr().ok()?.ip();
-        (!local.is_loopback()).then_some(local)
-    };
     for remote in remotes {
         if let Ok(mut addresses) = tokio::net::lookup_host(remote).await
-            && let Some(local) = addresses.find_map(source)
+            && let Some(local) = addresses.find_map(route_source)
         {
             return Some(local);
         }
     }
     None
+}
+
+/// Returns the source address that the kernel chooses for `remote`, unless that is a loopback address. Connecting a UDP
+/// socket only looks up the route.
+fn route_source(remote: SocketAddr) -> Option<IpAddr> {
+    let socket = UdpSocket::bind(if remote.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+    socket.connect(remote).ok()?;
+    let local = socket.local_addr().ok()?.ip();
+    if local.is_loopback() { None } else { Some(local) }
 }
 
 /// Adds the default port to a manager address from a join request, if it has none.
@@ -212,6 +219,7 @@ pub fn data_path(value: &str, advertise: SocketAddr, host: &[InterfaceAddress]) 
     if value.is_empty() {
         return Ok(advertise.ip());
     }
+    // Only the IP address is used, so the default port does not matter.
     let address = resolve(DATA_PATH, value, 0, host)?.ip();
     if address.is_unspecified() {
         Err(AddressError::UnspecifiedDataPath(value.to_owned()))
@@ -245,6 +253,8 @@ pub fn replacement_address(lost: IpAddr, interface: &str, host: &[InterfaceAddre
     }
 }
 
+/// Returns the host's only LAN address, and fails if it has none or several. IPv6 addresses count only on a host
+/// without an IPv4 address.
 fn only_address(host: &[InterfaceAddress]) -> Result<IpAddr, AddressError> {
     let v4: Vec<&InterfaceAddress> = lan_addresses(host).filter(|entry| entry.address.is_ipv4()).collect();
     let candidates = if v4.is_empty() {
@@ -289,6 +299,8 @@ fn is_container_interface(interface: &str) -> bool {
             .any(|prefix| interface.starts_with(prefix))
 }
 
+/// Parses `ADDRESS[:PORT]` or `INTERFACE[:PORT]`, with `port` as the default. An interface stands for its only IPv4
+/// address or, if it has none, for its only routable IPv6 address.
 fn resolve(flag: &'static str, value: &str, port: u16, host: &[InterfaceAddress]) -> Result<SocketAddr, AddressError> {
     if let Ok(address) = value.parse::<SocketAddr>() {
         return Ok(address);

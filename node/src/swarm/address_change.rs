@@ -23,7 +23,7 @@ impl SwarmNode {
         if current == member.state {
             return;
         }
-        let before = std::mem::replace(&mut member.state, current);
+        let previous = std::mem::replace(&mut member.state, current);
         let current = &member.state;
         if let Err(error) = self.state_file.store(current) {
             tracing::warn!(
@@ -31,11 +31,12 @@ impl SwarmNode {
                 "failed to store this host's addresses"
             );
         }
-        let used = |state: &SwarmState| (state.listen, state.advertise, state.data_path);
-        if used(&before) == used(current) {
+        // If only the names of the interfaces have changed, nothing needs to reconnect.
+        let addresses_of = |state: &SwarmState| (state.listen, state.advertise, state.data_path);
+        if addresses_of(&previous) == addresses_of(current) {
             return;
         }
-        tracing::warn!(before = %before.advertise, now = %current.advertise, "this host's address has changed");
+        tracing::warn!(before = %previous.advertise, now = %current.advertise, "this host's address has changed");
         if member.role() == Role::Manager {
             // The other managers learn the new address when this manager connects to them.
             member.stop_manager().await;
@@ -57,16 +58,17 @@ impl SwarmNode {
         let Some(manager) = member.manager.as_ref().map(shoal_manager::Manager::handle) else {
             return;
         };
-        let own = member.state.advertise.to_string();
+        let own_address = member.state.advertise.to_string();
         let others: Vec<String> = member
             .state
             .managers
             .iter()
-            .filter(|other| **other != own)
+            .filter(|other| **other != own_address)
             .cloned()
             .collect();
         self.discovery_task.spawn(boxed(async move {
             contact_managers(&manager, others).await;
+            // This task shares the set of discovery tasks, but discovers no addresses.
             Vec::new()
         }));
     }
@@ -77,11 +79,12 @@ impl SwarmNode {
         if !self.discovery_task.is_empty() {
             return;
         }
-        let known = member.state.managers.iter().filter_map(|manager| {
+        // A manager that has moved probably listens on the same port as before, or on the same one as this node.
+        let known_ports = member.state.managers.iter().filter_map(|manager| {
             let (_host, port) = manager.rsplit_once(':')?;
             port.parse().ok()
         });
-        let mut ports: Vec<u16> = known.chain([member.state.listen.port()]).collect();
+        let mut ports: Vec<u16> = known_ports.chain([member.state.listen.port()]).collect();
         ports.sort();
         ports.dedup();
         let holder = member.identity.current().holder;

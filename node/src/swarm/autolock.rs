@@ -44,6 +44,8 @@ impl SwarmNode {
         self.connect_worker().await
     }
 
+    /// Records that the manager is locked, and gives the worker a session that cannot connect, so that it keeps running
+    /// its saved assignments.
     async fn stay_locked(&mut self, state: SwarmState) -> Result<(), SwarmError> {
         let holder = CertificateFiles::new(&self.directory)
             .holder()?
@@ -81,10 +83,10 @@ impl SwarmNode {
     /// Applies a change of the swarm's unlock key to this manager.
     pub(super) async fn relock(&mut self, key: Option<UnlockKey>) {
         let Some(member) = &mut self.member else { return };
-        let is_new = key.is_some() && member.keystore.unlock_key() != key.as_ref();
+        let is_new_key = key.is_some() && member.keystore.unlock_key() != key.as_ref();
         match member.relock(key).await {
             // Replace the private key, because it was stored in plaintext or under an unlock key that is now revoked.
-            Ok(()) if is_new => self.renew().await,
+            Ok(()) if is_new_key => self.renew().await,
             Ok(()) => {}
             Err(error) => {
                 let error = &error as &dyn std::error::Error;

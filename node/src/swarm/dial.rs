@@ -10,7 +10,8 @@ use super::state::SwarmState;
 
 /// Returns the address at which a node with this state and role reaches the manager that advertises `address`.
 pub(super) fn dial_address(state: &SwarmState, role: Role, address: &str) -> String {
-    // A worker behind the same NAT as a manager can have the same advertise address.
+    // Only a manager's own address is replaced. The role matters, because a worker behind the same NAT as a manager can
+    // have the same advertise address.
     if role != Role::Manager || address.parse() != Ok(state.advertise) {
         return address.to_owned();
     }
@@ -18,7 +19,8 @@ pub(super) fn dial_address(state: &SwarmState, role: Role, address: &str) -> Str
     let ip: IpAddr = if !state.listen.ip().is_unspecified() {
         state.listen.ip()
     } else if state.interfaces.contains_key(&advertised) {
-        // The manager records the connection's source as the node's address, so loopback is the last choice.
+        // The advertised address is on this host. It is preferred to loopback, because the manager records the
+        // connection's source as the node's address.
         advertised
     } else if advertised.is_ipv4() {
         Ipv4Addr::LOCALHOST.into()

@@ -53,6 +53,7 @@ impl Responder {
     }
 }
 
+/// Replies to each query for `cluster` whose node `is_known`, until the socket fails.
 async fn respond<F: Future<Output = bool>>(
     socket: UdpSocket,
     cluster: ClusterId,
@@ -62,20 +63,21 @@ async fn respond<F: Future<Output = bool>>(
     let mut buffer = [0; DATAGRAM_BYTES_MAX];
     let reply = DiscoveryMessage::Reply { cluster, port }.to_text();
     loop {
-        match socket.recv_from(&mut buffer).await {
-            Ok((length, from)) => {
-                if let Some(DiscoveryMessage::Query(requester)) = DiscoveryMessage::parse(&buffer[..length])
-                    && requester.cluster == cluster
-                    && is_known(requester.node).await
-                    && let Err(error) = socket.send_to(reply.as_bytes(), from).await
-                {
-                    tracing::debug!(%from, %error, "failed to reply to a discovery query");
-                }
-            }
+        let (length, from) = match socket.recv_from(&mut buffer).await {
+            Ok(received) => received,
             Err(error) => {
                 tracing::warn!(%error, "stopped answering discovery queries");
                 return;
             }
+        };
+        let Some(DiscoveryMessage::Query(requester)) = DiscoveryMessage::parse(&buffer[..length]) else {
+            continue;
+        };
+        if requester.cluster != cluster || !is_known(requester.node).await {
+            continue;
+        }
+        if let Err(error) = socket.send_to(reply.as_bytes(), from).await {
+            tracing::debug!(%from, %error, "failed to reply to a discovery query");
         }
     }
 }
@@ -97,6 +99,7 @@ pub(super) async fn discover(requester: Requester, ports: &[u16], host: &[Interf
     found
 }
 
+/// Sends a query from one of this host's addresses, and collects the managers that reply before `until`.
 async fn discover_from(
     from: &InterfaceAddress,
     requester: Requester,
@@ -112,12 +115,12 @@ async fn discover_from(
         }
     };
     let mut buffer = [0; DATAGRAM_BYTES_MAX];
-    while let Ok(Ok((length, from))) = timeout_at(until, socket.recv_from(&mut buffer)).await {
-        if let Some(DiscoveryMessage::Reply { cluster: theirs, port }) = DiscoveryMessage::parse(&buffer[..length])
-            && theirs == requester.cluster
+    while let Ok(Ok((length, sender))) = timeout_at(until, socket.recv_from(&mut buffer)).await {
+        if let Some(DiscoveryMessage::Reply { cluster, port }) = DiscoveryMessage::parse(&buffer[..length])
+            && cluster == requester.cluster
             && found.len() < DISCOVERED_MANAGERS_MAX
         {
-            found.push(SocketAddr::new(from.ip(), port));
+            found.push(SocketAddr::new(sender.ip(), port));
         }
     }
     found

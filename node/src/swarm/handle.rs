@@ -62,13 +62,14 @@ impl SwarmHandle {
     ) {
         let mut view = self.watch();
         loop {
-            let found = view
+            let started = view
                 .wait_for(|view| view.manager.is_some())
                 .await
                 .map(|view| view.manager.clone());
-            let Ok(Some(manager)) = found else { return };
+            let Ok(Some(manager)) = started else { return };
             let working = async {
                 work(manager.clone()).await;
+                // The work runs only once for each manager, so wait for the next manager if it finishes early.
                 std::future::pending().await
             };
             let is_same = |current: &shoal_manager::ManagerHandle| current.is_same(&manager);
@@ -80,8 +81,8 @@ impl SwarmHandle {
         }
     }
 
-    /// Creates a swarm with this node as its first manager, and waits until the node's own session has completed its
-    /// record.
+    /// Creates a swarm with this node as its first manager. Then waits until the manager has accepted the node's own
+    /// session, which completes the node's record in the store.
     ///
     /// # Errors
     /// On failure, the node is in no swarm.
@@ -132,6 +133,7 @@ impl SwarmHandle {
                     .iter()
                     .any(|listed| listed.is_voter && listed.member.raft_id == status.raft_id)
             });
+            // A timeout is no error: the manager has joined, and is still catching up with the log.
             let _catching_up = tokio::time::timeout(VOTER_WAIT, voting).await;
         }
         Ok(())

@@ -52,6 +52,7 @@ pub(super) async fn bootstrap(
         .sign(&key_and_csr.request_pem, &issuance, now)
         .await?;
     let root_pem = root_ca.certificate_pem.clone();
+    // An external CA that names no root signs with the swarm's root.
     for external in &mut parameters.spec.ca.external {
         if external.root_pem.trim().is_empty() {
             external.root_pem.clone_from(&root_pem);
@@ -95,33 +96,35 @@ fn first_root(parameters: &InitParameters, now: Timestamp) -> Result<RootCa, Swa
     }
 }
 
+/// Parses the values of `--default-addr-pool`, which must not overlap. Without any, returns Docker's default.
 fn default_address_pool(pools: &[String]) -> Result<Vec<Cidr>, SwarmError> {
     let invalid = |value: &str, remedy| SwarmError::Parameter {
         field: "--default-addr-pool",
         value: value.to_owned(),
         remedy,
     };
-    let named: Vec<String> = if pools.is_empty() {
+    let requested: Vec<String> = if pools.is_empty() {
         vec![DEFAULT_ADDRESS_POOL.to_owned()]
     } else {
         pools.to_vec()
     };
-    let mut taken: Vec<Cidr> = Vec::new();
-    for pool in &named {
+    let mut accepted: Vec<Cidr> = Vec::new();
+    for pool in &requested {
         let cidr: Cidr = pool
             .parse()
             .map_err(|_| invalid(pool, "expected a subnet such as 10.10.0.0/16"))?;
-        if taken.iter().any(|other| other.overlaps(&cidr)) {
+        if accepted.iter().any(|other| other.overlaps(&cidr)) {
             return Err(invalid(
                 pool,
                 "it overlaps another pool; specify pools that do not overlap",
             ));
         }
-        taken.push(cidr.network());
+        accepted.push(cidr.network());
     }
-    Ok(taken)
+    Ok(accepted)
 }
 
+/// Returns the prefix length of new subnets, which must fit into every pool. A `size` of zero selects the default.
 fn subnet_size(size: u32, pools: &[Cidr]) -> Result<u8, SwarmError> {
     let size = if size == 0 { DEFAULT_SUBNET_SIZE } else { size };
     let prefix = u8::try_from(size)
@@ -134,6 +137,7 @@ fn subnet_size(size: u32, pools: &[Cidr]) -> Result<u8, SwarmError> {
     }
 }
 
+/// Validates the UDP port for overlay traffic. A `port` of zero selects the default.
 fn data_path_port(port: u32, manager_port: u16) -> Result<u16, SwarmError> {
     let port = if port == 0 { DEFAULT_DATA_PATH_PORT } else { port };
     let invalid = |remedy| SwarmError::Parameter {
@@ -145,6 +149,7 @@ fn data_path_port(port: u32, manager_port: u16) -> Result<u16, SwarmError> {
         .ok()
         .filter(|port| DATA_PATH_PORTS.contains(port))
         .ok_or(SwarmError::DataPathPort(port))?;
+    // Encrypted networks use the next port. Neither may be a manager's port, on which LAN discovery uses UDP too.
     let needed = [port, port + 1];
     if needed.contains(&manager_port) || needed.contains(&DEFAULT_PORT) {
         return Err(invalid(
@@ -154,6 +159,7 @@ fn data_path_port(port: u32, manager_port: u16) -> Result<u16, SwarmError> {
     Ok(port)
 }
 
+/// Returns the random bits for a new ID or token secret.
 pub(super) fn random() -> u128 {
     rand::rng().random()
 }

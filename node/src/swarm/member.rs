@@ -119,8 +119,10 @@ impl Member {
     pub(super) fn is_outdated(&self) -> bool {
         let Authority { root_pem, issuer } = &self.authority;
         let current = self.identity.current();
-        let is_other = |reported: &str, own: &str| !reported.is_empty() && reported != own;
-        is_other(root_pem, &current.root_pem) || is_other(issuer, &current.certificate.issuer)
+        // An empty value has not been reported yet.
+        let root_differs = !root_pem.is_empty() && *root_pem != current.root_pem;
+        let issuer_differs = !issuer.is_empty() && *issuer != current.certificate.issuer;
+        root_differs || issuer_differs
     }
 
     /// Starts the manager.
@@ -155,13 +157,12 @@ impl Member {
     /// Makes this node reachable for other nodes, according to its current role and addresses. A node whose manager has
     /// failed listens like a worker, so that data can be moved off its full disk.
     pub(super) async fn update_peer_port(&mut self, manager_has_failed: bool) {
-        match &self.manager {
-            None if self.role() == Role::Worker || manager_has_failed => {
-                self.peer_port.listen(&self.state, &self.tls).await
-            }
-            manager => self
-                .peer_port
-                .advertise(&self.state, manager.as_ref().map(Manager::listen_address)),
+        let listens_as_worker = self.manager.is_none() && (self.role() == Role::Worker || manager_has_failed);
+        if listens_as_worker {
+            self.peer_port.listen(&self.state, &self.tls).await;
+        } else {
+            let bound = self.manager.as_ref().map(Manager::listen_address);
+            self.peer_port.advertise(&self.state, bound);
         }
     }
 
@@ -200,11 +201,12 @@ impl Member {
         let handle = manager.handle();
         let keystore = &self.keystore;
         let relock_at = self.relock_at;
-        let lock = async {
+        let key_to_apply = async {
             if let Some(at) = relock_at {
                 sleep_until(at).await;
             }
             match keystore.pending_key() {
+                // A key rotation was interrupted. Reporting the current unlock key makes `relock` complete it.
                 Some(_) => keystore.unlock_key().cloned(),
                 None => handle.wait_for_unlock_key_change(keystore.unlock_key()).await,
             }
@@ -216,12 +218,13 @@ impl Member {
                 self.removed_from_raft = matches!(exit, ManagerExit::Demoted);
                 ManagerEvent::Exited(exit)
             }
-            key = lock => ManagerEvent::Lock(key),
+            key = key_to_apply => ManagerEvent::Lock(key),
         }
     }
 
     /// Switches the manager to unlock key `key`, or turns autolock off. Completes any interrupted change first.
     pub(super) async fn relock(&mut self, key: Option<UnlockKey>) -> Result<(), SwarmError> {
+        // The retry is scheduled first, so that it stays in place if a step below fails.
         self.relock_at = Some(Instant::now() + RENEW_RETRY);
         self.finish_key_rotation().await?;
         if self.keystore.unlock_key() != key.as_ref() {
@@ -232,6 +235,8 @@ impl Member {
         Ok(())
     }
 
+    /// If a rotation is in progress, re-encrypts the Raft log with the new data key and then records that in the
+    /// keystore. The data key encrypts the log, and the unlock key encrypts the data key.
     async fn finish_key_rotation(&mut self) -> Result<(), SwarmError> {
         let (Some(manager), Some(key)) = (&self.manager, self.keystore.pending_key()) else {
             return Ok(());
@@ -251,6 +256,7 @@ impl Member {
     /// Stops the manager and deletes its log and keys, because this node is now a worker.
     pub(super) async fn retire_manager(&mut self) {
         self.stop_manager().await;
+        // The keys are kept as long as the log that they decrypt exists.
         if self.remove_log().await
             && let Err(error) = self.keystore.remove_keys()
         {
@@ -276,7 +282,7 @@ impl Member {
     /// Renews the certificate through the first manager that issues one, stores it, and starts using it.
     pub(super) async fn renew(&mut self) -> Result<Role, SwarmError> {
         let current = self.identity.current();
-        let mut last = SwarmError::NoRemote;
+        let mut last_error = SwarmError::NoRemote;
         self.renewal_pending = true;
         for remote in self.state.managers.clone() {
             match renew(&dial_address(&self.state, self.role(), &remote), &self.tls, &current).await {
@@ -289,9 +295,9 @@ impl Member {
                     self.renewal_pending = false;
                     return Ok(role);
                 }
-                Err(error) => last = error.into(),
+                Err(error) => last_error = error.into(),
             }
         }
-        Err(last)
+        Err(last_error)
     }
 }

@@ -75,6 +75,7 @@ impl PeerPort {
     /// Publishes the node's address, given the address on which it listens, if any.
     pub(super) fn advertise(&self, state: &SwarmState, bound: Option<SocketAddr>) {
         let address = bound.map(|bound| match state.advertise.port() {
+            // Port 0 let the kernel choose, so advertise the port that it chose.
             0 => SocketAddr::new(state.advertise.ip(), bound.port()),
             _ => state.advertise,
         });
@@ -89,6 +90,7 @@ impl Drop for PeerPort {
     }
 }
 
+/// This node's TLS identity for streams between nodes. It accepts only unexpired certificates of the same swarm.
 struct SwarmCredentials {
     cluster: ClusterId,
     tls: NodeTls,

@@ -21,6 +21,7 @@ impl SwarmNode {
             return Err(SwarmError::Locked);
         }
         let Some(member) = &self.member else {
+            // A node that has failed to resume its membership still counts as a member, and must leave first.
             return Err(if self.is_inactive() {
                 SwarmError::NotMember
             } else {
@@ -37,12 +38,13 @@ impl SwarmNode {
         self.restart_as_sole_manager(state).await
     }
 
+    /// Restarts the manager as the only one, with the addresses in `state`. If that fails, it is restarted as it was.
     async fn restart_as_sole_manager(&mut self, state: SwarmState) -> Result<NodeId, SwarmError> {
         let Some(member) = &mut self.member else {
             return Err(SwarmError::NotMember);
         };
         member.stop_manager().await;
-        let before = std::mem::replace(&mut member.state, state);
+        let previous = std::mem::replace(&mut member.state, state);
         // Store the addresses before touching the Raft log, because a restart that completes an interrupted recovery
         // advertises them.
         let stored = self.state_file.store(&member.state).map_err(SwarmError::from);
@@ -52,7 +54,7 @@ impl SwarmNode {
         };
         let node = member.identity.current().holder.node;
         if let Err(error) = outcome {
-            member.state = before;
+            member.state = previous;
             self.state_file.store(&member.state)?;
             self.restart_manager().await;
             return Err(error);
@@ -105,7 +107,7 @@ async fn ensure_no_leader(manager: &ManagerHandle) -> Result<(), SwarmError> {
 /// Applies the given address flags and keeps the other addresses. The Docker CLI always sends its default listen
 /// address, so that value counts as unset.
 fn recovered_state(
-    before: &SwarmState,
+    previous: &SwarmState,
     specified: &AddressFlags,
     advertise_default: Option<&str>,
 ) -> Result<SwarmState, SwarmError> {
@@ -114,14 +116,15 @@ fn recovered_state(
     if specified.listen == cli_default {
         specified.listen.clear();
     }
-    let follows_advertise = before.data_path == before.advertise.ip() && !specified.advertise.is_empty();
+    // A data path address that was the advertise address moves with it. Leaving the flag empty has that effect.
+    let follows_advertise = previous.data_path == previous.advertise.ip() && !specified.advertise.is_empty();
     let kept = AddressFlags {
-        listen: before.listen.to_string(),
-        advertise: before.advertise.to_string(),
+        listen: previous.listen.to_string(),
+        advertise: previous.advertise.to_string(),
         data_path: if follows_advertise {
             String::new()
         } else {
-            before.data_path.to_string()
+            previous.data_path.to_string()
         },
     };
     let mut state = SwarmState::on_host(&specified.or(&kept), advertise_default, &host_addresses())?;

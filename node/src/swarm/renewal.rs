@@ -14,7 +14,7 @@ impl SwarmNode {
     pub(super) async fn renew(&mut self) {
         let Some(member) = &mut self.member else { return };
         let before = member.role();
-        let certificate = member.identity.current().certificate_pem.clone();
+        let previous_certificate = member.identity.current().certificate_pem.clone();
         let outcome = match member.renew().await {
             Ok(Role::Manager) if member.manager.is_none() => member.start_manager(StartMode::Join).await,
             Ok(Role::Worker) if before == Role::Manager => {
@@ -35,7 +35,7 @@ impl SwarmNode {
         if before != after {
             tracing::info!(?before, ?after, "this node's role changed");
         }
-        if member.identity.current().certificate_pem != certificate
+        if member.identity.current().certificate_pem != previous_certificate
             && let Err(error) = self.connect_worker().await
         {
             tracing::error!(

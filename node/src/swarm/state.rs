@@ -57,24 +57,14 @@ impl SwarmState {
     /// never had is assumed to be forwarded here (NAT), and is kept.
     #[must_use]
     pub fn with_host_addresses(&self, host: &[InterfaceAddress]) -> Self {
-        let interface_of = |address: IpAddr| {
-            host.iter()
-                .find(|entry| entry.address == address)
-                .map(|entry| &entry.interface)
-        };
-        let follow = |address: IpAddr| match self.interfaces.get(&address) {
-            Some(interface) if interface_of(address).is_none() => {
-                address::replacement_address(address, interface, host).unwrap_or(address)
-            }
-            _ => address,
-        };
         let mut next = self.clone();
-        next.listen.set_ip(follow(self.listen.ip()));
-        next.advertise.set_ip(follow(self.advertise.ip()));
-        next.data_path = follow(self.data_path);
+        next.listen.set_ip(self.current_address(self.listen.ip(), host));
+        next.advertise.set_ip(self.current_address(self.advertise.ip(), host));
+        next.data_path = self.current_address(self.data_path, host);
         next.interfaces.clear();
         for address in [next.listen.ip(), next.advertise.ip(), next.data_path] {
-            if let Some(interface) = interface_of(address).or_else(|| self.interfaces.get(&address)) {
+            // A lost address keeps its last interface, so that a replacement can be found there later.
+            if let Some(interface) = interface_of(address, host).or_else(|| self.interfaces.get(&address)) {
                 next.interfaces.insert(address, interface.clone());
             }
         }
@@ -87,6 +77,23 @@ impl SwarmState {
         }
         next
     }
+
+    /// Returns the replacement of `address` if the host has lost it and there is one, and otherwise `address` itself.
+    fn current_address(&self, address: IpAddr, host: &[InterfaceAddress]) -> IpAddr {
+        match self.interfaces.get(&address) {
+            Some(last_interface) if interface_of(address, host).is_none() => {
+                address::replacement_address(address, last_interface, host).unwrap_or(address)
+            }
+            _ => address,
+        }
+    }
+}
+
+/// Returns the name of the interface that has `address` now.
+fn interface_of(address: IpAddr, host: &[InterfaceAddress]) -> Option<&String> {
+    host.iter()
+        .find(|entry| entry.address == address)
+        .map(|entry| &entry.interface)
 }
 
 /// The state file cannot be read or written.

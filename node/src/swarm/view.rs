@@ -43,6 +43,8 @@ pub struct SwarmView {
 }
 
 impl SwarmView {
+    /// Returns the swarm's managers as well as this node knows them: a manager has the IDs of the Raft members, and a
+    /// worker has only their addresses.
     pub(super) fn current_managers(&self) -> Managers {
         match &self.manager {
             Some(manager) => {

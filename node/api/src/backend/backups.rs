@@ -5,27 +5,34 @@ use shoal_boxed_async::boxed_async;
 use crate::ApiError;
 use crate::types::{BackupStatus, StoredBackup, Timestamp};
 
+/// What a client asks the managers to do with a subject's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BackupAction {
+    /// Makes a backup now.
     Backup,
+    /// Checks that a stored backup is intact.
     Verify,
+    /// Cancels the activity in progress.
     Cancel,
+    /// Replaces the data with a backup: the one for the time `at`, or by default the latest.
     Restore {
         at: Option<Timestamp>,
         node: Option<String>,
     },
-    Failover {
-        is_forced: bool,
-    },
+    /// Makes the standby copy the current data.
+    Failover { is_forced: bool },
 }
 
-/// A subject is a service or `SERVICE.SLOT`. The empty one is the swarm's state.
+/// Reports on backups and standby copies, and starts actions on them.
+///
+/// A `subject` names the data: a service, or one of its slots as `SERVICE.SLOT`. The empty string stands for the
+/// swarm's own state.
 #[boxed_async]
 pub trait BackupBackend: Send + Sync {
-    /// Without a subject, it lists all.
+    /// Returns the status of `subject`, or of all subjects if it is `None`.
     async fn backup_statuses(&self, subject: Option<&str>) -> Result<Vec<BackupStatus>, ApiError>;
-    /// Reads the repository. Oldest first.
+    /// Lists the subject's backups in the backup repository, oldest first.
     async fn stored_backups(&self, subject: &str) -> Result<Vec<StoredBackup>, ApiError>;
-    /// Returns as soon as the managers have stored the request.
+    /// Starts an action. Returns as soon as the managers have stored the request.
     async fn request(&self, subject: &str, action: BackupAction) -> Result<Vec<BackupStatus>, ApiError>;
 }

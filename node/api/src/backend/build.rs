@@ -25,15 +25,16 @@ pub trait BuildBackend: Send + Sync + 'static {
     fn cancel_build(&self, id: &str);
 }
 
-/// Determines the rules of a build and the form of its progress.
+/// The kind of client that requests a build. It determines whose rules the build follows, and how progress is reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BuildClient {
-    /// The classic builder's rules, and text.
+    /// Follows the rules of Docker's classic builder, and reports progress as text.
     #[default]
     Classic,
-    /// BuildKit's rules. With a session, BuildKit's traces replace the text.
+    /// Follows BuildKit's rules. Reports progress as BuildKit's traces if the client has a session, and otherwise as
+    /// text.
     BuildKit,
-    /// BuildKit's rules, and text.
+    /// Follows BuildKit's rules, and reports progress as text.
     Shoal,
 }
 
@@ -44,6 +45,7 @@ pub struct BuildQuery {
     /// The ID by which later requests refer to a build with a session. With the prefix `upload-request:`, this request
     /// only carries that build's context.
     pub id: String,
+    /// The ID of the BuildKit session through which the client offers files, secrets and credentials.
     pub session: String,
     /// The type and the options of each output of a build with a session.
     pub outputs: Vec<(String, BTreeMap<String, String>)>,
@@ -68,9 +70,9 @@ pub struct BuildQuery {
     pub quiet: bool,
     /// The network mode, extra hosts and limits of `RUN` steps.
     pub host_config: HostConfig,
-    /// By the registry's host or URL.
+    /// Registry credentials, keyed by the registry's host or URL.
     pub credentials: BTreeMap<String, AuthConfig>,
-    /// Values by ID.
+    /// The values of the build's secrets, keyed by their IDs.
     pub secrets: BTreeMap<String, Vec<u8>>,
 }
 

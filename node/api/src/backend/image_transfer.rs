@@ -9,8 +9,8 @@ use shoal_boxed_async::boxed_async;
 use crate::ApiError;
 use crate::types::{AuthConfig, ProgressMessage, SearchResult};
 
-/// Image transfers. In a progress stream, an error before the first message sets the HTTP status, and a later one becomes
-/// the last message. A `platform` is `OS[/ARCHITECTURE[/VARIANT]]`, or empty for any.
+/// Image transfers. In a progress stream, an error before the first message sets the HTTP status, and a later one
+/// becomes the last message. A `platform` is `OS[/ARCHITECTURE[/VARIANT]]`, or empty for any.
 #[boxed_async]
 pub trait ImageTransferBackend: Send + Sync + 'static {
     async fn push_image(

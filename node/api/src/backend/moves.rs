@@ -17,12 +17,12 @@ pub trait MoveBackend: Send + Sync + 'static {
     /// Drains a node, and moves the tasks that have local volumes on it.
     async fn drain_with_volumes(&self, node: &str) -> Result<Vec<Move>, ApiError>;
 
-    /// Oldest first.
+    /// Lists the moves, oldest first.
     async fn list_moves(&self) -> Result<Vec<Move>, ApiError>;
 
-    /// A container's name or `SERVICE.SLOT` selects its newest move.
+    /// Returns a move. `id` may also be a container's name or `SERVICE.SLOT`, which selects its newest move.
     async fn inspect_move(&self, id: &str) -> Result<Move, ApiError>;
 
-    /// A committed move can be cancelled only with `force`.
+    /// Cancels a move. Once it is committed, which makes the target's copy the current data, this needs `force`.
     async fn cancel_move(&self, id: &str, force: bool) -> Result<Move, ApiError>;
 }

@@ -1,4 +1,5 @@
-//! The backend trait for managed plugins. A `name` is a plugin's name, with or without `:latest`, or a prefix of its ID.
+//! The backend trait for managed plugins. A `name` is a plugin's name, with or without `:latest`, or a prefix of its
+//! ID.
 
 use std::io;
 use std::time::Duration;

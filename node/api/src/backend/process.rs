@@ -34,8 +34,8 @@ pub struct ExecStreams {
     /// without stdin.
     pub stdin: Option<ByteWriter>,
     pub output: ExecOutput,
-    /// Resolves once [`ContainerBackend::inspect_exec`] returns the exit code. The client's connection is closed only
-    /// then. It is awaited after the output has ended, and fails if that was cut short.
+    /// Resolves once [`ContainerBackend::inspect_exec`] returns the exit code, and fails if the output was cut short.
+    /// The server awaits it after the output has ended, and closes the client's connection only then.
     ///
     /// [`ContainerBackend::inspect_exec`]: crate::ContainerBackend::inspect_exec
     pub finished: BoxFuture<'static, Result<(), ApiError>>,

@@ -46,7 +46,8 @@ pub struct ServiceUpdateQuery {
     pub registry_auth_from: RegistryAuthFrom,
     /// Roll back to the previous spec. The spec in the request is only validated.
     pub rollback: bool,
-    /// The previous spec gets the current secrets.
+    /// In a rollback, keep the secrets that the service has now instead of restoring those of the previous spec, which
+    /// may have leaked or no longer work.
     pub keep_secrets: bool,
     /// The client is an old one that expects the daemon to pin the image digest.
     pub resolve_image: bool,
@@ -76,7 +77,8 @@ pub struct LogsQuery {
     pub details: bool,
     /// Merge the lines of a service's tasks in time order.
     pub ordered: bool,
-    /// Include removed tasks. Docker's client fails at a line whose task it cannot inspect.
+    /// Include the lines of removed tasks. This is optional because Docker's client fails at a line whose task it
+    /// cannot inspect.
     pub archived: bool,
     /// Return only the lines that match this regular expression, which the backend validates.
     pub grep: Option<String>,
@@ -108,6 +110,7 @@ impl PullRequest {
         if self.tag.is_empty() {
             return self.image.clone();
         }
+        // Only a digest, such as `sha256:...`, contains a colon.
         let separator = if self.tag.contains(':') { '@' } else { ':' };
         format!("{}{separator}{}", name_without_tag(&self.image), self.tag)
     }
@@ -116,10 +119,11 @@ impl PullRequest {
 /// Strips `:TAG` and `@DIGEST`. A colon before the last slash is part of the registry's port.
 fn name_without_tag(reference: &str) -> &str {
     let name = reference.split_once('@').map_or(reference, |(name, _)| name);
-    let last_part = name.rfind('/').map_or(0, |slash| slash + 1);
-    name[last_part..]
-        .find(':')
-        .map_or(name, |colon| &name[..last_part + colon])
+    let last_component_start = name.rfind('/').map_or(0, |slash| slash + 1);
+    match name[last_component_start..].find(':') {
+        Some(colon) => &name[..last_component_start + colon],
+        None => name,
+    }
 }
 
 /// `GET /images/json`.

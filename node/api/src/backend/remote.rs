@@ -26,7 +26,8 @@ pub struct RemoteContainer {
     /// The full ID.
     pub id: String,
     pub node: Arc<dyn RemoteNode>,
-    /// The task, if the reference was the name that it shares with its container.
+    /// The container's task, if the client used the name that the task and its container share. That client may have
+    /// meant either of them.
     pub named_task: Option<Task>,
 }
 

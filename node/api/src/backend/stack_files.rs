@@ -10,12 +10,14 @@ use shoal_boxed_async::boxed_async;
 use crate::types::{FileStatRequest, FileStatResponse, NodeHostPaths};
 use crate::{ApiError, RemoteNode};
 
-/// The server has checked that the caller may deploy the stack. The methods for files act on this node, and only on a plain
-/// local volume with the stack's label.
+/// Reads and edits the files in a stack's volumes, and examines host paths.
+///
+/// The server has already checked that the caller may deploy the stack. The methods for files act on this node, and
+/// only on a plain local volume that has the stack's label.
 #[boxed_async]
 pub trait StackFilesBackend: Send + Sync + 'static {
-    /// Checks that the caller could mount the volume in the stack, and finds the node by its name or ID. Returns `None` for
-    /// this node. Needs a manager.
+    /// Checks that the caller could mount the volume in the stack, and looks up `node` by its name or ID. Returns
+    /// `None` if that is this node. Works only on a manager.
     async fn locate_volume(
         &self,
         stack: &str,
@@ -41,7 +43,7 @@ pub trait StackFilesBackend: Send + Sync + 'static {
         path: &str,
     ) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError>;
 
-    /// `body` is as [`FileEdits`](crate::types::FileEdits) describes.
+    /// Applies the edits in `body`, whose format [`FileEdits`](crate::types::FileEdits) describes.
     async fn edit_files(
         &self,
         stack: &str,
@@ -49,9 +51,9 @@ pub trait StackFilesBackend: Send + Sync + 'static {
         body: BoxStream<'static, io::Result<Bytes>>,
     ) -> Result<(), ApiError>;
 
-    /// Asks every node. Needs a manager.
+    /// Asks every node what it has at these host paths. Works only on a manager.
     async fn swarm_host_paths(&self, paths: Vec<String>) -> Result<Vec<NodeHostPaths>, ApiError>;
 
-    /// Leaves the node's ID and name empty.
+    /// Examines these paths on this host. The node's ID and name are left empty in the result.
     async fn node_host_paths(&self, paths: Vec<String>) -> Result<NodeHostPaths, ApiError>;
 }

@@ -20,15 +20,17 @@ pub trait SwarmUsageBackend: Send + Sync + 'static {
 
     async fn node_history(&self, query: NodeHistoryQuery) -> Result<NodeHistory, ApiError>;
 
-    /// `measure` adds sizes, which takes a walk over all files. The result has no records.
+    /// Lists the volumes of these nodes. `measure` adds their sizes, which takes a walk over all files. The result does
+    /// not include `volume_records`.
     async fn swarm_volumes(&self, nodes: Vec<String>, measure: bool) -> Result<SwarmVolumes, ApiError>;
 
     async fn node_volumes(&self, measure: bool) -> Result<NodeVolumes, ApiError>;
 
-    /// Needs a manager. Sorted by volume, node and user.
+    /// Returns the managers' records of which node has which local volume, sorted by volume, node and user. Works only
+    /// on a manager.
     async fn volume_records(&self) -> Result<Vec<VolumeRecord>, ApiError>;
 
-    /// Drops the records of a volume on a node, which may have been removed.
+    /// Drops the records of a volume on a node. This also works for a node that has been removed.
     async fn forget_volume(&self, name: &str, node: &str) -> Result<VolumeForgetResponse, ApiError>;
 
     /// Deletes a volume on a node, unless a container or a service uses it. It does not check the caller's rights.
@@ -43,7 +45,7 @@ pub struct TaskStatsQuery {
     pub listed: bool,
 }
 
-/// Times are Unix seconds.
+/// Selects a range of one subject's usage history. Times are Unix seconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryQuery {
     pub subject: HistorySubject,
@@ -53,15 +55,17 @@ pub struct HistoryQuery {
     pub points: Option<u64>,
 }
 
+/// The node, service or route whose usage history is requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HistorySubject {
     Node(String),
     Service(String),
-    /// By its URL.
+    /// A route, identified by its URL.
     Route(String),
 }
 
-/// `count` intervals of `step` seconds, of the series whose names begin with `series`.
+/// Selects usage samples of one node: `count` intervals of `step` seconds from the Unix time `since`, for each series
+/// whose name begins with `series`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeHistoryQuery {
     pub series: String,

@@ -23,8 +23,7 @@ pub trait UsageBackend: Send + Sync + 'static {
     /// Removes stopped standalone containers.
     async fn prune_containers(&self, query: PruneQuery) -> Result<ContainersPruneResponse, ApiError>;
 
-    /// Removes images that no container uses. The extra filter key `dangling`, which defaults to true, keeps tagged
-    /// images.
+    /// Removes images that no container uses. Tagged images are kept unless the filter `dangling` is false.
     async fn prune_images(&self, query: PruneQuery) -> Result<ImagesPruneResponse, ApiError>;
 
     /// Removes volumes that no container uses: only anonymous ones, unless `all` is set.

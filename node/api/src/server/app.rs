@@ -20,18 +20,22 @@ pub(super) struct App {
     pub(super) shutdown: CancellationToken,
     /// Aborts all remaining work immediately.
     pub(super) abort: CancellationToken,
+    /// The tasks that a graceful shutdown waits for.
     pub(super) tasks: TaskTracker,
     pub(super) remote_execs: RemoteExecs,
     pub(super) deliveries: Deliveries,
     pub(super) origin: Origin,
 }
 
-/// The sender of the requests. Those of other nodes are restricted, and are not forwarded again.
+/// Who sends the requests that this server handles. Requests from other nodes are limited to some endpoints, and are
+/// never forwarded again.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
+    /// A client that is connected to this daemon.
     Client,
+    /// A manager that relays a client's request, or asks for itself.
     Manager,
-    /// A worker that forwards the discovery requests of its tasks.
+    /// A worker that forwards the requests that its containers send to the read-only socket.
     Worker,
 }
 
@@ -48,8 +52,8 @@ impl App {
         }
     }
 
-    /// Runs `work` to completion even if the request that started it is gone. It is aborted only at the shutdown
-    /// deadline.
+    /// Runs `work` as the current caller, and to completion even if the request that started it is gone. It is aborted
+    /// only at the shutdown deadline, and the result is then `None`.
     pub(super) fn spawn<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,

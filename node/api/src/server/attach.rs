@@ -24,6 +24,7 @@ pub(super) async fn hijacked(app: &App, call: &Call) -> HandlerResult {
     hijack.check_stdin(options.query.stdin)?;
     let sends_log = options.sends_log;
     let Attachment { session, is_running } = attach(app.clone(), call.object().to_owned(), options).await?;
+    // There is no output yet that could reach the client together with the response headers.
     if !is_running && !sends_log {
         hijack.skip_delay();
     }
@@ -49,7 +50,8 @@ pub(super) async fn websocket(app: &App, call: &Call) -> HandlerResult {
             stderr: true,
         };
     }
-    // A GET is cancelled when its client disconnects, but attaching can create the container's process.
+    // Attaching can create the container's process, and must not stop halfway. It runs in its own task, because the
+    // handler of a GET is cancelled when its client disconnects.
     match app.spawn(attach(app.clone(), call.object().to_owned(), options)).await {
         Ok(Some(attached)) => Ok(socket.respond(app, attached?.session)),
         Ok(None) => Err(stopping()),
@@ -74,7 +76,8 @@ impl AttachOptions {
             ApiError::invalid_parameter(format!("Invalid detach keys ({keys}) provided: {DETACH_KEYS_HINT}"))
         })?;
         let sends_log = params.flag("logs");
-        // Docker sends nothing if both parameters are absent. Clients of earlier Shoal releases expect the stream.
+        // `stream` defaults to true unless `logs` is set, because clients of earlier Shoal releases omit it. Docker
+        // sends nothing if both parameters are absent.
         let query = AttachQuery {
             stdin: params.flag("stdin"),
             stream: params.flag_or("stream", !sends_log),
@@ -121,7 +124,7 @@ async fn attach(app: App, reference: String, options: AttachOptions) -> Result<A
     streams.output = select_output(streams.output, options.streams);
     let mut delivery = None;
     if options.query.stream {
-        // Later lines arrive on the attached streams.
+        // The log ends at the time of the attach, because later lines arrive on the attached streams.
         let attached_at = OffsetDateTime::now_utc();
         let is_later = move |record: &LogRecord| record.time.0 > attached_at;
         history = history
@@ -130,7 +133,7 @@ async fn attach(app: App, reference: String, options: AttachOptions) -> Result<A
         delivery = Some(app.deliveries.begin(&id));
     }
     let target = Some(AttachTarget::Container(id));
-    let detach_keys = tty.then_some(options.detach_keys);
+    let detach_keys = if tty { Some(options.detach_keys) } else { None };
     let session = Session {
         target,
         streams,

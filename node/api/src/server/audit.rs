@@ -1,4 +1,5 @@
-//! Describes requests for the audit log, and serves that log. No value from a spec enters it.
+//! Describes requests for the audit log, and serves that log. An entry names the fields that a request changes, but
+//! never has their values, which may be secret.
 
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::Response;
@@ -23,8 +24,9 @@ const RECORDED_PARAMETERS: [&str; 10] = [
 /// The query parameters that name the object of a request whose path does not.
 const OBJECT_PARAMETERS: [&str; 4] = ["name", "fromImage", "t", "container"];
 
-/// Notes what a request's body says about it: the command that it runs, or the name of the object that it creates.
-/// The body is decoded as its handler decodes it, so that no spelling can hide them.
+/// Adds to the audit entry what a request's body says: the command that it runs, or the name of the object that it
+/// creates. The body is decoded as its handler decodes it, so that a client cannot hide either by writing a key in
+/// another case.
 pub(super) fn note_body(endpoint: &Endpoint, body: &[u8]) {
     if endpoint.method != Method::POST {
         return;
@@ -97,7 +99,8 @@ impl<'a> Outcome<'a> {
         refusal: "",
     };
 
-    /// Judges the response that `caller` gets. Status 403 is a refusal, except for an administrator, who lacks no right.
+    /// Judges the response that `caller` gets. Status 403 is a refusal, except for an administrator, who lacks no
+    /// right.
     pub(super) fn of(response: &'a Response, caller: &Caller) -> Self {
         let status = response.status();
         let denial = response
@@ -133,6 +136,7 @@ pub(super) fn entry(
     outcome: &Outcome<'_>,
 ) -> AuditEntry {
     let params = Params::of(uri);
+    // The object is the first that is set of: the handler's note, the path's parameter, and the query's parameters.
     let mut names = vec![notes.object.as_str(), object];
     names.extend(OBJECT_PARAMETERS.map(|name| params.text(name)));
     let object = names
@@ -160,6 +164,7 @@ pub(super) fn entry(
     }
 }
 
+/// Parses the parameters that select audit entries.
 fn query(params: &Params) -> Result<AuditQuery, ApiError> {
     let result = match params.text("result") {
         "" => None,

@@ -9,6 +9,7 @@ use crate::{ApiError, BackupAction};
 
 /// Returns the service in the path, or an empty name on the endpoints for the swarm's state.
 fn subject(call: &Call) -> Result<&str, ApiError> {
+    // An empty name in a service's path must not select the swarm's state.
     if !call.path.is_empty() && call.object().is_empty() {
         return Err(ApiError::invalid_parameter("the service's name is empty"));
     }

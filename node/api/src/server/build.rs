@@ -28,6 +28,7 @@ pub(super) async fn cancel(app: &App, call: &Call) -> HandlerResult {
     response::empty(StatusCode::OK)
 }
 
+/// An element of the parameter `outputs`: a BuildKit exporter and its options.
 #[derive(Deserialize)]
 struct Output {
     #[serde(rename = "Type")]
@@ -36,8 +37,9 @@ struct Output {
     options: Option<BTreeMap<String, String>>,
 }
 
-/// Responds without waiting for the first message. A quiet build has none until it ends, and only a response that has
-/// begun is dropped when the client disconnects.
+/// Starts a build and streams its progress. The response begins without waiting for the first message, which a quiet
+/// build sends only at its end. Otherwise a client that disconnects would not cancel the build, because only a response
+/// that has begun is dropped then.
 pub(super) async fn build(app: &App, call: &Call) -> HandlerResult {
     let context = upload(app, call.take_body());
     let messages = app
@@ -45,7 +47,7 @@ pub(super) async fn build(app: &App, call: &Call) -> HandlerResult {
         .builds
         .build_image(query(&call.params, call.request.headers())?, context)
         .await?;
-    // Clients take a stream that ends without an error for a success.
+    // A shutdown adds a failure as the last message, because clients take a stream without one for a success.
     let shutdown = app.shutdown.clone();
     let stopped = stream::once(async move {
         shutdown
@@ -67,7 +69,7 @@ pub(super) async fn build(app: &App, call: &Call) -> HandlerResult {
     Ok(response::streaming("application/json", lines, &app.abort))
 }
 
-/// `rm` and `forcerm` need no handling, because no step leaves a container.
+/// Parses the parameters and headers of a build. `rm` and `forcerm` are ignored, because no step leaves a container.
 fn query(params: &Params, headers: &HeaderMap) -> Result<BuildQuery, ApiError> {
     check_supported(params)?;
     let text = |name| params.text(name).to_owned();

@@ -55,7 +55,8 @@ fn take_upgrade(call: &Call) -> Result<OnUpgrade, ApiError> {
     }
 }
 
-/// Returns the 101 response. The backend gets the connection once that is sent.
+/// Returns the 101 response. Once that is sent, the backend gets the connection: as the client's `session` if there is
+/// one, and otherwise to serve gRPC calls.
 fn hand_over(app: &App, upgrade: OnUpgrade, session: Option<BuildSession>) -> HandlerResult {
     let backend = app.backend.clone();
     let serve = async move {

@@ -17,7 +17,7 @@ use crate::fields::Schema;
 use crate::limits::{JSON_BODY_BYTES_MAX, UNREADABLE_FIELDS_MAX};
 use crate::types::{AuthConfig, decode_partial};
 
-/// A request that the guard has admitted.
+/// A request that `guard` has admitted.
 pub(super) struct Call {
     /// The method, the URI, the headers and the extensions.
     pub(super) request: Request<()>,
@@ -61,7 +61,7 @@ impl Call {
         (!header.is_empty()).then(|| AuthConfig::from_header(header))
     }
 
-    /// Returns the body of a streamed endpoint, once.
+    /// Takes the body of a streamed endpoint. A second call returns an empty body.
     pub(super) fn take_body(&self) -> Body {
         std::mem::take(&mut self.body.lock().unwrap_or_else(PoisonError::into_inner))
     }

@@ -38,7 +38,7 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
-    // The name of a link has two parts.
+    // A container can also be named by a link to it, as `CONTAINER/ALIAS`, which is two parameters of the path.
     let name = call.path.join("/");
     let mut container = app
         .backend

@@ -1,7 +1,8 @@
 //! Ties the exit code that `docker run` waits for to the delivery of the container's output.
 //!
-//! The CLIs attach, then wait, on two connections. Once they have the exit code, they take any end of the output for
-//! success. Their wait therefore ends only after the output has been sent, and fails if it was not.
+//! `docker run` and `shoal run` attach on one connection, and wait for the exit code on another. Once they have the
+//! exit code, they take any end of the output for success. The server therefore answers their wait only after the
+//! output has been sent, and with an error if the output was cut short.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,7 +11,8 @@ use tokio::sync::watch;
 
 use crate::ApiError;
 
-/// The latest attach to each container, by the container's ID.
+/// The state of the latest attach to each container, by the container's ID. Each channel holds `None` until its
+/// delivery fails.
 #[derive(Clone, Default)]
 pub(super) struct Deliveries(Arc<Mutex<HashMap<String, watch::Receiver<Option<ApiError>>>>>);
 
@@ -18,20 +20,25 @@ pub(super) struct Deliveries(Arc<Mutex<HashMap<String, watch::Receiver<Option<Ap
 pub(super) struct Delivery(watch::Sender<Option<ApiError>>);
 
 impl Deliveries {
+    /// Registers a new attach to the container, and forgets the deliveries that have ended.
     pub(super) fn begin(&self, container: &str) -> Delivery {
         let (sender, receiver) = watch::channel(None);
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, receiver| is_in_progress(receiver));
-        all.insert(container.to_owned(), receiver);
+        let mut by_container = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        by_container.retain(|_, receiver| is_in_progress(receiver));
+        by_container.insert(container.to_owned(), receiver);
         Delivery(sender)
     }
 
-    /// Returns the outcome of the container's latest attach, or success if it has none.
+    /// Returns a future that waits for the container's latest delivery to end. It succeeds at once if none is in
+    /// progress.
     pub(super) fn outcome(&self, container: &str) -> impl Future<Output = Result<(), ApiError>> + use<> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let open = all.get(container).filter(|receiver| is_in_progress(receiver)).cloned();
+        let by_container = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let in_progress = by_container
+            .get(container)
+            .filter(|receiver| is_in_progress(receiver))
+            .cloned();
         async move {
-            let Some(mut receiver) = open else { return Ok(()) };
+            let Some(mut receiver) = in_progress else { return Ok(()) };
             match receiver.wait_for(Option::is_some).await.as_deref() {
                 Ok(Some(failure)) => Err(failure.clone()),
                 // The delivery was dropped without a failure.

@@ -12,15 +12,9 @@ pub(super) struct DetachKeys {
 impl DetachKeys {
     /// Parses Docker's syntax, such as `ctrl-x,q`. An empty text means `ctrl-p,ctrl-q`.
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let key = |name: &str| match name.as_bytes() {
-            [key] => Some(*key),
-            b"DEL" => Some(0x7f),
-            [b'c', b't', b'r', b'l', b'-', key @ (b'a'..=b'z' | b'@' | b'['..=b'_')] => Some(key & 0x1f),
-            _ => None,
-        };
         let names = if text.is_empty() { "ctrl-p,ctrl-q" } else { text };
         Some(Self {
-            sequence: names.split(',').map(key).collect::<Option<_>>()?,
+            sequence: names.split(',').map(parse_key).collect::<Option<_>>()?,
             matched: 0,
         })
     }
@@ -49,7 +43,18 @@ impl DetachKeys {
     }
 }
 
-/// Follows Docker's message for keys that do not parse.
+/// Returns the byte that a terminal sends for a key: a single character, `DEL` or `ctrl-KEY`.
+fn parse_key(name: &str) -> Option<u8> {
+    match name.as_bytes() {
+        [key] => Some(*key),
+        b"DEL" => Some(0x7f),
+        // The control key keeps only the low five bits of the character.
+        [b'c', b't', b'r', b'l', b'-', key @ (b'a'..=b'z' | b'@' | b'['..=b'_')] => Some(key & 0x1f),
+        _ => None,
+    }
+}
+
+/// The hint that is appended to Docker's error message for invalid detach keys.
 pub(super) const DETACH_KEYS_HINT: &str =
     "use a comma-separated list of single characters and ctrl-KEY, where KEY is a-z, @, [, \\, ], ^ or _";
 

@@ -100,7 +100,7 @@ impl Dispatcher {
     }
 }
 
-/// As in Docker, a wrong method on a known path returns 404.
+/// Builds the router from the table of endpoints. As in Docker, a wrong method on a known path returns 404.
 fn router(app: App) -> Router {
     let mut router = Router::new();
     for endpoint in ENDPOINTS {

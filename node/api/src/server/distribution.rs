@@ -1,7 +1,8 @@
 //! The handler that queries a registry about an image.
 //!
-//! Programs use this endpoint to learn whether an image was pushed, so a local image is considered only for a client that is
-//! pinning a service's image: the Docker CLI, which uses the endpoint for nothing else, or one that passes `service=1`.
+//! Programs use this endpoint to learn whether an image was pushed, so by default only the registry counts. A local
+//! image counts too if the client is pinning a service's image to a digest. Such a client passes `service=1`, or is the
+//! Docker CLI, which uses the endpoint for nothing else.
 
 use axum::http::HeaderMap;
 use axum::http::header::USER_AGENT;
@@ -22,7 +23,7 @@ pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
     } else {
         app.backend.images.inspect_distribution(name, auth.clone()).await?
     };
-    // For an index, this takes further requests to the registry.
+    // The volumes are listed only on request, because for a multi-platform image that takes more registry requests.
     if call.params.flag_or("volumes", false) {
         found.volumes = app
             .backend

@@ -1,4 +1,5 @@
-//! A row of the table of endpoints.
+//! Defines the columns of the table of endpoints: who may call an endpoint, which node serves it, and how its requests
+//! are read and audited. The rows are in `endpoints`, and `guard` enforces them.
 
 use axum::http::Method;
 use futures_util::future::BoxFuture;
@@ -21,9 +22,9 @@ pub(super) struct Endpoint {
 /// The object of a request. This decides where the caller needs the right, and which node serves it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
-    /// Needs no certificate.
+    /// Anyone may call it, even without a certificate.
     Public,
-    /// Needs no role.
+    /// Any identified caller may call it, even one without a role.
     Caller,
     /// Needs the right for the whole swarm.
     Swarm,
@@ -31,7 +32,7 @@ pub(super) enum Target {
     Node,
     /// Needs the right for any stack. The leader or the backend then checks each object.
     Stacks,
-    /// Like `Stacks`, but a worker answers it too.
+    /// Needs the same right as `Stacks`, but each node answers from its own state, so it also works on a worker.
     Local,
     /// Like `Local`, but a worker adds the swarm's events, which it gets from a manager.
     Events,
@@ -43,31 +44,41 @@ pub(super) enum Target {
     Exec(Exchange),
 }
 
-/// The kinds of request that the relay treats differently.
+/// The kinds of request that `relay` treats differently when it forwards them to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exchange {
+    /// The response is passed on unchanged.
     Plain,
+    /// The container's ID in the response is replaced with the one that the manager knows.
     Inspect,
+    /// A stream that ends with a message if the node is lost.
     Logs,
+    /// A stream that is aborted if the node is lost.
     Stats,
+    /// The request's body is streamed, and the response has no timeout.
     Upload,
+    /// The manager remembers the node of the new exec.
     CreateExec,
+    /// The connection is hijacked for a process's streams.
     Attach,
+    /// The manager answers itself if it has lost the exec's stream.
     InspectExec,
+    /// The connection becomes a tunnel to a port in the container.
     PortForward,
 }
 
 /// How an endpoint's requests are read and recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
+    /// The body is read before the handler runs. The request is audited if its method can change something.
     Usual,
-    /// The read-only socket serves it.
+    /// Like `Usual`, and containers may also call it through the read-only socket, to discover services.
     Discovery,
     /// The handler reads the body itself, without a limit.
     Streamed,
-    /// It is recorded even if it changes nothing.
+    /// The request is audited even if it changes nothing.
     Audited,
-    /// It is recorded only if it is refused.
+    /// The request is audited only if it is refused.
     Quiet,
 }
 

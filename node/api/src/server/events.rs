@@ -49,13 +49,14 @@ pub(super) async fn stream(app: &App, call: &Call) -> HandlerResult {
         Some(until) => Either::Right(live_until(feed.live, until)),
     };
     let caller = Caller::current();
+    // For a client of its read-only socket, a worker adds the swarm's events, which it gets from a manager.
     let needs_manager = caller.kind == CallerKind::Task && wants_swarm(&filters);
     let manager = if needs_manager {
         app.backend.access.manager()
     } else {
         None
     };
-    let of_manager = match manager {
+    let swarm_lines = match manager {
         Some(manager) => manager_lines(manager, call.request.uri(), until.is_none()).await?,
         None => futures_util::stream::empty().boxed(),
     };
@@ -72,7 +73,7 @@ pub(super) async fn stream(app: &App, call: &Call) -> HandlerResult {
         .map(|event| response::json_line(&with_legacy_fields(event?)));
     Ok(response::streaming(
         "application/json",
-        futures_util::stream::select(lines, of_manager),
+        futures_util::stream::select(lines, swarm_lines),
         &app.shutdown,
     ))
 }
@@ -85,7 +86,8 @@ fn wants_swarm(filters: &Filters) -> bool {
             .any(|kind| filters.matches_exact("type", kind))
 }
 
-/// Returns the swarm's events, which a worker does not have. An endless stream that ends is an error, so the client reconnects.
+/// Repeats the client's request to a manager, and returns the events as lines of JSON. If the stream `is_endless`, its
+/// end is reported as an error, so that the client reconnects.
 async fn manager_lines(
     manager: Arc<dyn RemoteNode>,
     uri: &Uri,
@@ -111,12 +113,14 @@ async fn manager_lines(
         .boxed())
 }
 
+/// Returns whether the event's time is in the range, including both ends.
 fn within(event: &EventMessage, since: Option<Timestamp>, until: Option<Timestamp>) -> bool {
     let time = i128::from(event.time_nano);
     since.is_none_or(|since| since.unix_nanos() <= time) && until.is_none_or(|until| time <= until.unix_nanos())
 }
 
-/// Ends at `until`, but only after the earlier events that a slow client has yet to read.
+/// Returns the live events up to `until`. The stream ends at that time, but only after the earlier events that a slow
+/// client has yet to read.
 fn live_until(
     live: BoxStream<'static, Result<EventMessage, ApiError>>,
     until: Timestamp,
@@ -175,7 +179,7 @@ fn matches_action(pattern: &str, action: &str) -> bool {
 /// Matches by ID, ID prefix or name. Task events, and those of volume records, also match by their service or
 /// node.
 fn matches_object(kind: &str, pattern: &str, event: &EventMessage) -> bool {
-    let begins = |key: &str| {
+    let attribute_matches = |key: &str| {
         event
             .actor
             .attributes
@@ -183,9 +187,9 @@ fn matches_object(kind: &str, pattern: &str, event: &EventMessage) -> bool {
             .is_some_and(|value| value.starts_with(pattern))
     };
     match (kind, event.kind.as_str()) {
-        ("service", "task" | "volume") => begins("service") || begins("service.id"),
-        ("node", "task" | "volume") => begins("node.id"),
-        (kind, event_kind) => event_kind == kind && (event.actor.id.starts_with(pattern) || begins("name")),
+        ("service", "task" | "volume") => attribute_matches("service") || attribute_matches("service.id"),
+        ("node", "task" | "volume") => attribute_matches("node.id"),
+        (kind, event_kind) => event_kind == kind && (event.actor.id.starts_with(pattern) || attribute_matches("name")),
     }
 }
 

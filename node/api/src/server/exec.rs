@@ -35,8 +35,8 @@ pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
     response::json_with(StatusCode::CREATED, &IdResponse { id })
 }
 
-/// Request errors get their own HTTP status. Once the process has been attempted, the connection belongs to it, and a
-/// failure to start it is reported as its output.
+/// Starts an exec and, unless it is detached, hijacks the connection for its streams. An invalid request gets an HTTP
+/// error. If the command itself cannot be run, an attached client gets the reason as the command's output.
 pub(super) async fn start(app: &App, call: &Call) -> HandlerResult {
     let request: ExecStartRequest = call.json()?;
     let id = call.object();
@@ -70,6 +70,7 @@ pub(super) async fn start(app: &App, call: &Call) -> HandlerResult {
     Ok(hijack.respond(app, session))
 }
 
+/// Returns streams whose only output is the reason why the command could not be run.
 fn failure_output(reason: &str) -> ExecStreams {
     let message = std::io::Cursor::new(format!("{reason}\r\n"));
     let output = ExecOutput::Pipes {

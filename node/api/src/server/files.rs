@@ -79,7 +79,8 @@ fn with_stat(stat: &PathStat, response: Response) -> HandlerResult {
     Ok(([(PathStat::HEADER, value)], response).into_response())
 }
 
-/// An error or a shutdown breaks the connection, so that the client cannot mistake part of an archive for all of it.
+/// Responds with a tar archive. An error or a shutdown breaks the connection, so that the client cannot mistake part of
+/// the archive for all of it.
 pub(super) fn tar(archive: BoxStream<'static, Result<Bytes, ApiError>>) -> Response {
     let archive = archive.inspect_err(|error| tracing::warn!(error = ?error.message, "failed to finish an archive"));
     (

@@ -1,4 +1,5 @@
-//! Stands before every handler: checks the caller's right, relays the request or serves it, and records it.
+//! Wraps every handler: checks the caller's right, serves the request or relays it to another node, and records it in
+//! the audit log.
 
 use std::sync::Arc;
 
@@ -26,17 +27,18 @@ pub(super) async fn run(endpoint: &'static Endpoint, app: App, path: RawPathPara
     let caller = Caller::current();
     let object = object_of(&path);
     let uri = request.uri().clone();
-    // The node that the client is connected to keeps the record.
-    let is_recorded = app.origin == Origin::Client;
-    let is_audited = is_recorded && endpoint.is_audited();
+    // Only the node that the client is connected to writes the audit entry, so that a relayed request has just one.
+    let is_from_client = app.origin == Origin::Client;
+    let is_audited = is_from_client && endpoint.is_audited();
     if is_audited && let Err(error) = app.backend.audit.pace(&caller).await {
         return reject(&app, request, error).into_response();
     }
     let (result, notes) = with_notes(Box::pin(serve(endpoint, &app, &caller, &path, request))).await;
     let response = result.into_response();
     let outcome = Outcome::of(&response, &caller);
-    if is_audited || (is_recorded && outcome.is_refusal()) {
+    if is_audited || (is_from_client && outcome.is_refusal()) {
         let entry = audit::entry(endpoint, object, &uri, notes, &outcome);
+        // Refusals are rate-limited too, so that they cannot flood the log. An audited request was paced above.
         if !is_audited && let Err(error) = app.backend.audit.pace(&caller).await {
             return error.into_response();
         }
@@ -50,12 +52,14 @@ fn object_of(path: &RawPathParams) -> &str {
     path.iter().next().map_or("", |(_, value)| value)
 }
 
-/// Drains the body, because a client whose body is left unread sees a broken pipe.
+/// Returns `error`, and drains the request's body in the background, because a client whose body is left unread sees a
+/// broken pipe.
 fn reject(app: &App, request: Request, error: ApiError) -> ApiError {
     drop(upload(app, request.into_body()));
     error
 }
 
+/// Checks the caller's rights, reads the body unless it is streamed, and passes the request to its handler or its node.
 async fn serve(
     endpoint: &Endpoint,
     app: &App,
@@ -81,7 +85,8 @@ async fn serve(
     // A GET endpoint also answers HEAD, but only on this node.
     let may_relay = app.origin == Origin::Client && *request.method() == endpoint.method;
     let located = locate(endpoint, app, caller, object, may_relay).await;
-    // An upload takes effect while it lasts, and may never end.
+    // A user's upload gets an extra audit entry at its start, because it takes effect while it lasts, and may never
+    // end.
     let is_upload_of_user = endpoint.mode == Mode::Streamed && app.origin == Origin::Client && !caller.is_admin();
     if located.is_ok() && is_upload_of_user {
         let entry = audit::entry(
@@ -94,8 +99,11 @@ async fn serve(
         app.backend.audit.record(caller, entry);
     }
     match located {
-        Ok((caller, Some(relay))) => caller.scope(Box::pin(relay.run(app, request))).await,
-        Ok((caller, None)) => {
+        Ok(Destination {
+            caller,
+            relay: Some(relay),
+        }) => caller.scope(Box::pin(relay.run(app, request))).await,
+        Ok(Destination { caller, relay: None }) => {
             let path = path.iter().map(|(_, value)| value.to_owned()).collect();
             let call = Call::new(request, path, document);
             caller.scope((endpoint.handler)(app, &call)).await
@@ -151,14 +159,15 @@ fn check_endpoint(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str)
         };
         return Err(ApiError::forbidden(endpoint.right.refusal(&caller.name, &place)));
     }
-    // An administrator must be able to free the disk.
+    // A request that cannot be audited is refused. Administrators are exempt, so that they can free a full disk.
     if endpoint.is_audited() && app.origin == Origin::Client && !caller.is_admin() {
         app.backend.audit.check_writable()?;
     }
     Ok(())
 }
 
-/// `docker inspect NAME` tries images and plugins before other kinds of object, and goes on only after a 404.
+/// Returns a 404 to send instead of a 403 when a viewer inspects an image or a plugin. `docker inspect NAME` tries
+/// those before other kinds of object, and goes on only after a 404.
 fn hidden_object(endpoint: &Endpoint, caller: &Caller, object: &str) -> Option<ApiError> {
     if !caller.rights.has_anywhere(Right::View) {
         return None;
@@ -175,27 +184,36 @@ fn hidden_object(endpoint: &Endpoint, caller: &Caller, object: &str) -> Option<A
     )))
 }
 
-/// Checks the right for a container. Returns the caller with which the request goes on, and the other node that serves it.
+/// Where a request is served, and with which rights.
+struct Destination {
+    /// The caller with which the request continues. A user's rights are reduced to those for the request's container.
+    caller: Arc<Caller>,
+    /// `None` if this node serves the request.
+    relay: Option<Relay>,
+}
+
+/// Decides which node serves the request. If it names a container or an exec, also checks the caller's right for that.
 async fn locate(
     endpoint: &Endpoint,
     app: &App,
     caller: &Arc<Caller>,
     object: &str,
     may_relay: bool,
-) -> Result<(Arc<Caller>, Option<Relay>), ApiError> {
+) -> Result<Destination, ApiError> {
     let mut caller = Arc::clone(caller);
     let access = &app.backend.access;
     if caller.kind == CallerKind::Task {
-        // A worker does not have the swarm's objects.
+        // A worker does not have the swarm's objects, so it forwards these requests to a manager.
         let manager = if may_relay && endpoint.target == Target::Stacks {
             access.manager()
         } else {
             None
         };
-        return Ok((caller, manager.map(|node| Relay::to_node(node, Exchange::Plain))));
+        let relay = manager.map(|node| Relay::to_node(node, Exchange::Plain));
+        return Ok(Destination { caller, relay });
     }
     if !matches!(endpoint.target, Target::Container(_) | Target::Exec(_)) {
-        return Ok((caller, None));
+        return Ok(Destination { caller, relay: None });
     }
     let container = container_of(endpoint, app, &caller, object).await?;
     if app.origin == Origin::Client && !caller.is_admin() {
@@ -216,7 +234,7 @@ async fn locate(
     {
         access.check_volumes(&container, stack, volumes)?;
     }
-    Ok((caller, relay))
+    Ok(Destination { caller, relay })
 }
 
 /// Returns the container that a request names, itself or through an exec. A manager may name only a task's container,
@@ -229,8 +247,9 @@ async fn container_of(endpoint: &Endpoint, app: &App, caller: &Caller, object: &
             if is_exec { "exec instance" } else { "container" }
         ))
     };
-    let is_own_administrator = app.origin == Origin::Client && caller.is_admin();
-    let container = if !is_exec || is_own_administrator {
+    // No right is checked for an administrator who is connected to this node, so an exec's container is not looked up.
+    let is_direct_admin = app.origin == Origin::Client && caller.is_admin();
+    let container = if !is_exec || is_direct_admin {
         object.to_owned()
     } else if let Some(exec) = app.remote_execs.get(object) {
         exec.container.clone()

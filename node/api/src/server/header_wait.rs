@@ -1,7 +1,7 @@
 //! Keeps the output of a hijacked connection out of the read that delivers the response headers.
 //!
-//! Some clients, such as docker-py, parse the headers through a buffered reader and then read the stream from the socket
-//! itself. They lose any output that was already in the socket when they read the headers.
+//! Some clients, such as docker-py, parse the headers through a buffered reader and then read the stream from the
+//! socket itself. They lose any output that was already in the socket when they read the headers.
 
 #![expect(unsafe_code, reason = "no library wraps the SIOCOUTQ ioctl")]
 

@@ -29,7 +29,9 @@ use crate::{ApiError, UpgradedConnection};
 
 /// The connection of a request, before it is handed over to a process.
 pub(super) struct Hijack {
+    /// `None` if the client did not ask for an upgrade.
     upgrade: Option<OnUpgrade>,
+    /// How to wait for the client to read the response headers. `None` sends output at once.
     header_wait: Option<HeaderWait>,
     version: ApiVersion,
 }
@@ -133,8 +135,10 @@ impl Hijack {
     }
 }
 
-/// Copies one direction of a tunnel to its end. Once the other direction has ended, an empty write shows whether that
-/// EOF was a disconnect, as in a [`Session`].
+/// Copies one direction of a tunnel until EOF, and then sets `is_half_closed`.
+///
+/// EOF may be a half-close or a disconnect. Once the other direction has ended, this one therefore probes `to` with an
+/// empty write whenever it is idle. That write fails if the peer has disconnected.
 async fn copy_direction(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,

@@ -14,6 +14,7 @@ use crate::limits::{CLIENT_CONNECTIONS_MAX, CONNECTION_WARNING_INTERVAL, CONNECT
 /// Admits at most [`CONNECTIONS_MAX`] connections.
 pub(super) struct ConnectionLimit {
     permits: Arc<Semaphore>,
+    /// True while the listener waits for a permit, which tells idle connections to close.
     reached: watch::Sender<bool>,
     warned_at: Option<Instant>,
 }
@@ -61,13 +62,16 @@ impl ConnectionLimit {
 pub(super) struct ClientLimit(Arc<Mutex<HashMap<String, Weak<()>>>>);
 
 impl ClientLimit {
-    /// The connection counts until the result is dropped. Returns `None` at the limit.
+    /// Returns a token that counts as one of the client's connections until it is dropped, or `None` at the limit.
     pub(super) fn admit(&self, client: &str) -> Option<Arc<()>> {
         let mut clients = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        clients.retain(|_, count| count.strong_count() > 0);
-        let count = clients.get(client).and_then(Weak::upgrade).unwrap_or_default();
-        clients.insert(client.to_owned(), Arc::downgrade(&count));
-        (Arc::strong_count(&count) <= CLIENT_CONNECTIONS_MAX).then_some(count)
+        clients.retain(|_, token| token.strong_count() > 0);
+        let token = clients.get(client).and_then(Weak::upgrade).unwrap_or_default();
+        clients.insert(client.to_owned(), Arc::downgrade(&token));
+        if Arc::strong_count(&token) > CLIENT_CONNECTIONS_MAX {
+            return None;
+        }
+        Some(token)
     }
 }
 
@@ -89,7 +93,8 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    /// Returns when the connection should be closed to make room.
+    /// Waits until the connection should be closed to make room: it has had no request for `IDLE_TIMEOUT_AT_LIMIT`, and
+    /// the listener is at its limit. Returns the connection's activity at that time.
     pub(super) async fn evicted(&self) -> Activity {
         let mut activity = self.activity.0.subscribe();
         let mut limit_reached = self.limit_reached.clone();
@@ -101,6 +106,7 @@ impl Admission {
             };
             tokio::select! {
                 biased;
+                // Any change of activity restarts the timer.
                 _ = activity.changed() => {}
                 true = room_needed, if current != Activity::Busy => return current,
             }
@@ -120,6 +126,7 @@ impl ActivityReporter {
     }
 }
 
+/// Marks the connection as idle when it is dropped.
 pub(super) struct RequestGuard(watch::Sender<Activity>);
 
 impl Drop for RequestGuard {

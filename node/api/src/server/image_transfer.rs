@@ -39,7 +39,8 @@ pub(super) async fn push(
     response::progress(app.backend.image_transfer.push_image(request).await?, &app.shutdown).await
 }
 
-/// A failure after the first bytes, or a shutdown, breaks the connection, so that the client keeps no partial archive.
+/// Streams a tar archive of the images. A failure after the first bytes, or a shutdown, breaks the connection, so that
+/// the client keeps no partial archive.
 pub(super) async fn save(app: &App, version: ApiVersion, names: Vec<String>, params: &Params) -> HandlerResult {
     if names.is_empty() {
         return Err(ApiError::invalid_parameter(
@@ -56,7 +57,8 @@ pub(super) async fn save(app: &App, version: ApiVersion, names: Vec<String>, par
     Ok(response::streaming("application/x-tar", chunks, &app.shutdown))
 }
 
-/// As in Docker, even an error before the first message is sent in the stream.
+/// Loads images from an uploaded archive. As in Docker, even an error before the first message is sent in the progress
+/// stream, not as an HTTP status.
 pub(super) async fn load(app: &App, call: &Call) -> HandlerResult {
     let archive = upload(app, call.take_body());
     let platform = if call.version.before(48) {
@@ -69,6 +71,7 @@ pub(super) async fn load(app: &App, call: &Call) -> HandlerResult {
         .image_transfer
         .load_image(archive, &platform, call.params.flag_or("quiet", true))
         .await;
+    // A failure to start becomes the only item of the stream.
     let messages = stream::iter([messages]).try_flatten();
     let messages = messages.map(|message| Ok(message.unwrap_or_else(|error| ProgressMessage::failure(error.message))));
     response::progress(messages.boxed(), &app.shutdown).await
@@ -108,11 +111,11 @@ pub(super) async fn search(app: &App, params: &Params, auth: AuthConfig) -> Hand
     let filters = params.filters(&["is-automated", "is-official", "stars"])?;
     let is_automated = flag_filter(&filters, "is-automated")?;
     let is_official = flag_filter(&filters, "is-official")?;
-    let mut stars = 0_i64;
+    let mut stars_min = 0_i64;
     for value in filters.values("stars") {
         let invalid =
             |_| ApiError::invalid_parameter(format!("invalid filter 'stars={value}': expected a whole number"));
-        stars = stars.max(value.parse().map_err(invalid)?);
+        stars_min = stars_min.max(value.parse().map_err(invalid)?);
     }
     let limit = match params.number("limit")? {
         None | Some(0) => 25,
@@ -134,19 +137,21 @@ pub(super) async fn search(app: &App, params: &Params, auth: AuthConfig) -> Hand
         .search_images(SearchQuery { term, limit, auth })
         .await?;
     results.retain(|result| {
-        result.star_count >= stars
+        result.star_count >= stars_min
             && is_official.is_none_or(|wanted| wanted == result.is_official)
             && is_automated.is_none_or(|wanted| wanted == result.is_automated)
     });
     response::json(&results)
 }
 
+/// Parses a boolean filter. Returns `None` if it is absent.
 pub(super) fn flag_filter(filters: &Filters, key: &'static str) -> Result<Option<bool>, ApiError> {
     filters.allow_values(key, &["true", "false", "1", "0"])?;
     Ok(filters.values(key).next().map(|value| matches!(value, "true" | "1")))
 }
 
-/// Converts a parameter from an OCI platform in JSON to `OS/ARCHITECTURE[/VARIANT]`.
+/// Converts a parameter from an OCI platform in JSON to `OS/ARCHITECTURE[/VARIANT]`. Returns an empty string if the
+/// parameter is absent.
 pub(super) fn platform(params: &Params, name: &str) -> Result<String, ApiError> {
     let text = match params.all(name).as_slice() {
         [] => return Ok(String::new()),
@@ -177,6 +182,7 @@ pub(super) fn upload(app: &App, body: Body) -> BoxStream<'static, io::Result<Byt
     stream::poll_fn(move |context| receiver.poll_recv(context)).boxed()
 }
 
+/// Sends the body's chunks to `sender`. Keeps reading to the end of the body after the receiver is gone.
 async fn pump(mut body: Body, sender: mpsc::Sender<io::Result<Bytes>>) {
     while let Some(frame) = body.frame().await {
         let chunk = match frame {

@@ -30,6 +30,7 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     for image in &mut images {
         version_gates::image_summary(call.version, image);
         if call.version.before(51) {
+            // Earlier API versions do not count an image's containers, and report that as -1.
             image.containers = -1;
         }
     }
@@ -52,6 +53,7 @@ pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
     if params.text("fromImage").is_empty() && !params.text("fromSrc").is_empty() {
         return image_transfer::import(app, params, body).await;
     }
+    // A pull has no use for the body. Dropping the stream drains it.
     drop(body);
     if params.text("fromImage").is_empty() {
         return Err(ApiError::invalid_parameter(
@@ -67,8 +69,8 @@ pub(super) async fn create(app: &App, call: &Call) -> HandlerResult {
     response::progress(app.backend.images.pull_image(request).await?, &app.shutdown).await
 }
 
-/// Handles search, save, history, attestations and inspect. Search and save have no endpoints of their own, because those
-/// would hide the images named `search` and `get` from DELETE.
+/// Handles search, save, history, attestations and inspect. Search and save have no endpoints of their own, because
+/// those would hide the images named `search` and `get` from DELETE.
 pub(super) async fn read(app: &App, call: &Call) -> HandlerResult {
     let rest = call.object();
     let params = &call.params;

@@ -1,4 +1,5 @@
-//! Error messages for JSON bodies that cannot be decoded. Each starts with dockerd's text, which is that of Go's decoder.
+//! Error messages for JSON bodies that cannot be decoded. Each starts with dockerd's text, which is that of Go's
+//! decoder.
 
 use crate::types::{DecodeError, invalid_enum_message};
 
@@ -28,6 +29,8 @@ pub(super) fn describe(error: &DecodeError, document: &[u8]) -> String {
     }
 }
 
+/// Translates a syntax error of `serde_json` to Go's wording, such as `invalid character 'x' after object key`. Returns
+/// `None` if there is no known equivalent.
 fn invalid_character(error: &serde_json::Error, document: &[u8]) -> Option<String> {
     let line = document
         .split(|byte| *byte == b'\n')
@@ -45,7 +48,8 @@ fn invalid_character(error: &serde_json::Error, document: &[u8]) -> Option<Strin
     Some(format!("invalid character {:?}{context}", char::from(character)))
 }
 
-/// The Docker CLI passes an enum's value on exactly as the user typed it, so this is an error that users see.
+/// Translates serde's "unknown variant" error to dockerd's wording, or returns `None` for another error. Users see this
+/// one, because the Docker CLI passes an enum's value on exactly as they typed it.
 fn invalid_enum(path: &str, problem: &str) -> Option<String> {
     let (value, expected) = problem.strip_prefix("unknown variant `")?.rsplit_once("`, expected ")?;
     Some(format!(
@@ -54,6 +58,7 @@ fn invalid_enum(path: &str, problem: &str) -> Option<String> {
     ))
 }
 
+/// Translates serde's error for a value of the wrong type to Go's wording, or returns `None` for another error.
 fn wrong_type(path: &str, problem: &str) -> Option<String> {
     let found = problem
         .strip_prefix("invalid type: ")

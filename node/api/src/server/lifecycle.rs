@@ -54,7 +54,8 @@ pub(super) async fn kill(app: &App, call: &Call) -> HandlerResult {
     response::empty(StatusCode::NO_CONTENT)
 }
 
-/// Names the endpoint, so that users do not mistake the error for a typo.
+/// Refuses all requests for checkpoints. The error names the endpoint, so that users do not look for a typo as they
+/// would after a 404.
 pub(super) async fn checkpoints(_: &App, call: &Call) -> HandlerResult {
     discard(call.take_body()).await;
     let method = call.request.method();
@@ -129,22 +130,22 @@ pub(super) async fn wait(app: &App, call: &Call) -> HandlerResult {
     };
     let waiting = app.backend.lifecycle.wait_container(id, condition).await?;
     let shutdown = app.shutdown.clone();
-    // Other clients may read the output only after their wait, and `docker wait` must not depend on any reader.
+    // For `docker run`, the response also waits until the container's output has reached the attached client. Other
+    // clients may read the output only after their wait, and `docker wait` must not depend on any reader.
     let is_run = condition != WaitCondition::NotRunning && is_cli(call.request.headers());
-    // For `docker run`, the response also waits until the container's output has reached the attached client.
-    let delivered = is_run.then(|| app.deliveries.outcome(id));
+    let delivery = if is_run { Some(app.deliveries.outcome(id)) } else { None };
     let app = app.clone();
     let id = id.to_owned();
     let document = async move {
         let delivered = async {
-            match delivered {
-                Some(delivered) => delivered.await,
+            match delivery {
+                Some(outcome) => outcome.await,
                 None => Ok(()),
             }
         };
         let response = match tokio::try_join!(waiting.map(Ok), delivered) {
             Ok((status_code, ())) => {
-                // Only a failed start has an error, and these are its exit codes.
+                // A container that failed to start has one of these exit codes. Only then can it have an error.
                 let error = if (126..=128).contains(&status_code) {
                     start_error(&app, &id).await
                 } else {
@@ -170,6 +171,7 @@ pub(super) async fn wait(app: &App, call: &Call) -> HandlerResult {
 /// The exit code of `docker run` for an error of the daemon.
 const EXIT_DAEMON_ERROR: i64 = 125;
 
+/// Returns whether the request is from the `docker` or the `shoal` command.
 fn is_cli(headers: &HeaderMap) -> bool {
     let agent = headers
         .get(header::USER_AGENT)
@@ -178,6 +180,7 @@ fn is_cli(headers: &HeaderMap) -> bool {
     agent.starts_with("Docker-Client/") || agent.starts_with("shoal/")
 }
 
+/// Returns why the container failed to start, if it did and still exists.
 async fn start_error(app: &App, id: &str) -> Option<ContainerWaitError> {
     let message = app
         .backend

@@ -37,11 +37,13 @@ pub struct ListenAccess {
 /// A bound, listening socket.
 #[derive(Debug)]
 pub enum Listener {
+    /// A Unix socket of the daemon. Its clients are administrators.
     Unix(UnixListener),
+    /// A TCP address of the daemon, with or without TLS. Its clients are administrators.
     Tcp(TcpListener, Option<ServerTls>),
-    /// The read-only socket.
+    /// The read-only socket, through which containers discover services.
     Tasks(UnixListener),
-    /// The swarm's port for users. The clients of `Unix` and `Tcp` are administrators.
+    /// The port on which the swarm serves its users, whose rights depend on their roles.
     Users(TcpListener, ServerTls),
 }
 
@@ -120,7 +122,8 @@ impl ListenAddress {
     /// Fails if `socket` is not such a socket.
     pub fn adopt(&self, socket: OwnedFd, access: &ListenAccess) -> Result<Listener, ListenError> {
         let attempt = || -> io::Result<Listener> {
-            // Clients identify the server with SO_PEERCRED, which names the last process that called listen(2).
+            // Listen again, so that clients see this process as the server: SO_PEERCRED names the last process that
+            // called listen(2).
             listen(&socket, Backlog::MAXCONN)?;
             if let Self::Unix(_) = self {
                 let listener = std::os::unix::net::UnixListener::from(socket);
@@ -221,12 +224,13 @@ impl FromStr for ListenAddress {
             return Err(invalid("unknown scheme"));
         }
         let host = host.trim_end_matches('/').replace("localhost", "127.0.0.1");
-        let with_port = if host.starts_with(':') {
+        // `:PORT` means all addresses.
+        let with_address = if host.starts_with(':') {
             format!("0.0.0.0{host}")
         } else {
             host.clone()
         };
-        if let Ok(address) = with_port.parse() {
+        if let Ok(address) = with_address.parse() {
             return Ok(Self::Tcp(address));
         }
         match host.trim_matches(['[', ']']).parse() {

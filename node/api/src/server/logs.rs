@@ -29,7 +29,7 @@ pub(super) struct LineFormat {
     details: bool,
     /// Lines that are ready share an HTTP chunk. This is on request, because some clients take each chunk for a line.
     batched: bool,
-    /// The response confirms the parameter `grep`.
+    /// The request has the parameter `grep`, so the response gets `GREP_HEADER` to confirm that it was applied.
     is_filtered: bool,
 }
 
@@ -54,6 +54,7 @@ pub(super) fn parse_params(params: &Params) -> Result<(LogsQuery, LineFormat), A
     let query = LogsQuery {
         follow: params.flag("follow"),
         streams,
+        // Zero means no limit. So does a `tail` that is not a count, such as `all` or `-1`.
         since: params.time("since")?.filter(|since| since.unix_nanos() != 0),
         until: params.time("until")?.filter(|until| until.unix_nanos() != 0),
         tail: params.text("tail").parse().ok(),
@@ -104,8 +105,8 @@ fn batches(chunks: impl Stream<Item = Result<Bytes, ApiError>>) -> impl Stream<I
     })
 }
 
-/// Ends the logs with a message at the first error or at a shutdown. Without frames, a client cannot tell that message
-/// from a line, so the connection is then broken.
+/// Returns the body of a log response. At the first error or at a shutdown, it ends with an error message. Without
+/// frames, a client cannot tell that message from a log line, so the connection is also broken after it.
 pub(super) fn body(chunks: Chunks, is_framed: bool, shutdown: &CancellationToken) -> Body {
     let chunks = response::until_shutdown(chunks, shutdown).flat_map(move |chunk| {
         let (bytes, abort) = match chunk {

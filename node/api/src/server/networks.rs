@@ -27,6 +27,7 @@ pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
     };
     let caller = Caller::current();
     let mut network = app.backend.networks.inspect_network(call.object(), query).await?;
+    // A hidden network is one of this host's own. The check fails for it, and supplies the refusal.
     if !visible::network(&caller, &mut network) {
         caller.require(Right::View, "the networks of a host")?;
     }
@@ -101,6 +102,7 @@ pub(super) async fn inspect_volume(app: &App, call: &Call) -> HandlerResult {
     {
         return response::json(&volume);
     }
+    // Finally search all volumes, which includes the cluster volumes.
     match find_volume(app, name, Filters::default(), &mut messages).await? {
         Some(volume) => response::json(&volume),
         None => Err(ApiError::not_found(messages.join("; "))),

@@ -34,6 +34,7 @@ pub async fn remove_volume_from_node(node: &dyn RemoteNode, name: &str) -> Resul
         .map(drop)
 }
 
+/// Sends a request without a body, and returns the body of a successful response.
 async fn exchange(node: &dyn RemoteNode, method: Method, path_and_query: &str) -> Result<Bytes, NodeError> {
     let request = Request::builder()
         .method(method)
@@ -69,8 +70,9 @@ pub(super) fn add_caller(headers: &mut HeaderMap) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns the caller that a manager has named. A manager that names none either asks for itself, or is of a version
-/// whose callers are all administrators.
+/// Returns the caller that a manager has named. Without the header, the caller is an administrator: the manager either
+/// asks for itself, or is of a release that has only administrators. A header that cannot be decoded is taken to come
+/// from a later release, and gives no rights.
 pub(super) fn caller_in(headers: &HeaderMap) -> Caller {
     let Some(encoded) = headers.get(CALLER_HEADER) else {
         return Caller::host("(manager)");

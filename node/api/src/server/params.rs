@@ -58,8 +58,9 @@ impl Params {
         }
     }
 
+    /// Parses the parameters `h` and `w` of a resize request.
     pub(super) fn terminal_size(&self) -> Result<TerminalSize, ApiError> {
-        let read = |name, what| {
+        let dimension = |name, what| {
             let value = self.text(name);
             let reason = if value.parse::<i128>().is_ok() {
                 "value out of range"
@@ -73,8 +74,8 @@ impl Params {
             })
         };
         Ok(TerminalSize {
-            rows: read("h", "height")?,
-            columns: read("w", "width")?,
+            rows: dimension("h", "height")?,
+            columns: dimension("w", "width")?,
         })
     }
 

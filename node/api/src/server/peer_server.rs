@@ -1,5 +1,5 @@
-//! Serves the requests that other nodes forward to this one. The daemon authenticates and authorizes each connection, so
-//! a connection carries only one request.
+//! Serves the requests that other nodes forward to this one. A connection carries only one request, because the daemon
+//! authenticates and authorizes the other node only when it connects.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -29,13 +29,14 @@ pub struct PeerServer {
 }
 
 impl PeerServer {
-    /// `stop` aborts all connections at once. A stream that ended gracefully would look complete to its client.
+    /// Creates the server for requests from managers. `stop` aborts all connections at once. There is no graceful
+    /// shutdown, because a stream that ended gracefully would look complete to its client.
     #[must_use]
     pub fn new(backend: Arc<Backend>, stop: CancellationToken) -> Self {
         Self::for_origin(Origin::Manager, backend, stop)
     }
 
-    /// Like [`Self::new`], but serves only the discovery requests of tasks on workers.
+    /// Like [`Self::new`], but serves only the requests that workers forward from their read-only sockets.
     #[must_use]
     pub fn for_workers(backend: Arc<Backend>, stop: CancellationToken) -> Self {
         Self::for_origin(Origin::Worker, backend, stop)

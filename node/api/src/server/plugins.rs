@@ -22,6 +22,7 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     response::json(&plugins)
 }
 
+/// Handles the privileges of a plugin in a registry, and inspect.
 pub(super) async fn read(app: &App, call: &Call) -> HandlerResult {
     let rest = call.object();
     let auth = call.registry_auth();
@@ -36,6 +37,7 @@ pub(super) async fn read(app: &App, call: &Call) -> HandlerResult {
     }
 }
 
+/// Handles create, pull, upgrade, push, set, enable and disable. Only create streams its body.
 pub(super) async fn change(app: &App, call: &Call) -> HandlerResult {
     let rest = call.object();
     let params = &call.params;
@@ -80,7 +82,7 @@ pub(super) async fn change(app: &App, call: &Call) -> HandlerResult {
     }
 }
 
-/// Installs a plugin, or upgrades `upgraded`.
+/// Upgrades the plugin that `upgraded` names, or installs a new one if it is `None`.
 async fn pull(app: &App, upgraded: Option<&str>, call: &Call) -> HandlerResult {
     // Go encodes an empty list as `null`.
     let privileges: Option<Vec<PluginPrivilege>> = call.json()?;

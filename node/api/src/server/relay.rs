@@ -3,7 +3,8 @@
 //! The other node does all the work, at the client's API version. Only known headers pass in either direction. If the
 //! connection is lost, logs and execs end with a message that names the node, and other responses are aborted.
 //!
-//! Clients use the IDs in a response for their next request, so the other node cannot choose them freely.
+//! Clients use the IDs in a response for their next request, so a compromised node could redirect them to another
+//! object. The relay therefore replaces a container's ID with the one that it knows, and validates a new exec's ID.
 
 use std::io;
 use std::sync::Arc;
@@ -42,24 +43,34 @@ use crate::{ApiError, ByteReader, ByteWriter, ExecOutput, ExecStreams, RemoteNod
 /// A request that belongs to another node.
 pub(super) struct Relay {
     node: Arc<dyn RemoteNode>,
-    /// Replaces that of the request, to name a container by its full ID.
+    /// The path to request from the other node, with the container's full ID. `None` keeps the client's path.
     path: Option<String>,
     action: Exchange,
+    /// Set if the request is for an exec that was created through this manager.
     exec: Option<Arc<RemoteExec>>,
-    /// The full ID of the container or exec.
+    /// The full ID of the container or exec. Empty if the request names neither.
     id: String,
-    /// The name in the request and its task, if a container is inspected by name.
-    named_task: Option<(String, Task)>,
+    /// Set if a container is inspected by the name that it shares with its task.
+    named_task: Option<NamedTask>,
+}
+
+/// A task, and the name by which the client has asked for its container.
+struct NamedTask {
+    name: String,
+    task: Task,
 }
 
 impl Relay {
-    /// Returns `None` if the request is for this node.
+    /// Finds the node of the container or exec that `reference` names. Returns `None` if the request is for this node.
     pub(super) async fn find(app: &App, endpoint: &Endpoint, reference: &str) -> Result<Option<Self>, ApiError> {
         Ok(match endpoint.target {
             Target::Container(action) => app.backend.remote.locate_container(reference).await?.map(|container| {
                 let path = Some(endpoint.path.replace("{id}", &container.id));
                 let named_task = match container.named_task {
-                    Some(task) if action == Exchange::Inspect => Some((reference.to_owned(), task)),
+                    Some(task) if action == Exchange::Inspect => Some(NamedTask {
+                        name: reference.to_owned(),
+                        task,
+                    }),
                     Some(_) | None => None,
                 };
                 Self {
@@ -83,7 +94,7 @@ impl Relay {
         })
     }
 
-    /// For a request that names no container.
+    /// Creates a relay to a known node, for a request that names no container.
     pub(super) fn to_node(node: Arc<dyn RemoteNode>, action: Exchange) -> Self {
         Self {
             node,
@@ -95,13 +106,15 @@ impl Relay {
         }
     }
 
+    /// Forwards the request, and returns the response for the client.
     pub(super) async fn run(self, app: &App, request: Request<Body>) -> HandlerResult {
         let is_exec_lost = self
             .exec
             .as_ref()
             .is_some_and(|exec| exec.is_lost.load(Ordering::Relaxed));
         if is_exec_lost {
-            // The stream has reported the loss, and clients would print an error from here as well.
+            // The exec's stream has already told the client that the node was lost. Inspect reports exit code 1 instead
+            // of failing, because the client would print that error as well.
             return match self.action {
                 Exchange::InspectExec => response::json(&ExecInspect {
                     id: self.id,
@@ -111,12 +124,12 @@ impl Relay {
                 _ => Err(connection_lost(&*self.node)),
             };
         }
-        // The response to an upload follows its last byte, however slow the client is.
+        // An upload has no timeout, because its response follows the last byte, however slow the client is.
         if self.action == Exchange::Upload {
             return self.exchange(app, request).await;
         }
         let node = Arc::clone(&self.node);
-        let name = self.named_task.as_ref().map(|(name, _)| name.clone());
+        let name = self.named_task.as_ref().map(|named| named.name.clone());
         let result = timeout(FORWARDED_RESPONSE_TIMEOUT, self.exchange(app, request))
             .await
             .unwrap_or_else(|_| {
@@ -127,7 +140,7 @@ impl Relay {
                 )))
             });
         result.map_err(|error| match name {
-            // The name is also the task's, and `docker inspect` falls back to tasks only after a 404.
+            // Report a 404, so that `docker inspect` falls back to the task of the same name.
             Some(name) => ApiError::no_such_container(&format!("{name}: {error}")),
             None => error,
         })
@@ -150,7 +163,7 @@ impl Relay {
             *response.status_mut() = status;
             response
         };
-        // Docker's client decodes the body of any response that is not an error.
+        // IDs are checked in every response that is not an error, because Docker's client decodes all of those.
         let is_error = status >= StatusCode::BAD_REQUEST;
         let mut relayed = match (action, status) {
             (Exchange::PortForward, StatusCode::SWITCHING_PROTOCOLS) => {
@@ -160,7 +173,7 @@ impl Relay {
                 let (output, stdin) = tokio::io::split(self.upgrade(response).await?);
                 hijack.respond(app, self.session(Some(Box::pin(stdin)), Box::pin(output), is_framed))
             }
-            // Output without an upgrade. A detached exec has no content.
+            // The node sends output without an upgrade. A detached exec also gets status 200, but no content type.
             (Exchange::Attach, StatusCode::OK) if headers.contains_key(header::CONTENT_TYPE) => {
                 hijack.respond(app, self.session(None, body_reader(response), is_framed))
             }
@@ -229,17 +242,20 @@ impl Relay {
         response::json_line(&IdResponse { id })
     }
 
-    /// Returns the node's document with the ID that this manager knows. Inspecting by name also serves clients that
-    /// expect the task. Its fields come first, because Go ignores the case of keys and keeps the last of `ID` and `Id`.
+    /// Returns the node's description of the container, with the ID that this manager knows.
+    ///
+    /// A client that inspects by name may expect the task, so the task's fields are merged in. They come first: Go
+    /// ignores the case of keys and keeps the last of the task's `ID` and the container's `Id`.
     async fn inspect(&self, response: Response<Incoming>) -> Result<Bytes, ApiError> {
         let container = node_client::read_whole(&*self.node, response.into_body()).await?;
         let container: Map<String, Value> = node_client::decode(&*self.node, &container)?;
-        let mut document = match self.named_task.as_ref().map(|(_, task)| serde_json::to_value(task)) {
+        let mut document = match self.named_task.as_ref().map(|named| serde_json::to_value(&named.task)) {
             Some(Ok(Value::Object(task))) => task,
             _ => Map::new(),
         };
         document.insert("Id".to_owned(), self.id.clone().into());
         for (key, value) in container {
+            // Drop every key that Go could read as `Id`. It also folds the case of some non-ASCII letters.
             if key.is_ascii() && !key.eq_ignore_ascii_case("id") {
                 document.entry(key).or_insert(value);
             }
@@ -247,7 +263,7 @@ impl Relay {
         response::json_line(&document)
     }
 
-    /// The session passes bytes on unchanged: the other node adds the frames and looks for the detach keys.
+    /// Returns a session that passes bytes on unchanged: the other node adds the frames and looks for the detach keys.
     fn session(self, stdin: Option<ByteWriter>, output: ByteReader, is_framed: bool) -> Session {
         let chunks = self.output(output, is_framed);
         let chunks =
@@ -288,6 +304,7 @@ impl Relay {
             .boxed()
     }
 
+    /// Marks the exec, if any, as lost. Returns the message that ends the client's output.
     fn report_loss(&self, error: &ApiError, is_framed: bool) -> Bytes {
         if let Some(exec) = &self.exec {
             exec.is_lost.store(true, Ordering::Relaxed);

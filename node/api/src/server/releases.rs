@@ -65,7 +65,8 @@ pub(super) async fn forget_home(app: &App, call: &Call) -> HandlerResult {
     }
 }
 
-/// The response has one line and stays open. The job is removed when the client disconnects.
+/// Creates a one-off job, and responds with its ID as one line. The response then stays open and holds the job's guard,
+/// so that the job is removed when the client disconnects.
 pub(super) async fn run(app: &App, call: &Call) -> HandlerResult {
     let spec: OneOffSpec = call.json()?;
     let (id, guard) = app.backend.releases.create_one_off(call.object(), spec).await?;

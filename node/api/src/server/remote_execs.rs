@@ -13,7 +13,8 @@ pub(super) struct RemoteExec {
     id: String,
     pub(super) container: String,
     pub(super) node: Arc<dyn RemoteNode>,
-    /// Its stream was aborted. The process may still be running, which clients would take for exit code 0.
+    /// The connection to the node was lost during the exec's output. Inspect then reports a failure: the process may
+    /// still be running, and clients would take its missing exit code for 0.
     pub(super) is_lost: AtomicBool,
 }
 
@@ -22,12 +23,12 @@ pub(super) struct RemoteExec {
 pub(super) struct RemoteExecs(Arc<Mutex<VecDeque<Arc<RemoteExec>>>>);
 
 impl RemoteExecs {
-    /// At the limit, forgets the oldest exec that no request is using.
+    /// Remembers an exec. At the limit, forgets the oldest exec that no request is using, or else the oldest of all.
     pub(super) fn insert(&self, id: String, container: String, node: Arc<dyn RemoteNode>) {
         let mut execs = self.lock();
         if execs.len() >= REMOTE_EXECS_MAX {
             let unused = execs.iter().position(|exec| Arc::strong_count(exec) == 1);
-            execs.remove(unused.unwrap_or_default());
+            execs.remove(unused.unwrap_or(0));
         }
         execs.push_back(Arc::new(RemoteExec {
             id,

@@ -60,6 +60,7 @@ impl Scanner {
         }
     }
 
+    /// Advances the state at the end of a line, and notes a header that announces a body or an upgrade.
     fn end_line(&mut self) {
         let line = std::mem::take(&mut self.line);
         let line = line.trim_ascii();
@@ -97,13 +98,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for LenientRequestLine<S> {
             pending,
         } = &mut *self;
         if pending.is_empty() {
-            let before = buffer.filled().len();
+            let start = buffer.filled().len();
             ready!(Pin::new(socket).poll_read(cx, buffer))?;
             if scanner.state == ScanState::Passthrough {
                 return Poll::Ready(Ok(()));
             }
-            scanner.read(&buffer.filled()[before..], pending);
-            buffer.set_filled(before);
+            // Encoding can make the bytes longer, so move them from `buffer` to `pending`, and return what fits below.
+            scanner.read(&buffer.filled()[start..], pending);
+            buffer.set_filled(start);
         }
         let rest = pending.split_off(pending.len().min(buffer.remaining()));
         buffer.put_slice(pending);

@@ -62,12 +62,13 @@ pub(super) fn streaming(
     ([(header::CONTENT_TYPE, content_type)], body).into_response()
 }
 
-/// Ends a stream after its first error, and with an error when the daemon shuts down. Clients take any other end for
-/// success.
+/// Ends a stream after its first error, and adds an error when the daemon shuts down. The error is needed because
+/// clients take a stream that just ends for a success.
 pub(super) fn until_shutdown<T: Send + 'static>(
     items: BoxStream<'static, Result<T, ApiError>>,
     shutdown: &CancellationToken,
 ) -> BoxStream<'static, Result<T, ApiError>> {
+    // The state is `None` once an error has been returned.
     stream::unfold(Some((items, shutdown.clone())), |state| async move {
         let (mut items, shutdown) = state?;
         let item = match shutdown.run_until_cancelled(items.next()).await.flatten() {
@@ -76,7 +77,7 @@ pub(super) fn until_shutdown<T: Send + 'static>(
             None if shutdown.is_cancelled() => Err(stopping()),
             None => return None,
         };
-        let state = item.is_ok().then_some((items, shutdown));
+        let state = if item.is_ok() { Some((items, shutdown)) } else { None };
         Some((item, state))
     })
     .boxed()
@@ -86,11 +87,11 @@ pub(super) fn stopping() -> ApiError {
     ApiError::unavailable("the daemon is stopping")
 }
 
-/// Returns a body that an error ends without its final chunk.
+/// Returns a chunked body. An error ends it without HTTP's final chunk, so the client sees that it is incomplete.
 pub(super) fn body(chunks: Chunks) -> Body {
     Body::from_stream(chunks.then(|chunk| async {
         if chunk.is_err() {
-            // hyper discards its buffer at an error, and flushes it when the body is pending.
+            // Yield first, so that hyper flushes the earlier chunks. It discards its buffer at an error.
             tokio::task::yield_now().await;
         }
         chunk
@@ -140,7 +141,7 @@ impl IntoResponse for ApiError {
                 .headers_mut()
                 .insert(ErrorCode::HEADER, header_value(code.to_string()));
         }
-        // For the audit log.
+        // The audit log reads the reason for a refusal from this extension.
         response.extensions_mut().insert(self);
         response
     }

@@ -67,6 +67,7 @@ pub async fn serve_with_idle_timeout(
     }
 }
 
+/// Accepts the connections of one listener.
 struct Acceptor {
     listener: Listener,
     dispatcher: Dispatcher,
@@ -97,8 +98,9 @@ impl Acceptor {
         }
     }
 
-    /// Identifies the client and serves it, in a task of its own. The connection is closed instead if the user's
-    /// address, or the task on the read-only socket, has too many.
+    /// Identifies the client and serves it, in a task of its own. The connection is closed instead if the client
+    /// already has too many. On the port for users, they are counted by IP address, and on the read-only socket by
+    /// container.
     fn spawn_connection(
         &self,
         accepted: Accepted,
@@ -111,7 +113,8 @@ impl Acceptor {
         let idle_timeout = self.idle_timeout;
         let backend = Arc::clone(&self.app.backend);
         let address_slot = match (&self.listener, &accepted) {
-            (Listener::Users(..), Accepted::Tls(_, address, ..)) => clients.admit(address),
+            (Listener::Users(..), Accepted::Tls { address, .. }) => clients.admit(address),
+            // Other listeners have no limit by address, so this token counts toward nothing.
             _ => Some(Arc::default()),
         };
         let clients = clients.clone();
@@ -142,6 +145,7 @@ impl Acceptor {
     }
 }
 
+/// A connection whose client has been identified.
 struct Connection {
     socket: Socket,
     caller: Arc<Caller>,
@@ -161,7 +165,8 @@ impl Connection {
             let guard = activity.start_request();
             let caller = Arc::clone(&self.caller);
             async move {
-                // The body owns the guard, because a request is in progress until its response has ended.
+                // A request is in progress until its response has ended, so the body must own the guard. This closure
+                // changes nothing, and only carries the guard into the body.
                 let keep_guard = move |error: axum::Error| {
                     let _guard = &guard;
                     error
@@ -180,6 +185,7 @@ impl Connection {
         let ended = tokio::select! {
             ended = connection.as_mut() => ended,
             activity = admission.evicted() => {
+                // A connection that has never sent a request has no response to flush.
                 if activity == Activity::Unused {
                     return;
                 }
@@ -210,7 +216,11 @@ impl Listener {
                     Credential::Task(peer.pid())
                 };
                 (
-                    Accepted::Plain(Box::new(stream), "local".to_owned(), credential),
+                    Accepted::Plain {
+                        socket: Box::new(stream),
+                        address: "local".to_owned(),
+                        credential,
+                    },
                     header_wait,
                 )
             }
@@ -220,13 +230,25 @@ impl Listener {
                 setsockopt(&stream, sockopt::KeepAlive, &true)?;
                 setsockopt(&stream, sockopt::TcpKeepIdle, &TCP_KEEPALIVE_SECONDS)?;
                 setsockopt(&stream, sockopt::TcpKeepInterval, &TCP_KEEPALIVE_SECONDS)?;
-                let peer = peer.ip().to_canonical().to_string();
+                let address = peer.ip().to_canonical().to_string();
                 let accepted = match self {
-                    Self::Users(_, tls) => Accepted::Tls(stream, peer, tls.clone(), Credential::User),
-                    Self::Tcp(_, Some(tls)) => Accepted::Tls(stream, peer, tls.clone(), Credential::Tcp),
-                    Self::Tcp(_, None) | Self::Unix(_) | Self::Tasks(_) => {
-                        Accepted::Plain(Box::new(stream), peer, Credential::Tcp(None))
-                    }
+                    Self::Users(_, tls) => Accepted::Tls {
+                        stream,
+                        address,
+                        tls: tls.clone(),
+                        to_credential: Credential::User,
+                    },
+                    Self::Tcp(_, Some(tls)) => Accepted::Tls {
+                        stream,
+                        address,
+                        tls: tls.clone(),
+                        to_credential: Credential::Tcp,
+                    },
+                    Self::Tcp(_, None) | Self::Unix(_) | Self::Tasks(_) => Accepted::Plain {
+                        socket: Box::new(stream),
+                        address,
+                        credential: Credential::Tcp(None),
+                    },
                 };
                 (accepted, HeaderWait::Tcp)
             }
@@ -236,24 +258,42 @@ impl Listener {
 
 /// A new connection. Its handshake runs in its own task, so that a slow client does not block the listener.
 enum Accepted {
-    /// The socket, the client's address and its credential.
-    Plain(Socket, String, Credential),
-    /// The socket, the client's address, the server's settings, and a function that makes a credential of the client's
-    /// certificate.
-    Tls(TcpStream, String, ServerTls, fn(Option<Vec<u8>>) -> Credential),
+    Plain {
+        socket: Socket,
+        /// The client's IP address, or `local`.
+        address: String,
+        credential: Credential,
+    },
+    Tls {
+        stream: TcpStream,
+        /// The client's IP address.
+        address: String,
+        tls: ServerTls,
+        /// Wraps the client's certificate in the listener's kind of credential.
+        to_credential: fn(Option<Vec<u8>>) -> Credential,
+    },
 }
 
 impl Accepted {
-    /// Returns `None` if the client was rejected.
+    /// Performs the TLS handshake, if any, and identifies the client. Returns `None` if the client was rejected.
     async fn handshake(self, access: &dyn AccessBackend) -> Option<(Socket, Caller)> {
         match self {
-            Self::Plain(socket, address, credential) => {
+            Self::Plain {
+                socket,
+                address,
+                credential,
+            } => {
                 let caller = access.identify(credential).await.caller;
                 Some((socket, Caller { address, ..caller }))
             }
-            Self::Tls(stream, peer, tls, credential) => match tls.accept(stream).await {
+            Self::Tls {
+                stream,
+                address: peer,
+                tls,
+                to_credential,
+            } => match tls.accept(stream).await {
                 Ok(mut stream) => {
-                    let Identity { caller, revoked } = access.identify(credential(stream.certificate())).await;
+                    let Identity { caller, revoked } = access.identify(to_credential(stream.certificate())).await;
                     if let Some(revoked) = revoked {
                         stream.close_when(revoked).ok()?;
                     }
@@ -263,8 +303,8 @@ impl Accepted {
                     };
                     Some((Box::new(stream), caller))
                 }
-                // Anyone may be able to reach the port for users, and must not fill the log.
-                Err(error) if credential(None) == Credential::User(None) => {
+                // This is the port for users. Anyone may be able to reach it, so its failures must not fill the log.
+                Err(error) if to_credential(None) == Credential::User(None) => {
                     tracing::debug!(%peer, %error, "TLS handshake with a user failed");
                     None
                 }

@@ -104,6 +104,7 @@ fn registry_auth_from(value: &str) -> Result<RegistryAuthFrom, ApiError> {
     }
 }
 
+/// Returns whether the parameter `rollback` asks for one. `keep-secrets` is Shoal's extension.
 fn rollback(value: &str) -> Result<bool, ApiError> {
     match value {
         "" | "none" => Ok(false),

@@ -57,8 +57,14 @@ impl Session {
             ExecOutput::Pipes { stdout, stderr } => (false, stdout, stderr),
         };
         let is_exec = matches!(self.target, Some(AttachTarget::Exec(_)));
-        // Closing an exec's pipes early would kill it with SIGPIPE, so they stay open while it is silent.
-        let input_ended = (is_terminal || !is_exec).then(CancellationToken::new);
+        // After the end of its input, the client is probed for a disconnect, which ends the session. An exec with pipes
+        // is exempt, because closing them early would kill it with SIGPIPE.
+        let probes_client = is_terminal || !is_exec;
+        let input_ended = if probes_client {
+            Some(CancellationToken::new())
+        } else {
+            None
+        };
         let mut input = Input {
             from_client,
             stdin,
@@ -72,7 +78,7 @@ impl Session {
             stderr,
         };
         let deadline = async {
-            // A relayed stream is not cut at frame boundaries, so no message can follow it.
+            // A relayed session has no deadline. It could stop in the middle of a frame, where no message can follow.
             if self.target.is_none() {
                 std::future::pending::<()>().await;
             }
@@ -85,6 +91,7 @@ impl Session {
                 header_wait.wait().await;
             }
             output.replay(self.history).await?;
+            // Without probes, a token that is never cancelled takes the place of the real one.
             let input_ended = input_ended.unwrap_or_default();
             let OutputEnd::Incomplete(error) = output.copy(finished, deadline, &input_ended).await? else {
                 return Ok(());
@@ -107,7 +114,8 @@ impl Session {
                 Ok(())
             }
         };
-        // Nothing else reads an exec's terminal, and the process would block once the terminal's buffer is full.
+        // An exec's terminal is kept, and drained below. Nothing else reads it, and the process would block once the
+        // terminal's buffer is full.
         let stdout = output.stdout.take();
         let terminal = if is_exec && is_terminal {
             stdout
@@ -144,15 +152,18 @@ async fn hang_up(mut input: Input, mut output: Output) {
     }
 }
 
+/// The direction from the client to the process.
 struct Input {
     from_client: ByteReader,
     stdin: Option<ByteWriter>,
     detach_keys: Option<DetachKeys>,
-    /// Cancelled when all of the client's input has been delivered.
+    /// Cancelled when all of the client's input has been delivered, which starts the probes for a disconnect.
     ended: Option<CancellationToken>,
 }
 
 impl Input {
+    /// Copies the client's input to stdin. Returns only if the client types its detach keys. At EOF, it closes stdin
+    /// and then waits forever, so that the output continues.
     async fn copy_until_detach(&mut self) {
         let mut chunk = vec![0; EXEC_CHUNK_BYTES];
         while let Ok(length @ 1..) = self.from_client.read(&mut chunk).await {
@@ -180,6 +191,7 @@ impl Input {
         std::future::pending().await
     }
 
+    /// Writes to stdin. Once the process has stopped reading, input is discarded.
     async fn send(&mut self, bytes: &[u8]) {
         let Some(stdin) = &mut self.stdin else { return };
         let written = match stdin.write_all(bytes).await {
@@ -193,6 +205,7 @@ impl Input {
     }
 }
 
+/// The direction from the process to the client.
 struct Output {
     to_client: ByteWriter,
     framed: bool,
@@ -208,6 +221,7 @@ enum OutputEnd {
 }
 
 impl Output {
+    /// Sends the container's earlier output from its log.
     async fn replay(&mut self, mut history: BoxStream<'static, Result<LogRecord, ApiError>>) -> io::Result<()> {
         while let Some(record) = history.next().await {
             match record {
@@ -235,13 +249,13 @@ impl Output {
         tokio::pin!(deadline);
         let mut out_chunk = vec![0; EXEC_CHUNK_BYTES];
         let mut err_chunk = vec![0; EXEC_CHUNK_BYTES];
-        let mut poll = interval(DISCONNECT_POLL);
-        poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut probe_timer = interval(DISCONNECT_POLL);
+        probe_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let is_drained = self.stdout.is_none() && self.stderr.is_none();
-            let poll_due = async {
+            let probe_due = async {
                 input_ended.cancelled().await;
-                poll.tick().await
+                probe_timer.tick().await
             };
             tokio::select! {
                 length = read_some(&mut self.stdout, &mut out_chunk) => match length {
@@ -259,7 +273,7 @@ impl Output {
                 () = &mut deadline => return Ok(OutputEnd::Incomplete(stopping())),
                 // EOF may be a half-close or a disconnect. An empty write shows which: at once on a Unix socket, and
                 // after a reset or a failed keepalive over TCP.
-                _ = poll_due => self.to_client.write(&[]).await.map(drop)?,
+                _ = probe_due => self.to_client.write(&[]).await.map(drop)?,
             }
         }
     }

@@ -101,6 +101,7 @@ pub(super) async fn swarm_host_paths(app: &App, call: &Call) -> HandlerResult {
         check_allowed(app, &caller, stack, &paths).await?;
     }
     let mut nodes = app.backend.stack_files.swarm_host_paths(paths).await?;
+    // A node's error may name objects of other stacks, so only those who may view the whole swarm get its text.
     if !caller.rights.has(Right::View, None) {
         for node in nodes.iter_mut().filter(|node| !node.error.is_empty()) {
             node.error = format!("node {} did not examine the paths", node.hostname);
@@ -134,8 +135,12 @@ fn host_paths(call: &Call) -> Result<Vec<String>, ApiError> {
 async fn check_allowed(app: &App, caller: &Caller, stack: &str, paths: &[String]) -> Result<(), ApiError> {
     let allowances = app.backend.users.allowances(stack).await?;
     let is_allowed = |path: &str| {
-        let mut allowed = allowances.get(&Allowance::Bind).into_iter().flatten();
-        allowed.any(|entry| entry.strip_suffix(":ro").unwrap_or(entry) == path)
+        let Some(binds) = allowances.get(&Allowance::Bind) else {
+            return false;
+        };
+        binds
+            .iter()
+            .any(|entry| entry.strip_suffix(":ro").unwrap_or(entry) == path)
     };
     let Some(path) = paths.iter().find(|path| !is_allowed(path)) else {
         return Ok(());

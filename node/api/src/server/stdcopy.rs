@@ -42,7 +42,7 @@ pub(super) fn frame(stream: FrameStream, payload: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Builds the daemon's last words on a stream: a frame, or a line of its own on a terminal.
+/// Builds the message with which the daemon ends a stream: a frame, or a line of its own on a terminal.
 pub(super) fn notice(is_framed: bool, stream: FrameStream, text: &str) -> Bytes {
     if is_framed {
         frame(stream, format!("{text}\n").as_bytes())

@@ -28,6 +28,7 @@ pub(super) async fn swarm_history(app: &App, call: &Call) -> HandlerResult {
             ));
         }
     };
+    // A time before 1970 counts as zero.
     let seconds = |time: Timestamp| time.0.unix_timestamp().try_into().unwrap_or(0);
     let since = params.time("since")?.map_or(0, seconds);
     let until = params.time("until")?.map_or(u64::MAX, seconds);

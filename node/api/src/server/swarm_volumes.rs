@@ -1,4 +1,7 @@
-//! Handlers for the volumes that the nodes list, the managers' records of them, and the two combined.
+//! Handlers for the volumes of all nodes of a swarm.
+//!
+//! Several nodes can have a local volume of the same name, and each of those is called a copy. The nodes list the
+//! copies that they have, and the managers keep records of the copies that tasks use. The swarm's list combines both.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +15,7 @@ use super::swarm_usage::references;
 use crate::types::{Filters, NodeVolume, NodeVolumes, VolumeRecord};
 use crate::{ApiError, Caller};
 
+/// Lists the copies that the caller may see, by node. The parameter `records` adds the managers' records.
 pub(super) async fn swarm_volumes(app: &App, call: &Call) -> HandlerResult {
     let params = &call.params;
     let filters = params.filters(&["dangling", "driver", "label", "name", "node"])?;
@@ -104,6 +108,7 @@ pub(super) async fn remove_of_stack(app: &App, call: &Call) -> HandlerResult {
     response::empty(StatusCode::NO_CONTENT)
 }
 
+/// Returns the required parameter `node`, which selects one copy of a volume.
 pub(super) fn node_of_copy(call: &Call) -> Result<&str, ApiError> {
     match call.params.text("node") {
         "" => Err(ApiError::invalid_parameter(
@@ -113,8 +118,8 @@ pub(super) fn node_of_copy(call: &Call) -> Result<&str, ApiError> {
     }
 }
 
-/// Attaches each record to its copy, and adds the copies that no node listed. If `adds_nodes`, that includes those on
-/// nodes that are not in the list.
+/// Attaches each record to its copy, and adds the recorded copies that their node did not list. If `adds_nodes` is set,
+/// also adds the nodes that have records but are missing from `nodes`.
 fn add_records(nodes: &mut Vec<NodeVolumes>, records: Vec<VolumeRecord>, adds_nodes: bool) {
     let mut by_node: BTreeMap<String, Vec<VolumeRecord>> = BTreeMap::new();
     for record in records {
@@ -143,6 +148,7 @@ fn add_records(nodes: &mut Vec<NodeVolumes>, records: Vec<VolumeRecord>, adds_no
     nodes.sort_by(|left, right| left.hostname.cmp(&right.hostname));
 }
 
+/// Attaches a node's records to its volumes. A recorded volume that the node did not list is added as `unlisted`.
 fn add_to_node(node: &mut NodeVolumes, records: Vec<VolumeRecord>) {
     let mut by_name: BTreeMap<String, Vec<VolumeRecord>> = BTreeMap::new();
     for record in records {
@@ -166,9 +172,9 @@ fn add_to_node(node: &mut NodeVolumes, records: Vec<VolumeRecord>) {
 
 fn is_match(filters: &Filters, volume: &NodeVolume) -> bool {
     let is_used = !volume.containers.is_empty() || volume.records.iter().any(|record| record.in_use);
-    let plugin = volume.driver.trim_end_matches(":latest");
+    let volume_driver = volume.driver.trim_end_matches(":latest");
     filters.matches_name("name", &volume.name)
-        && filters.matches("driver", |driver| driver.trim_end_matches(":latest") == plugin)
+        && filters.matches("driver", |driver| driver.trim_end_matches(":latest") == volume_driver)
         && filters.matches_labels("label", &volume.labels)
         && filters.matches("dangling", |value| matches!(value, "true" | "1") != is_used)
 }

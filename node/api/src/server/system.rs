@@ -16,7 +16,8 @@ pub(super) async fn ping(app: &App, _: &Call) -> HandlerResult {
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
         (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),
         (header::PRAGMA, "no-cache"),
-        // Clients with buildx use it regardless. Version 2 would make the others send `POST /build` with a session.
+        // Advertise the classic builder. Clients that have buildx use it regardless, and version 2 would make the
+        // others send `POST /build` with a BuildKit session.
         (HeaderName::from_static("builder-version"), "1"),
         (HeaderName::from_static("swarm"), swarm),
     ];
@@ -26,8 +27,8 @@ pub(super) async fn ping(app: &App, _: &Call) -> HandlerResult {
     Ok((headers, managers, "OK").into_response())
 }
 
-/// Returns the header that lists the managers' addresses for users. An anonymous caller gets an empty list. There is no
-/// header while this manager cannot check users.
+/// Returns the value of the header that lists the managers' addresses for users. An anonymous caller gets an empty
+/// list. Returns `None` for other kinds of caller, and while this manager cannot authenticate users.
 async fn managers_header(app: &App) -> Option<String> {
     let access = &app.backend.access;
     match Caller::current().kind {

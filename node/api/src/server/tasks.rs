@@ -32,8 +32,10 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     response::json(&tasks)
 }
 
-/// The Docker CLI reports success once the tasks of a rollback run, and only a failed request prevents that. An update
-/// clears the status of an earlier rollback, so a rollback in the status has undone this client's change.
+/// Fails once a service has been rolled back, so that the waiting Docker CLI exits with an error. It would otherwise
+/// report success as soon as the tasks of the rollback run.
+///
+/// An update clears the status of an earlier rollback, so a rollback in the status has undone this client's change.
 fn check_not_rolled_back(service: &Service, up_to_date: &[Task]) -> Result<(), ApiError> {
     let Some(status) = &service.update_status else {
         return Ok(());
@@ -41,14 +43,17 @@ fn check_not_rolled_back(service: &Service, up_to_date: &[Task]) -> Result<(), A
     if !status.reason.is_some_and(UpdateReason::is_rollback) {
         return Ok(());
     }
-    let wanted = || {
+    let live_tasks = || {
         up_to_date
             .iter()
             .filter(|task| task.desired_state <= TaskState::Running)
     };
-    let running = wanted().filter(|task| task.status.state == TaskState::Running).count() as u64;
+    let running = live_tasks()
+        .filter(|task| task.status.state == TaskState::Running)
+        .count() as u64;
     let replicas = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas);
-    let are_all_running = running >= replicas.unwrap_or(wanted().count() as u64);
+    // A global service has no number of replicas, so all of its live tasks must run.
+    let are_all_running = running >= replicas.unwrap_or(live_tasks().count() as u64);
     if status.state == Some(UpdateState::RollbackCompleted) || are_all_running {
         return Err(ApiError::conflict(format!("service rolled back: {}", status.message)));
     }

@@ -62,21 +62,14 @@ impl ServerTls {
     /// # Errors
     /// [`TlsError`] names the flag and the file that is unreadable, empty, or does not match the certificate.
     pub fn load(files: &TlsFiles) -> Result<Self, TlsError> {
-        let failed = |flag, path: &Path, expected| {
-            let path = path.to_owned();
-            move |source| TlsError {
-                flag,
-                path,
-                expected,
-                source,
-            }
-        };
         let chain = certificates(&files.certificate);
-        let chain = chain.map_err(failed("--tlscert", &files.certificate, "the daemon's certificate"))?;
+        let chain = chain.map_err(load_error("--tlscert", &files.certificate, "the daemon's certificate"))?;
         let verifier = match &files.client_ca {
-            Some(path) => {
-                client_verifier(path).map_err(failed("--tlscacert", path, "the CA that signs client certificates"))?
-            }
+            Some(path) => client_verifier(path).map_err(load_error(
+                "--tlscacert",
+                path,
+                "the CA that signs client certificates",
+            ))?,
             None => WebPkiClientVerifier::no_client_auth(),
         };
         let configure = || -> Result<ServerConfig, Cause> {
@@ -86,7 +79,7 @@ impl ServerTls {
                 .with_client_cert_verifier(verifier)
                 .with_single_cert(chain, key)?)
         };
-        let config = configure().map_err(failed("--tlskey", &files.key, "the unencrypted key of --tlscert"))?;
+        let config = configure().map_err(load_error("--tlskey", &files.key, "the unencrypted key of --tlscert"))?;
         Ok(Self(Arc::new(config)))
     }
 
@@ -101,7 +94,10 @@ impl ServerTls {
     }
 }
 
-/// A TLS connection whose empty writes reach the TCP socket. They send nothing, and fail if the client has gone.
+/// A TLS connection that passes empty writes directly to the TCP socket.
+///
+/// Attach sessions and tunnels make empty writes to learn whether a silent client is still connected. On the TCP
+/// socket, such a write sends nothing, and fails if the client has gone. The TLS layer would not pass it on.
 pub(super) struct TlsSocket {
     stream: TlsStream<TcpStream>,
     /// The task of [`Self::close_when`], which is cancelled when the socket is dropped.
@@ -121,6 +117,8 @@ impl TlsSocket {
         let socket = std::net::TcpStream::from(tcp.as_fd().try_clone_to_owned()?);
         self.revocation.spawn(boxed(async move {
             revoked.await;
+            // Users who renew their own certificate revoke this connection's. The delay lets them receive the response
+            // with the new one.
             tokio::time::sleep(REVOCATION_DELAY).await;
             socket.shutdown(std::net::Shutdown::Both)
         }));
@@ -149,6 +147,17 @@ impl AsyncWrite for TlsSocket {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+/// Returns a function that wraps a cause in the error for the file of `flag`.
+fn load_error(flag: &'static str, path: &Path, expected: &'static str) -> impl FnOnce(Cause) -> TlsError {
+    let path = path.to_owned();
+    move |source| TlsError {
+        flag,
+        path,
+        expected,
+        source,
     }
 }
 

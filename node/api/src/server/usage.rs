@@ -15,6 +15,7 @@ use crate::{ApiError, BuildCachePruneQuery, DiskUsageQuery, ErrorKind};
 /// streams samples until the container is removed.
 pub(super) async fn stats(app: &App, call: &Call) -> HandlerResult {
     let first = app.backend.usage.container_stats(call.object()).await?;
+    // A container that is not running has no time of reading.
     let is_running = !first.read.is_zero();
     if !call.params.flag_or("stream", true) {
         let sample = if is_running && !call.params.flag("one-shot") {
@@ -25,9 +26,9 @@ pub(super) async fn stats(app: &App, call: &Call) -> HandlerResult {
         return response::json(&sample);
     }
     let shutdown = app.shutdown.clone();
-    let now = response::json_line(&first);
-    let later = stream::try_unfold((app.clone(), first), |(app, last)| async move {
-        match next_stats(&app, &last).await {
+    let first_line = response::json_line(&first);
+    let later = stream::try_unfold((app.clone(), first), |(app, previous)| async move {
+        match next_stats(&app, &previous).await {
             Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
             Ok(next) => {
@@ -38,18 +39,19 @@ pub(super) async fn stats(app: &App, call: &Call) -> HandlerResult {
     });
     Ok(response::streaming(
         "application/json",
-        stream::iter([now]).chain(later),
+        stream::iter([first_line]).chain(later),
         &shutdown,
     ))
 }
 
-async fn next_stats(app: &App, last: &ContainerStats) -> Result<ContainerStats, ApiError> {
+/// Takes a sample after one interval. It includes the previous CPU reading, from which clients compute the usage.
+async fn next_stats(app: &App, previous: &ContainerStats) -> Result<ContainerStats, ApiError> {
     tokio::time::sleep(STATS_INTERVAL).await;
-    let now = app.backend.usage.container_stats(&last.id).await?;
+    let current = app.backend.usage.container_stats(&previous.id).await?;
     Ok(ContainerStats {
-        preread: last.read,
-        precpu_stats: last.cpu_stats.clone(),
-        ..now
+        preread: previous.read,
+        precpu_stats: previous.cpu_stats.clone(),
+        ..current
     })
 }
 
@@ -80,8 +82,10 @@ pub(super) async fn disk_usage(app: &App, call: &Call) -> HandlerResult {
         build_cache: is_wanted("build-cache"),
     };
     let mut usage = app.backend.usage.disk_usage(query).await?;
-    for image in usage.images.iter_mut().flatten() {
-        version_gates::image_summary(call.version, image);
+    if let Some(images) = &mut usage.images {
+        for image in images {
+            version_gates::image_summary(call.version, image);
+        }
     }
     response::json(&usage)
 }
@@ -105,7 +109,8 @@ pub(super) async fn prune_volumes(app: &App, call: &Call) -> HandlerResult {
     response::json(&app.backend.usage.prune_volumes(query, all).await?)
 }
 
-/// `unused-for` is an older name for the filter `until`, and `keep-storage` for `reserved-space`.
+/// Prunes the build cache. `unused-for` is an older name for the filter `until`, and `keep-storage` for the parameter
+/// `reserved-space`.
 pub(super) async fn prune_build_cache(app: &App, call: &Call) -> HandlerResult {
     const FIELDS: [&str; 7] = ["description", "id", "inuse", "parent", "private", "shared", "type"];
     let filters = call
@@ -140,6 +145,7 @@ pub(super) async fn prune_build_cache(app: &App, call: &Call) -> HandlerResult {
     let query = BuildCachePruneQuery {
         all: call.params.flag("all"),
         until: until.transpose()?,
+        // Each of these keys has at most one value, as checked above.
         filters: fields
             .map(|key| (key.to_owned(), filters.values(key).collect()))
             .collect(),

@@ -67,6 +67,7 @@ pub(super) async fn revoke(app: &App, call: &Call) -> HandlerResult {
     if scopes.is_empty() && !build {
         return Err(ApiError::invalid_parameter("nothing to revoke: set scope or build"));
     }
+    // The scopes reach the audit entry as query parameters, so only the right to build is noted here.
     note_rights(&Rights {
         build,
         ..Rights::default()
@@ -106,6 +107,7 @@ pub(super) async fn disallow(app: &App, call: &Call) -> HandlerResult {
     change_allowances(app, call.object(), given, false).await
 }
 
+/// Notes the allowances in the audit entry. Adds them to the stack if `adds` is set, and otherwise removes them.
 async fn change_allowances(app: &App, stack: &str, given: Allowances, adds: bool) -> HandlerResult {
     Caller::note(|entry| {
         entry.fields = given

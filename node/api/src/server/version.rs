@@ -66,6 +66,7 @@ pub(super) fn split_version(path: &str) -> Result<(ApiVersion, String), Unsuppor
     Ok((version, clean))
 }
 
+/// Splits off a prefix such as `/v1.41`. Returns `None` if the path has none.
 fn split(path: &str) -> Option<(ApiVersion, &str)> {
     let after = path.strip_prefix("/v")?;
     let end = after.find('/')?;

@@ -1,4 +1,5 @@
-//! Removes from a node's own objects and events what the caller may not see. The leader does that for the swarm's objects.
+//! Removes from a node's own objects and events what the caller may not see. The leader does that for the swarm's
+//! objects.
 
 use shoal_syntax::access::{HIDDEN, Right, hide_values};
 
@@ -18,8 +19,9 @@ pub(super) fn event(caller: &Caller, mut event: EventMessage) -> Option<EventMes
         ("secret" | "config" | "volume", "swarm") => caller.kind != CallerKind::Task && caller.has(Right::View, labels),
         _ => false,
     };
+    // Hide an exec's command and ID, which may give away secrets or access.
     if event.action.starts_with("exec_") {
-        // The command follows the colon.
+        // The action has the form `exec_start: COMMAND`.
         if let Some(colon) = event.action.find(':') {
             event.action.truncate(colon);
         }
@@ -28,12 +30,14 @@ pub(super) fn event(caller: &Caller, mut event: EventMessage) -> Option<EventMes
     is_visible.then_some(event)
 }
 
+/// Hides a container's exec IDs from all but administrators. Also hides its environment values, health log and most of
+/// its host configuration from a caller who may not read its logs.
 pub(super) fn container(container: &mut ContainerInspect) {
     let caller = Caller::current();
     if !caller.is_admin() {
         container.exec_ids = None;
     }
-    // The guard has reduced a user's rights to those for this container.
+    // The guard has reduced a user's rights to those for this container, so a right anywhere is a right here.
     if caller.rights.has_anywhere(Right::Logs) {
         return;
     }
@@ -41,7 +45,7 @@ pub(super) fn container(container: &mut ContainerInspect) {
     if let Some(health) = &mut container.state.health {
         health.log.clear();
     }
-    // The options of log and volume drivers hold tokens and passwords.
+    // Keep only these harmless fields, because the options of log and volume drivers hold tokens and passwords.
     let HostConfig {
         network_mode,
         port_bindings,
@@ -66,6 +70,8 @@ pub(super) fn network(caller: &Caller, network: &mut NetworkResource) -> bool {
         || caller.rights.has(Right::View, None)
 }
 
+/// For callers other than administrators, drops the warnings and the local volumes that they may not view, and hides
+/// the values of driver options, which may be passwords.
 pub(super) fn volumes(mut list: VolumeListResponse) -> VolumeListResponse {
     let caller = Caller::current();
     if !caller.is_admin() {

@@ -47,14 +47,15 @@ impl WebSocket {
                 Ok(upgraded) => upgraded,
                 Err(error) => return tracing::debug!(%error, "the client disconnected before the upgrade"),
             };
-            let (near, far) = tokio::io::duplex(EXEC_CHUNK_BYTES);
-            let (from_client, to_client) = tokio::io::split(far);
+            // The session reads and writes bytes on an in-memory pipe, and `relay` converts them to and from messages.
+            let (relay_end, session_end) = tokio::io::duplex(EXEC_CHUNK_BYTES);
+            let (from_client, to_client) = tokio::io::split(session_end);
             let session = Session {
                 framed: false,
                 ..session
             };
             let run = session.run(shared, Box::pin(from_client), Box::pin(to_client), None);
-            tokio::join!(run, relay(upgraded, near));
+            tokio::join!(run, relay(upgraded, relay_end));
         });
         self.response
     }
@@ -84,7 +85,7 @@ async fn relay(connection: Upgraded, session: DuplexStream) {
                 return;
             }
         }
-        // The client's answer to the close message ends `receive`.
+        // Give the client time to answer the close message. Its answer ends `receive`, and with it this wait.
         if to_client.close().await.is_ok() {
             tokio::time::sleep(HIJACK_LINGER).await;
         }
@@ -95,7 +96,8 @@ async fn relay(connection: Upgraded, session: DuplexStream) {
     }
 }
 
-/// Browsers always send `Origin`, and a page cannot forge it. Other clients leave it out or name the daemon.
+/// Refuses a request whose `Origin` is not the daemon itself. Browsers always send that header, and a page cannot forge
+/// it. Other clients leave it out or name the daemon.
 fn check_origin(headers: &HeaderMap) -> Result<(), ApiError> {
     let Some(origin) = headers.get(header::ORIGIN) else {
         return Ok(());

@@ -1,4 +1,4 @@
-//! The channels to which problems are announced, and silences.
+//! Types for notifications: the channels to which problems are announced, and the silences that suppress announcements.
 
 use serde::{Deserialize, Serialize};
 use shoal_syntax::problem::{ChannelKind, Severity};
@@ -13,14 +13,17 @@ pub struct ChannelRequest {
     pub name: String,
     #[serde(rename = "URL")]
     pub url: String,
-    /// By default, the URL tells the kind.
+    /// `None` derives the kind from the URL.
     pub kind: Option<ChannelKind>,
     pub password: String,
     /// Root certificates in PEM.
     #[serde(rename = "CA")]
     pub ca: String,
+    /// Limits the channel to the problems of these stacks, unless it is empty.
     pub stacks: Vec<String>,
+    /// The lowest severity that is announced.
     pub severity: Severity,
+    /// Successful releases are announced too.
     pub releases: bool,
 }
 
@@ -40,13 +43,14 @@ pub struct Channel {
     pub error: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failing_since: Option<Timestamp>,
-    /// Set only in the response to adding a webhook without a password.
+    /// The generated secret with which a webhook's requests are signed. Set only in the response to adding a webhook
+    /// without a password.
     #[serde(skip_serializing_if = "unset")]
     pub signing_secret: String,
 }
 
-/// An entry of `GET /shoal/alerts/silences`, and the body of `POST`. It matches the problems that match each of
-/// `problem`, `stack`, `service` and `node` that is not empty.
+/// An entry of `GET /shoal/alerts/silences`, and the body of `POST`. A problem is silenced if it matches all of
+/// `problem`, `stack`, `service` and `node`. An empty field matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Silence {

@@ -1,4 +1,7 @@
 //! Responses of the endpoints for backups and standby copies.
+//!
+//! A slot is one replica of a service, with its data. A standby copy is a copy of that data on another node, which
+//! takes over in a failover.
 
 use std::collections::BTreeMap;
 
@@ -17,27 +20,27 @@ pub struct BackupStatus {
     /// The name of the node that has the current data.
     pub node: String,
     pub node_up: bool,
-    /// A volume is missing there, has been replaced or is not mounted.
+    /// A volume on that node is missing, has been replaced or is not mounted.
     pub data_missing: bool,
-    /// Why the managers cannot prove that the node has stopped writing. Usually empty.
+    /// Why the managers cannot prove that the node has stopped writing, which a safe failover needs. Usually empty.
     pub fence_reason: String,
     pub repository: String,
     pub backup: Option<RecoveryPoint>,
     pub standby_node: String,
     pub standby: Option<RecoveryPoint>,
-    /// The keys are `check`, `backup`, `verify`, `standby`, `restore` and `failover`.
+    /// The activities in progress, by kind: `check`, `backup`, `verify`, `standby`, `restore` or `failover`.
     pub running: BTreeMap<String, RunningActivity>,
-    /// How each of them ended last.
+    /// How the latest activity of each kind ended.
     pub last: BTreeMap<String, EndedActivity>,
     pub problems: Vec<String>,
 }
 
-/// A copy has every write that was made before `time`.
+/// How recent a backup or a standby copy is: it has every write that was made before `time`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RecoveryPoint {
     pub time: Timestamp,
-    /// By the leader's clock, rounded up.
+    /// The time since `time` by the leader's clock, rounded up.
     pub age_seconds: u64,
     /// The names of the volumes and bind mounts.
     pub contents: Vec<String>,
@@ -57,12 +60,13 @@ pub struct EndedActivity {
     pub failed: bool,
     pub message: String,
     pub warning: String,
+    /// How long the containers were frozen.
     pub frozen_seconds: f64,
     /// What was sent to the standby, or added to the repository before compression.
     pub sent_bytes: u64,
 }
 
-/// An entry of `GET /shoal/backups`.
+/// An entry of `GET /shoal/services/{id}/backups` and `GET /shoal/swarm/backups`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct StoredBackup {
@@ -71,7 +75,9 @@ pub struct StoredBackup {
     pub id: String,
     pub subject: String,
     pub time: Timestamp,
-    /// `scheduled`, `manual`, or `kept` for the last scheduled one before a shrink. Empty if an earlier release made it.
+    /// `scheduled`, `manual`, or `kept` for the last scheduled backup before the data shrank to half or less. Empty if
+    /// an earlier release made the backup.
     pub kind: String,
+    /// Another swarm made the backup.
     pub other_swarm: bool,
 }

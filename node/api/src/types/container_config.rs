@@ -30,7 +30,7 @@ pub struct ContainerConfig {
     pub open_stdin: bool,
     pub stdin_once: bool,
     pub env: Vec<String>,
-    #[serde(deserialize_with = "words")]
+    #[serde(deserialize_with = "string_or_list")]
     pub cmd: Option<Vec<String>>,
     #[serde(skip_serializing_if = "unset")]
     pub healthcheck: Option<HealthConfig>,
@@ -40,7 +40,7 @@ pub struct ContainerConfig {
     pub image: String,
     pub volumes: Option<BTreeMap<String, Empty>>,
     pub working_dir: String,
-    #[serde(deserialize_with = "words")]
+    #[serde(deserialize_with = "string_or_list")]
     pub entrypoint: Option<Vec<String>>,
     #[serde(skip_serializing_if = "unset")]
     pub network_disabled: bool,
@@ -58,8 +58,8 @@ pub struct ContainerConfig {
     pub shell: Vec<String>,
 }
 
-/// The host-dependent part of a container's configuration. Inspect tells `null` from an empty list, as the client sent
-/// it, so lists are optional.
+/// The host-dependent part of a container's configuration. Lists are optional, because inspect returns `null` or an
+/// empty list just as the client sent it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HostConfig {
@@ -75,13 +75,13 @@ pub struct HostConfig {
     /// `CONTAINER[:ro|rw]`.
     pub volumes_from: Option<Vec<String>>,
     /// Rows and columns.
-    #[serde(deserialize_with = "pair")]
+    #[serde(deserialize_with = "padded_pair")]
     pub console_size: [u32; 2],
     #[serde(skip_serializing_if = "unset")]
     pub annotations: StringMap,
-    #[serde(deserialize_with = "words")]
+    #[serde(deserialize_with = "string_or_list")]
     pub cap_add: Option<Vec<String>>,
-    #[serde(deserialize_with = "words")]
+    #[serde(deserialize_with = "string_or_list")]
     pub cap_drop: Option<Vec<String>>,
     #[serde(rename = "CgroupnsMode")]
     pub cgroup_ns_mode: String,
@@ -192,7 +192,7 @@ pub struct RestartPolicyConfig {
 }
 
 /// Reads a list of strings. As in Docker, a single string is a list with one element.
-fn words<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
+fn string_or_list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
     match Value::deserialize(deserializer)? {
         Value::String(word) => Ok(Some(vec![word])),
         other => serde_json::from_value(other).map_err(D::Error::custom),
@@ -200,7 +200,7 @@ fn words<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String
 }
 
 /// Reads an array as Go does: missing elements are zero, and surplus ones are ignored.
-fn pair<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u32; 2], D::Error> {
+fn padded_pair<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u32; 2], D::Error> {
     let numbers = Vec::<u32>::deserialize(deserializer)?;
     Ok([0, 1].map(|index| numbers.get(index).copied().unwrap_or_default()))
 }

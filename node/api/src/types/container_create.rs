@@ -22,7 +22,8 @@ pub struct ContainerCreateRequest {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct CreateBody {
-    /// See `go_json::EMBEDDED`.
+    /// The name `*` is `go_json::EMBEDDED`: this field receives all keys that select no other field, like an embedded
+    /// struct in Go.
     #[serde(rename = "*")]
     config: ContainerConfig,
     #[serde(default)]

@@ -13,7 +13,7 @@ pub struct DoctorReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DoctorCheck {
-    /// For people. Code decides by the kind.
+    /// The name to show. Programs identify a check by `kind` instead.
     pub name: String,
     /// Set for the checks that a client treats specially. An earlier release sends none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -35,13 +35,13 @@ pub enum DoctorKind {
     FreePorts,
     /// The host firewall admits other nodes on the default port for TLS.
     NodePortOpen,
-    /// It admits them on the default port for VXLAN.
+    /// The host firewall admits other nodes on the default port for VXLAN.
     DataPortOpen,
-    /// It admits them on the default port for WireGuard.
+    /// The host firewall admits other nodes on the default port for WireGuard.
     TunnelPortOpen,
     /// The kernel has a feature that encrypted networks need.
     Encryption,
-    /// A kind of a later release.
+    /// A kind that only a later release knows.
     #[serde(other)]
     Unknown,
 }

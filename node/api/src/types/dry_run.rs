@@ -118,6 +118,7 @@ pub struct DomainSurvival {
     pub loses_quorum: bool,
     /// Services that permanently lose tasks.
     pub losses: Vec<ServiceLoss>,
+    /// Number of services omitted from `losses`.
     #[serde(skip_serializing_if = "unset")]
     pub left_out: u64,
     /// The local volumes whose data exists only in this domain, each as `VOLUME of TASK`.

@@ -9,12 +9,14 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "PascalCase", default)]
 pub struct FloatingStatus {
     pub addresses: Vec<FloatingAddress>,
+    /// The nodes that currently serve HTTP routes. Only these can hold an address.
     pub serving: Vec<FloatingNode>,
     /// `None` if the swarm has no command.
     pub command: Option<FloatingCommand>,
     /// The updates of address records in DNS. `None` if the swarm publishes none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub records: Option<FloatingCommand>,
+    /// While this is set, no node holds an address, the command does not run, and no DNS record is changed.
     pub paused: bool,
 }
 
@@ -38,6 +40,7 @@ pub struct FloatingNode {
     pub addr: String,
 }
 
+/// The outcome of the latest run of the command, or of the latest update of the DNS records.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct FloatingCommand {

@@ -30,8 +30,8 @@ pub fn decode<T: DeserializeOwned>(document: &[u8]) -> Result<T, DecodeError> {
     decode_partial(document, 0).map(|(object, _)| object)
 }
 
-/// Like [`decode`], but field names must match exactly. For input that Docker does not read with `encoding/json`, such as
-/// Compose files.
+/// Like [`decode`], but field names must match exactly. For input that Docker does not read with `encoding/json`, such
+/// as Compose files.
 ///
 /// # Errors
 /// As [`decode`].
@@ -64,7 +64,7 @@ fn decode_with<T: DeserializeOwned>(
     }
 }
 
-/// A document that is being decoded, with the steps that do not depend on its type.
+/// A document that is being decoded. Its methods do not depend on the target type, so they are compiled only once.
 struct Document {
     value: Value,
     skipped: Vec<DecodeError>,
@@ -82,7 +82,8 @@ impl Document {
         })
     }
 
-    /// Removes the field that caused `error`. If it cannot, it fails with the document's first error.
+    /// Records `error` and removes the field that caused it, so that decoding can be tried again. Fails with the
+    /// document's first error if the field cannot be removed, or too many have been skipped.
     fn skip(&mut self, error: ValueError) -> Result<(), DecodeError> {
         let is_removed = self.skipped.len() < self.skipped_max && remove_field(&mut self.value, &error.path).is_some();
         self.skipped.push(DecodeError::Field {
@@ -97,7 +98,8 @@ impl Document {
     }
 }
 
-/// The path as the client wrote it: a top-level embedded struct has no key of its own.
+/// Formats a path as the client wrote it, such as `Mounts[0].Type`. A top-level embedded struct is left out, because it
+/// has no key in the document.
 fn display_path(path: &[Segment]) -> String {
     if path.is_empty() {
         return ".".to_owned();
@@ -111,6 +113,7 @@ fn display_path(path: &[Segment]) -> String {
     text.strip_prefix(&format!("{EMBEDDED}.")).unwrap_or(text).to_owned()
 }
 
+/// Removes and returns the object member at `path`. Returns `None` if there is none, as for an array's element.
 fn remove_field(document: &mut Value, path: &[Segment]) -> Option<Value> {
     let [parents @ .., Segment::Key(key)] = path else {
         return None;

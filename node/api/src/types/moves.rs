@@ -16,7 +16,7 @@ pub struct Move {
     pub kind: String,
     /// The container's name, or `SERVICE.SLOT`.
     pub name: String,
-    /// The services of the slot's group, which all move.
+    /// The services that share the slot's data, and therefore all move with it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<String>,
     pub from: HostName,
@@ -40,17 +40,24 @@ pub struct Move {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MovePhase {
+    /// The source checks that the container or task can move.
     #[default]
     Checking,
+    /// The data is copied while the container or task still runs.
     Copying,
+    /// The source stops it, and sends the last changes.
     Stopping,
+    /// The target's copy is now the current data, and the target starts the container or task.
     Committed,
+    /// It runs on the target, and the source drops its copy.
     Started,
+    /// The move failed or was cancelled before the commit. The source restarts what it stopped.
     Aborted,
+    /// The move was given up when it may already have been committed, for example by a forced cancellation.
     Abandoned,
 }
 
-/// The progress of copying, in bytes.
+/// The progress of copying, in bytes. Data is copied in passes, each of which sends what has changed since the last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MoveProgress {

@@ -47,7 +47,7 @@ pub struct NetworkService {
     /// Empty in DNS round-robin mode.
     #[serde(rename = "VIP")]
     pub vip: String,
-    /// `Target: 80, Publish: 8080`.
+    /// Each has the form `Target: 80, Publish: 8080`.
     pub ports: Vec<String>,
     /// The firewall mark that Docker's IPVS load balancer uses. Zero if there is none.
     #[serde(rename = "LocalLBIndex")]
@@ -64,7 +64,7 @@ pub struct NetworkServiceTask {
     pub endpoint_id: String,
     #[serde(rename = "EndpointIP")]
     pub endpoint_ip: String,
-    /// `Host IP`.
+    /// Has one key, `Host IP`, with the address of the task's node.
     pub info: StringMap,
 }
 
@@ -72,7 +72,7 @@ pub struct NetworkServiceTask {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkPruneResponse {
-    /// Names.
+    /// The names of the deleted networks.
     pub networks_deleted: Option<Vec<String>>,
 }
 
@@ -85,7 +85,8 @@ pub struct HostVerification {
     pub hostname: String,
     /// `ok`, `differs`, `failed`, `silent` or `down`.
     pub state: String,
-    /// One line for each difference, which has already been reapplied. If `state` is `failed`, the reason.
+    /// One line for each difference. The node has already reapplied the desired state. If `state` is `failed`, this has
+    /// the reason instead.
     pub differences: Vec<String>,
 }
 

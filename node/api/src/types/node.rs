@@ -139,7 +139,8 @@ pub struct NodeStatus {
     pub message: String,
     #[serde(skip_serializing_if = "unset")]
     pub addr: String,
-    /// Shoal extension: the resources that are under pressure (`processors`, `memory`, `disk` for I/O, or `disk-space`).
+    /// Shoal extension: the resources that are under pressure (`processors`, `memory`, `disk` for I/O, or
+    /// `disk-space`).
     #[serde(skip_serializing_if = "unset")]
     pub short_of: Vec<String>,
 }

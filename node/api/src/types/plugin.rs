@@ -1,4 +1,5 @@
-//! Managed plugins. [`PluginConfig`] is also the format of a plugin's `config.json` and of its configuration in a registry.
+//! Managed plugins. [`PluginConfig`] is also the format of a plugin's `config.json` and of its configuration in a
+//! registry.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! The swarm's problems.
+//! Types for `GET /shoal/problems`. The leader finds a problem when one of its rules applies to a subject, such as a
+//! node or a service.
 
 use serde::{Deserialize, Serialize};
 use shoal_syntax::problem::{ProblemState, Rule, Severity, SubjectKind};
@@ -25,11 +26,11 @@ pub struct SwarmSummary {
     pub nodes_ready: usize,
     pub managers: usize,
     pub managers_reachable: usize,
-    /// Jobs do not count.
+    /// The number of services, not counting jobs.
     pub services: usize,
     /// The services that run all their tasks.
     pub services_complete: usize,
-    /// Set only for an administrator.
+    /// The number of notification channels. Set only for an administrator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub channels: Option<usize>,
 }
@@ -49,7 +50,7 @@ pub struct Problem {
     pub ended: Option<Timestamp>,
     pub title: String,
     pub cause: String,
-    /// Commands are in backticks.
+    /// How to fix the problem. Commands are in backticks.
     pub fix: String,
     /// The subjects of the problems that this one causes, which are not listed separately.
     #[serde(skip_serializing_if = "unset")]

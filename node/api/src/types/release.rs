@@ -1,10 +1,13 @@
 //! Requests and responses of the endpoints for stack revisions and one-off tasks.
+//!
+//! A release applies a new version of a whole stack, and a revision is its record. A revert is the automatic undoing of
+//! a failed release, and a rollback is a release that a user requests to return to an earlier revision.
 
 use serde::{Deserialize, Serialize};
 
 use super::{AuthConfig, NetworkCreateRequest, SecretSpec, ServiceSpec, Timestamp};
 
-/// A whole stack. Its services refer to secrets and configs by name.
+/// The stack that a release should apply. Its services refer to secrets and configs by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ReleaseRequest {
@@ -19,10 +22,12 @@ pub struct ReleaseRequest {
     /// The release is refused if a service mounts one of these volumes and no node has it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub external_volumes: Vec<String>,
-    /// Runs an unchanged job again if a service that awaits it changes, and retries what a failed release left behind.
+    /// Runs an unchanged job again if a service that depends on it changes. Also retries the work that a failed release
+    /// left undone.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rerun: bool,
-    /// The services whose failure action `pause` is not only the default, so that their first exit is a failure.
+    /// The services for which the user has explicitly chosen the failure action `pause`, which is also the default. For
+    /// these, the first exit of a task fails the release.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub fail_fast: Vec<String>,
 }
@@ -45,7 +50,8 @@ pub struct ReleaseOptions {
     pub monitor: u64,
     /// Nanoseconds within which all services must be ready. Zero means no limit.
     pub timeout: u64,
-    /// A rollback or a revert gives the earlier specs the current secrets.
+    /// A rollback or a revert keeps the secrets that the services have now, instead of restoring the earlier ones,
+    /// which may have leaked or no longer work.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_secrets: bool,
     /// A first release that fails is not reverted.
@@ -64,6 +70,7 @@ pub struct ReleaseOptions {
 #[serde(rename_all = "PascalCase", default)]
 pub struct ReleaseService {
     pub spec: ServiceSpec,
+    /// The one-off tasks to run before the service starts.
     pub pre_start: Vec<OneOffSpec>,
     /// If absent, the service keeps its credentials.
     pub registry_auth: Option<AuthConfig>,
@@ -85,12 +92,13 @@ pub struct OneOffSpec {
     #[serde(rename = "TTY")]
     pub tty: bool,
     pub open_stdin: bool,
-    /// The task gets new anonymous volumes in place of those with the label `shoal.anonymous`. They are deleted with it.
+    /// The task gets new anonymous volumes in place of those with the label `shoal.anonymous`. They are deleted with
+    /// it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub fresh_volumes: bool,
 }
 
-/// One change of a stack. It never has the value of a secret, a config or an environment variable.
+/// The record of one change of a stack. It never has the value of a secret, a config or an environment variable.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Revision {
@@ -139,8 +147,11 @@ pub enum RevisionState {
     Reverting,
     Succeeded,
     Reverted,
+    /// The release has failed, and some of its changes remain.
     Failed,
+    /// A newer revision began before this one had finished.
     Superseded,
+    /// The managers only recorded the revision, and did not watch its result.
     Recorded,
 }
 
@@ -167,19 +178,20 @@ pub struct RevisionService {
     /// `create`, `update` or `remove`.
     pub action: String,
     pub applied: bool,
-    /// The revert has left the service as it was, for the sake of data that a newer image has written.
+    /// The revert did not restore the service's earlier spec, because the newer image has written data that the older
+    /// one may be unable to read.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub kept: bool,
     /// The service's progress, while the revision is active.
     pub status: String,
     /// The value of its label `shoal.depends-on`.
     pub depends_on: String,
-    /// The commands of the steps that this revision runs.
+    /// The commands of the `pre_start` steps that this revision runs.
     pub pre_start: Vec<String>,
     pub changes: Vec<FieldChange>,
 }
 
-/// A side is `None` if the field is not set there.
+/// A change of one field of a service's spec. `before` or `after` is `None` if the field is not set in that spec.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct FieldChange {
