@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use crate::ContainerError;
 use crate::limits::{EXEC_THREADS, GENERAL_THREADS, SAMPLE_THREADS, SIGNAL_THREADS};
 
+/// A kind of blocking work. Each kind has its own bound on threads.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Work {
     General,
@@ -22,7 +23,7 @@ pub(crate) enum Work {
     Sample,
 }
 
-/// Clones share the bounds.
+/// One semaphore for each kind of [`Work`], in the order of its variants. Clones share the semaphores.
 #[derive(Debug, Clone)]
 pub(crate) struct Threads([Arc<Semaphore>; 4]);
 
@@ -41,6 +42,7 @@ impl Threads {
         self.run_as(Work::General, handle, work).await
     }
 
+    /// Like [`Self::run`], but counts against the bound of `kind`.
     pub(crate) async fn run_as<H: Clone + Send + 'static, T: Send + 'static>(
         &self,
         kind: Work,
@@ -58,7 +60,7 @@ impl Threads {
     }
 }
 
-/// Runs `work` on a thread at once.
+/// Runs `work` on a blocking thread without waiting for a permit.
 pub(crate) async fn unbounded<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ContainerError> + Send + 'static,
 ) -> Result<T, ContainerError> {

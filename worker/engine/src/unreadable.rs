@@ -4,6 +4,9 @@
 //! with an error that names the file. It returns when the file is repaired and the daemon restarts. Only `docker rm
 //! --force` deletes it. If it has an owner, the owner still learns its state and can stop it, and so need not start a
 //! second copy.
+//!
+//! An owner is a caller of the engine that supervises its own containers, such as the agent. An unreadable record
+//! cannot say whether it has an owner, so the owner claims its containers by their keys.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -110,6 +113,7 @@ impl UnreadableContainers {
         self.lock().values().map(|entry| entry.message.clone()).collect()
     }
 
+    /// Marks the unreadable containers with these keys as having an owner. Other keys are ignored.
     pub(crate) fn claim(&self, keys: impl IntoIterator<Item = ContainerKey>) {
         let mut entries = self.lock();
         for key in keys {
@@ -119,6 +123,7 @@ impl UnreadableContainers {
         }
     }
 
+    /// Registers a container whose `file` cannot be read, and logs the error that requests for it will get.
     pub(crate) fn add(&self, id: &str, dir: &ContainerDir, file: &str, reason: impl Display, state: RunState) {
         let name = salvage_name(dir);
         let cause = unreadable(reason, &format!("delete the container with 'docker rm --force {id}'"));
@@ -137,11 +142,12 @@ impl UnreadableContainers {
         self.lock().insert(id.to_owned(), entry);
     }
 
-    /// Calls `before` with the container's owner, then sets the state. `before` may block.
-    pub(crate) fn record_exit(&self, id: &str, exit: ExitInfo, before: impl FnOnce(Option<ContainerKey>)) {
+    /// Publishes the container's exit to its watchers. It first calls `before_publishing` with the owner's key, so that
+    /// the caller can clean up. That call may block, because the table is not locked during it.
+    pub(crate) fn record_exit(&self, id: &str, exit: ExitInfo, before_publishing: impl FnOnce(Option<ContainerKey>)) {
         let entry = self.lock().get(id).map(|entry| (entry.owner, entry.state.clone()));
         let Some((owner, state)) = entry else { return };
-        before(owner);
+        before_publishing(owner);
         state.send_replace(RunState::Exited(exit));
     }
 

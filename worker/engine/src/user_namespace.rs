@@ -23,45 +23,56 @@ pub fn open_user_namespace(
     data_root: &Path,
     exec_root: &Path,
 ) -> Result<UserNamespace, ContainerError> {
-    // A set-user-ID file that a container creates in a volume belongs to the host's root.
+    // A set-user-ID file that a container creates in a volume belongs to the host's root, so the host's other users
+    // must not be able to reach the volumes.
     let volumes = data_root.join("volumes");
-    let closed = fs::set_permissions(&volumes, Permissions::from_mode(0o700));
-    closed.map_err(|error| ContainerError::file("restrict access to", volumes, error))?;
+    let restricted = fs::set_permissions(&volumes, Permissions::from_mode(0o700));
+    restricted.map_err(|error| ContainerError::file("restrict access to", volumes, error))?;
     let directory = exec_root.join(USERNS_DIRECTORY);
     let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
     created.map_err(|error| ContainerError::file("create", &directory, error))?;
-    // Running containers may still use a namespace with other mappings.
+    // The file is named after a hash of the mappings, because running containers may still use a namespace with other
+    // mappings.
     let name = shoal_syntax::hex::encode(&Sha256::digest(serde_json::json!(mappings).to_string())[..8]);
     let user = UserNamespace {
         path: directory.join(name),
         mappings,
     };
+    // The first request for a network namespace also creates the user namespace and mounts it at its path. Only that
+    // effect is needed here, so the network namespace is dropped.
     keeper.create_network_namespace(&user)?;
     Ok(user)
 }
 
 /// Refuses the settings that need privileges on the host if the container is remapped.
 pub(crate) fn check_remapped(spec: &ContainerSpec, namespaces: &Namespaces) -> Result<(), ContainerError> {
-    let shared = |name| format!("cannot share the {name} namespace when user namespaces are enabled");
-    let problem = match spec.host_namespaces {
-        _ if namespaces.user.is_none() => return Ok(()),
-        _ if spec.privileged => "privileged mode is incompatible with user namespaces".to_owned(),
-        _ if namespaces.network == NetworkNamespace::Host => shared("host's network"),
-        host if host.pid => shared("host PID"),
-        host if host.ipc => shared("host IPC"),
-        _ => return Ok(()),
+    let is_remapped = namespaces.user.is_some();
+    if !is_remapped {
+        return Ok(());
+    }
+    let cannot_share = |name| format!("cannot share the {name} namespace when user namespaces are enabled");
+    let problem = if spec.privileged {
+        "privileged mode is incompatible with user namespaces".to_owned()
+    } else if namespaces.network == NetworkNamespace::Host {
+        cannot_share("host's network")
+    } else if spec.host_namespaces.pid {
+        cannot_share("host PID")
+    } else if spec.host_namespaces.ipc {
+        cannot_share("host IPC")
+    } else {
+        return Ok(());
     };
     let remedy = "run a standalone container with --userns=host, or use a daemon without --userns-remap";
     Err(ContainerError::InvalidRequest(format!("{problem}: {remedy}")))
 }
 
-/// The host's user and group for those of a container.
+/// Translates a container's user and group IDs to the host's. Without mappings, they are the same.
 pub(crate) fn host_owner(mappings: Option<&IdMappings>, uid: u32, gid: u32) -> Result<(u32, u32), ContainerError> {
-    mappings
-        .map_or(Some((uid, gid)), |mappings| mappings.to_host(uid, gid))
-        .ok_or_else(|| {
-            let remedy =
-                "it is outside the container's user namespace; enlarge the ranges in /etc/subuid and /etc/subgid";
-            ContainerError::invalid("file owner", format!("{uid}:{gid}"), remedy)
-        })
+    let Some(mappings) = mappings else {
+        return Ok((uid, gid));
+    };
+    mappings.to_host(uid, gid).ok_or_else(|| {
+        let remedy = "it is outside the container's user namespace; enlarge the ranges in /etc/subuid and /etc/subgid";
+        ContainerError::invalid("file owner", format!("{uid}:{gid}"), remedy)
+    })
 }

@@ -4,6 +4,9 @@
 //! A volume with driver options or a plugin has a file system of its own, such as an NFS share. It is mounted before the
 //! container's process is created and without its lock, because an unreachable server or plugin can block the mount. It
 //! is released when the container exits.
+//!
+//! A plain volume is a local one without driver options: only a directory, with nothing to mount. A volume mount with
+//! an empty `source` is anonymous, and its volume is named after the container's key and the mount's target.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -43,6 +46,7 @@ impl Drop for VolumeHold {
     }
 }
 
+/// The part of the engine that creates, mounts, releases and removes the volumes of containers.
 #[derive(Debug)]
 pub(crate) struct Mounts {
     containers: Arc<Containers>,
@@ -73,11 +77,16 @@ impl Mounts {
         if !has_volumes(&stored.spec) {
             return Ok(created);
         }
-        // Checking a bind source can block.
-        let copy = stored.clone();
-        for mount in self.threads.run(self, move |this| this.mounts_of(&copy)).await? {
+        // Checking a bind source can block, so the mounts are listed on another thread.
+        let stored_for_thread = stored.clone();
+        for mount in self
+            .threads
+            .run(self, move |this| this.mounts_of(&stored_for_thread))
+            .await?
+        {
             match self.create_plugin_volume(stored, &mount).await {
-                Ok(anonymous) => created.extend(anonymous),
+                Ok(Some(anonymous)) => created.push(anonymous),
+                Ok(None) => {}
                 Err(error) => {
                     self.discard_plugin_volumes(created).await;
                     return Err(error.into());
@@ -87,7 +96,7 @@ impl Mounts {
         Ok(created)
     }
 
-    /// Returns the volume's name if it is a new anonymous one.
+    /// Creates the mount's volume if a plugin provides it. Returns the volume's name if it is a new anonymous one.
     async fn create_plugin_volume(&self, stored: &StoredSpec, mount: &Mount) -> Result<Option<String>, VolumeError> {
         let MountKind::Volume { source, options } = &mount.kind else {
             return Ok(None);
@@ -96,6 +105,7 @@ impl Mounts {
         let name = volume_name(stored.key, &mount.target, source);
         let is_known = volumes.plugin_volume(&name)?.is_some();
         let driver = match options.driver.as_str() {
+            // A named volume without a driver may already exist in one of the plugins.
             "" if !is_known && !source.is_empty() => volumes.find_plugin(&name).await?,
             driver => names_plugin(options).then(|| driver.to_owned()),
         };
@@ -122,13 +132,15 @@ impl Mounts {
         }
     }
 
-    /// Call this after SIGKILL. If the container does not exit, a plugin's volume that hangs is cut off to let it.
+    /// Call this after SIGKILL. If the container is still running after [`HUNG_VOLUME_WAIT`], this aborts the hung
+    /// mounts of plugins' volumes, which may be what keeps its processes from exiting.
     pub(crate) fn abort_hung_volumes(&self, id: &str) {
         let Some(view) = self.containers.get(id) else { return };
         let Ok(mut state) = self.containers.watch(id) else {
             return;
         };
-        if view.state.is_running() && view.record.mounts.iter().any(|mount| !mount.driver.is_empty()) {
+        let has_plugin_volume = view.record.mounts.iter().any(|mount| !mount.driver.is_empty());
+        if view.state.is_running() && has_plugin_volume {
             let volumes = self.volumes.clone();
             shoal_spawn::spawn(async move {
                 let exit = state.wait_for(|state| *state != view.state);
@@ -151,7 +163,7 @@ impl Mounts {
             return Ok(());
         }
         let mounts = stored.spec.mounts.iter().chain(&stored.spec.inherited_mounts);
-        let own: Vec<String> = mounts.map(|mount| anonymous_name(stored.key, &mount.target)).collect();
+        let anonymous_names: Vec<String> = mounts.map(|mount| anonymous_name(stored.key, &mount.target)).collect();
         let id = id.to_owned();
         let stored = Arc::clone(stored);
         let requests = self
@@ -159,10 +171,11 @@ impl Mounts {
             .run(self, move |this| this.volumes_to_mount(&id, &stored))
             .await?;
         let volumes = requests.iter().map(|request| request.volume.clone());
-        let anonymous: Vec<String> = volumes.filter(|name| own.contains(name)).collect();
+        let anonymous: Vec<String> = volumes.filter(|name| anonymous_names.contains(name)).collect();
         for request in requests {
             if let Err(error) = self.volumes.mount(request).await {
-                // The local ones hold no data, and nothing else would remove them.
+                // Remove the local anonymous volumes among the requests, because nothing else would. They have driver
+                // options, so their data is stored elsewhere and is not lost.
                 self.threads
                     .run(self, move |this| {
                         anonymous.iter().try_for_each(|name| Ok(this.volumes.remove(name)?))
@@ -197,11 +210,10 @@ impl Mounts {
                     });
                 }
             }
-            // The spec also says which volumes to populate. That must happen before a file is copied into them.
-            if !requests.is_empty()
-                && !has_process
-                && let Some(stored) = this.containers.stored(&record.id)
-            {
+            // Until the container has a process, its volumes may still need the image's files, and must get them before
+            // the daemon copies a file in. Only the requests that are derived from the spec populate a volume.
+            let may_need_populating = !requests.is_empty() && !has_process;
+            if may_need_populating && let Some(stored) = this.containers.stored(&record.id) {
                 return this.volumes_to_mount(&user, &stored);
             }
             Ok(requests)
@@ -212,12 +224,13 @@ impl Mounts {
         Ok(hold)
     }
 
+    /// Returns the container's validated mounts, including the volumes that its image declares. May block.
     fn mounts_of(&self, stored: &StoredSpec) -> Result<Vec<Mount>, ContainerError> {
         checked_mounts(&stored.spec, &self.images.inspect(&stored.image_id)?.config.volumes)
     }
 
-    /// Creates the local volumes that have driver options, in the spec or from their creation. Returns their mounts, and
-    /// those of the plugins' volumes.
+    /// Returns a mount request for each volume that has a file system of its own. A local volume with driver options is
+    /// created first if it is missing. A plugin's volume must already exist.
     fn volumes_to_mount(&self, id: &str, stored: &StoredSpec) -> Result<Vec<MountSpec>, ContainerError> {
         let mounts = self.mounts_of(stored)?;
         let layers = self.images.layers(&self.images.inspect(&stored.image_id)?.id)?;
@@ -227,18 +240,19 @@ impl Mounts {
                 continue;
             };
             let volume = volume_name(stored.key, &mount.target, source);
-            if options.driver == "local" || self.volumes.plugin_volume(&volume)?.is_none() {
+            let is_local = options.driver == "local" || self.volumes.plugin_volume(&volume)?.is_none();
+            if is_local {
                 if names_plugin(options) {
                     return Err(VolumeError::NotFound(volume).into());
                 }
-                let wanted = &DriverOptions::new(options.driver_options.clone())?;
-                if wanted.is_empty() && !self.has_file_system(&volume)? {
+                let driver_options = &DriverOptions::new(options.driver_options.clone())?;
+                if driver_options.is_empty() && !self.has_file_system(&volume)? {
                     continue;
                 }
                 self.volumes.ensure(VolumeRequest {
                     name: &volume,
                     labels: &options.labels,
-                    options: wanted,
+                    options: driver_options,
                     anonymous: source.is_empty(),
                     content: None,
                 })?;
@@ -254,6 +268,7 @@ impl Mounts {
         Ok(requests)
     }
 
+    /// Returns whether the volume must be mounted, because it has driver options or belongs to a plugin.
     fn has_file_system(&self, volume: &str) -> Result<bool, VolumeError> {
         match self.volumes.inspect(volume) {
             Err(VolumeError::NotFound(_)) => Ok(self.volumes.plugin_volume(volume)?.is_some()),
@@ -267,7 +282,7 @@ impl Mounts {
             Some(link) => link.to_owned(),
             None => self.volumes.inspect(name)?.mountpoint,
         };
-        // A source with a subpath has had its symlinks resolved.
+        // A source with a subpath has had its symlinks resolved, so it may start with the canonical data directory.
         let subpath = source
             .strip_prefix(&data)
             .ok()
@@ -384,21 +399,21 @@ impl Mounts {
     /// The anonymous volumes that hold no data from an earlier run: those that do not exist yet, and those with driver
     /// options, whose data is stored elsewhere.
     pub(crate) fn new_anonymous_volumes(&self, stored: &StoredSpec) -> Vec<String> {
-        let of_image = self
+        let declared_by_image = self
             .images
             .inspect(&stored.image_id)
             .map(|image| image.config.volumes)
             .unwrap_or_default();
         let is_anonymous =
             |mount: &&Mount| matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty());
-        let of_spec = stored
+        let anonymous_targets = stored
             .spec
             .mounts
             .iter()
             .filter(is_anonymous)
             .map(|mount| mount.target.clone());
-        let names = of_spec
-            .chain(image_volumes(&of_image))
+        let names = anonymous_targets
+            .chain(image_volumes(&declared_by_image))
             .map(|target| anonymous_name(stored.key, &target));
         let holds_no_data = |name: &String| match self.volumes.inspect(name) {
             Ok(volume) => !volume.options.is_empty(),
@@ -417,6 +432,7 @@ impl Mounts {
                 .containers
                 .inspect(reference)
                 .map_err(|error| ContainerError::InvalidRequest(error.to_string()))?;
+            // This container's mounts replace the image mounts that earlier containers had at the same targets.
             images.retain(|known| {
                 !donor
                     .record
@@ -443,16 +459,20 @@ impl Mounts {
                 });
             }
         }
+        // The spec's own mounts take precedence over inherited image mounts.
         images.retain(|image| !targets(&spec.mounts, spec).any(|target| is_same_path(target, &image.target)));
         spec.image_mounts.extend(images);
         Ok(())
     }
 
+    /// Describes one of `donor`'s mounts for a container that inherits it. Returns `None` unless it is a volume or a
+    /// bind.
     fn inherited_kind(&self, donor: &ContainerRecord, point: &MountPoint) -> Result<Option<MountKind>, ContainerError> {
         let text = |path: &Path| path.to_string_lossy().into_owned();
         let Some(name) = point.volume() else {
             let mut options = self.bind_options(donor, point);
-            // The option has no effect on a writable mount, and must not gain one through `CONTAINER:ro`.
+            // `read_only_non_recursive` has no effect on a writable mount. It is cleared there, or else it would take
+            // effect when `CONTAINER:ro` makes the inherited mount read-only, and leave the submounts writable.
             options.read_only_non_recursive &= !point.writable;
             return Ok(point.is_bind().then(|| MountKind::Bind {
                 source: text(&point.source),
@@ -476,7 +496,8 @@ impl Mounts {
         }))
     }
 
-    /// The options of a bind mount. The record of a container that has an owner keeps only the propagation.
+    /// Returns the options of a bind mount from the stored spec. If that does not have them, as for a container with an
+    /// owner such as the agent, only the propagation is known, from the record.
     pub(crate) fn bind_options(&self, record: &ContainerRecord, point: &MountPoint) -> BindOptions {
         let requested = self
             .containers

@@ -1,4 +1,5 @@
-//! The intervals of a query, which are the same on every node.
+//! Divides the time range of a query into intervals. Every node gets the same grid, so that their results can be added
+//! up interval by interval. Times are Unix seconds.
 
 use crate::limits::{OLD_FILES, POINTS_MAX, RESOLUTIONS, Resolution, STEPS};
 
@@ -11,8 +12,9 @@ pub struct Grid {
 }
 
 impl Grid {
-    /// Chooses the finest step that the nodes still have for `since`, and that divides the range into at most `points`.
-    /// The range is first cut to what can have been kept.
+    /// Chooses the shortest step that divides the range into at most `points` intervals, and that is no shorter than
+    /// the frames that nodes still keep for the time `since`. The range is first limited to the period that the history
+    /// covers.
     #[must_use]
     pub fn covering(since: u64, until: u64, now: u64, points: u64) -> Self {
         let oldest_kept = |resolution: Resolution| {
@@ -40,6 +42,7 @@ impl Grid {
     /// Returns whether [`Self::covering`] can have chosen this grid.
     #[must_use]
     pub fn is_valid(&self) -> bool {
+        // A range that is not aligned with the steps has a partial interval at each end, hence the two extra ones.
         STEPS.contains(&self.step) && self.count as u64 <= POINTS_MAX + 2
     }
 

@@ -136,7 +136,7 @@ impl Health {
     }
 
     fn forget_old_kills(&mut self, now: Timestamp) {
-        // A kill can be in the future if the clock has been set back.
+        // A kill can be in the future if the clock has been set back, so its age is measured in both directions.
         let distance = |at: Timestamp| now.since(at).max(at.since(now));
         self.report
             .out_of_memory

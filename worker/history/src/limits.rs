@@ -29,7 +29,8 @@ pub(crate) const RESOLUTIONS: [Resolution; 3] = [
 ];
 /// The complete files of each resolution. One more is being written.
 pub(crate) const OLD_FILES: u64 = 7;
-/// A file that would exceed this ends early, so all files take at most 960 MB. It holds 1,500 busy series.
+/// A file is rotated early if it would exceed this size, so all files together take at most 960 MB. That is enough for
+/// 1,500 busy series.
 pub(crate) const FILE_BYTES_MAX: u64 = 40_000_000;
 /// The steps of a grid, in seconds. Each is a multiple of the resolutions below it.
 pub(crate) const STEPS: [u64; 13] = [
@@ -68,7 +69,8 @@ pub(crate) const THROTTLING: Threshold = Threshold {
     samples: 20,
     part_min: 50,
 };
-/// The window is shorter than the leader's delay, so that one burst on a quiet route alerts nobody.
+/// The window is shorter than the time for which the leader waits before it alerts. A single burst of errors on a quiet
+/// route therefore leaves the window before anyone is alerted.
 pub(crate) const ROUTE_ERRORS: Threshold = Threshold {
     start: 5,
     end: 3,

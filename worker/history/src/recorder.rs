@@ -21,7 +21,8 @@ pub struct Recorder {
     host: Option<HostTotals>,
     /// By container ID.
     containers: BTreeMap<String, ContainerTotals>,
-    /// By series. `None` until the proxy has answered, because an earlier daemon may have recorded part of its totals.
+    /// The previous totals of each route, by series. After a restart of the daemon, it is `None` until the proxy
+    /// answers. That first answer is only a baseline, because the previous daemon may have recorded part of its totals.
     routes: Option<BTreeMap<String, Sample>>,
     /// The frame in progress. Exits and kills are added to it as they happen.
     next: Frame,
@@ -105,6 +106,7 @@ impl Recorder {
             ProxyReading::Unknown => None,
         };
 
+        // The first reading has now set the baselines, and yields no frame.
         let previous = previous?;
         self.add_host(reading, previous.totals, seconds);
         self.health.observe(reading, &workloads, routes);
@@ -173,7 +175,7 @@ impl Recorder {
             return totals;
         };
         let previous = known.get(series).copied().unwrap_or_default();
-        // A new proxy counts from zero.
+        // A counter that has decreased means that the proxy has restarted and counts from zero again.
         let is_proxy_new = previous
             .latencies
             .iter()
@@ -192,7 +194,8 @@ fn container_baseline(container: &ContainerReading, previous: Option<&ContainerT
     } else if container.started_at > began_at {
         Sample::default()
     } else {
-        // The container ran before the interval, but was not read then, so its usage cannot be divided.
+        // The container ran before the interval but was not read then. The interval's share of its totals is unknown,
+        // so none is counted.
         container.totals
     }
 }

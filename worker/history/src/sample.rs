@@ -1,10 +1,13 @@
-//! The figures of one series over one interval, and their text in files and between nodes.
+//! Defines samples and frames, and their text form in files and between nodes.
+//!
+//! A series is the history of one subject: the host, a service or a route. A sample is its usage in one interval, and a
+//! frame holds the samples of all series for that interval.
 
 use std::collections::BTreeMap;
 
 use shoal_proto::model::{SHORT_ID, ServiceId};
 
-/// The host's series. No ID begins with this letter.
+/// The name of the host's series. No service ID begins with `n`, so a query by prefix never confuses the two.
 pub const NODE_SERIES: &str = "node";
 
 /// Returns the name of a service's series. It is also the prefix of the series of the service's routes.
@@ -22,7 +25,7 @@ pub fn route_series(service: ServiceId, url: &str) -> String {
 /// Every field is a maximum or a sum, so samples can be added in any order. Sizes are in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sample {
-    /// How much of the interval the node has recorded. Only the result of a query has it.
+    /// The seconds of the interval for which the node has data. It is zero except in the result of a query.
     pub seconds: u64,
     pub memory_peak: u64,
     pub memory_limit: u64,
@@ -81,8 +84,8 @@ impl Sample {
 
     /// Subtracts an earlier reading of the same counters.
     pub(crate) fn since(mut self, mut earlier: Self) -> Self {
-        for (own, earlier) in self.fields().zip(earlier.fields()).skip(MAXIMA) {
-            *own = own.saturating_sub(*earlier);
+        for (total, earlier) in self.fields().zip(earlier.fields()).skip(MAXIMA) {
+            *total = total.saturating_sub(*earlier);
         }
         self
     }
@@ -92,7 +95,8 @@ impl Sample {
         self.latencies.into_iter().fold(0, u64::saturating_add)
     }
 
-    /// Interpolates within a bucket, as Prometheus does. `bounds` are the upper ends of all buckets but the last.
+    /// Estimates the 95th percentile of the latency, in the unit of `bounds`, which are the upper ends of all buckets
+    /// but the last. It interpolates within a bucket, as Prometheus does.
     #[must_use]
     pub fn latency_p95(&self, bounds: [u32; 12]) -> f64 {
         let mut rank = self.requests() as f64 * 0.95;
@@ -109,7 +113,7 @@ impl Sample {
         lower
     }
 
-    /// Joins the fields with commas. Zeros are left out.
+    /// Joins the fields with commas. A zero is written as an empty field, and trailing commas are removed.
     #[must_use]
     pub fn encode(mut self) -> String {
         let fields = self

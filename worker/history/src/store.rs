@@ -3,6 +3,9 @@
 //! A frame is one line, `CRC32 START SECONDS SERIES:SAMPLE...`. Nothing is synced or repaired, because a reader skips a
 //! line with a wrong checksum. Files rotate by their content and frames may be in any order, so a step of the clock
 //! deletes and hides nothing.
+//!
+//! A level is the set of files of one resolution. The finest level stores each frame as it arrives. A coarser level
+//! adds frames up in memory, in its open frame, and writes that when its interval has ended.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -35,12 +38,12 @@ struct Level {
     frames_per_file: u64,
     /// The frames in the newest file.
     frames: u64,
-    /// The interval that is not yet complete. The finest level has none.
+    /// The sum so far of the interval that is not yet complete. It stays empty in the finest level.
     open: Frame,
 }
 
 impl Store {
-    /// Creates nothing. It rebuilds the open intervals from the finest frames.
+    /// Opens the store without creating any file. Rebuilds the open frames of the coarser levels from the finest level.
     #[must_use]
     pub fn open(directory: &Path) -> Self {
         let mut levels = RESOLUTIONS.map(|resolution| Level::open(directory, resolution));
@@ -64,7 +67,7 @@ impl Store {
     /// Adds the newest frame. After an error, the resolutions that could not be written have a gap.
     pub fn append(&mut self, frame: &Frame) -> io::Result<()> {
         let [finest, coarser @ ..] = &mut self.levels;
-        let mut outcome = create(&self.directory).and_then(|()| finest.write(frame));
+        let mut outcome = create_directory(&self.directory).and_then(|()| finest.write(frame));
         for level in coarser {
             let start = level.start_of(frame.start);
             if level.open.start != start {
@@ -97,7 +100,8 @@ impl Store {
                 return;
             };
             let interval = &mut intervals[index];
-            // This includes the frames without the series, so that a task that moves counts once over all nodes.
+            // A frame's time counts even if it lacks the series. A task that moves between nodes is then averaged over
+            // the whole interval on each of them, and counts once when their results are added.
             interval.seconds += line.seconds;
             for (_, sample) in line.samples(prefix) {
                 interval.sum.get_or_insert_default().add(sample);
@@ -114,7 +118,8 @@ impl Store {
         intervals.into_iter().map(Interval::into_sample).collect()
     }
 
-    /// Returns the report of the daemon that wrote the frames, which is empty if they are old. `None` if there were none.
+    /// Returns the previous daemon's report, or an empty one if its last frame is too old to describe the present.
+    /// Returns `None` if the store had no frames when it was opened.
     #[must_use]
     pub fn saved_report(&self, now: u64) -> Option<HealthReport> {
         if now.abs_diff(self.last_start?) > REPORT_AGE_MAX.as_secs() {
@@ -126,7 +131,7 @@ impl Store {
 
     /// Stores the report for the next daemon, without syncing it.
     pub fn save_report(&self, report: &HealthReport) -> io::Result<()> {
-        create(&self.directory)?;
+        create_directory(&self.directory)?;
         let bytes = codec::encode(report).map_err(io::Error::other)?;
         state_file::replace(&self.directory.join(REPORT_FILE), &bytes, Durability::Unsynced)
     }
@@ -221,11 +226,12 @@ impl Level {
     }
 }
 
-fn create(directory: &Path) -> io::Result<()> {
+fn create_directory(directory: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)
 }
 
-/// Each record has a space before it, by which a query finds its series without parsing the others.
+/// Encodes a frame's samples as `SERIES:SAMPLE` records. Each has a space before it, by which a query finds its series
+/// without parsing the others.
 fn records(frame: &Frame) -> String {
     frame
         .series
@@ -255,13 +261,16 @@ impl<'a> Line<'a> {
         })
     }
 
-    /// The records are sorted, so those with one prefix are adjacent.
+    /// Decodes the samples of the series whose names begin with `prefix`. The records are sorted, so these are
+    /// adjacent.
     fn samples(&self, prefix: &str) -> impl Iterator<Item = (&'a str, Sample)> {
-        let first = self
+        let from_first_match = self
             .records
             .find(&format!(" {prefix}"))
             .map_or("", |index| &self.records[index + 1..]);
-        let records = first.split(' ').take_while(move |record| record.starts_with(prefix));
+        let records = from_first_match
+            .split(' ')
+            .take_while(move |record| record.starts_with(prefix));
         records
             .filter_map(|record| record.split_once(':'))
             .map(|(series, text)| (series, Sample::decode(text)))

@@ -1,6 +1,9 @@
 //! Layer chains: stacks of layers that builds and commits extend before any image refers to them.
 //!
 //! Invariant: a chain holds a lease, so its layers and their archives stay in the store while any clone of it exists.
+//!
+//! As in the OCI image specification, a diff ID is the digest of one uncompressed layer, and a chain ID identifies a
+//! layer together with all layers below it. A lease protects content from garbage collection.
 
 use std::{
     fs::{self, DirBuilder},

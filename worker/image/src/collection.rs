@@ -3,8 +3,9 @@
 //! The caller decides when to run it and which images its tasks need. Invariant: an image is deleted only if its record
 //! says that tasks alone pulled it. A user's pull, load or tag clears that mark durably before it returns.
 //!
-//! The caller's list is stale for a task that is assigned during a collection. Looking up or installing an image
-//! therefore claims it until the end of the current or next collection, and later lists include that task.
+//! The caller's list of needed images misses a task that is assigned during a collection. Looking up or installing an
+//! image therefore claims it: a claimed image is not deleted until the current or next collection has ended. By then,
+//! the caller's list includes that task.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -34,8 +35,12 @@ impl Claims {
     /// Returns false if the image is claimed. Otherwise it cannot be claimed until the deletion ends.
     fn begin_deletion(&self, id: &ImageId) -> bool {
         let mut state = self.lock();
-        state.deleting = (!state.claimed.contains(id)).then(|| id.clone());
-        state.deleting.is_some()
+        if state.claimed.contains(id) {
+            state.deleting = None;
+            return false;
+        }
+        state.deleting = Some(id.clone());
+        true
     }
 
     fn lock(&self) -> MutexGuard<'_, ClaimState> {
@@ -73,13 +78,14 @@ impl Inner {
         true
     }
 
+    /// Runs one collection, and then releases all claims. `used_percent` measures how full the disk is.
     pub(super) fn collect_unused(
         &self,
         threshold: u8,
         keep: &[String],
-        usage: impl Fn() -> Result<u64, ImageError>,
+        used_percent: impl Fn() -> Result<u64, ImageError>,
     ) -> Result<Pruned, ImageError> {
-        let outcome = self.delete_unused(threshold, keep, usage);
+        let outcome = self.delete_unused(threshold, keep, used_percent);
         *self.claims.lock() = ClaimState::default();
         outcome
     }
@@ -88,16 +94,16 @@ impl Inner {
         &self,
         threshold: u8,
         keep: &[String],
-        usage: impl Fn() -> Result<u64, ImageError>,
+        used_percent: impl Fn() -> Result<u64, ImageError>,
     ) -> Result<Pruned, ImageError> {
         let mut pruned = Pruned::default();
         let snapshot = self.index.snapshot();
         // While an image is unreadable no layer is deleted, so deleting images would free nothing.
-        if threshold == 0 || !snapshot.unreadable.is_empty() || usage()? < u64::from(threshold) {
+        if threshold == 0 || !snapshot.unreadable.is_empty() || used_percent()? < u64::from(threshold) {
             return Ok(pruned);
         }
         let target = u64::from(threshold.saturating_sub(limits::COLLECTION_MARGIN_PERCENT));
-        if self.shrink_build_cache(target)? && usage()? < target {
+        if self.shrink_build_cache(target)? && used_percent()? < target {
             return Ok(pruned);
         }
         let keep = snapshot.find_all(keep);
@@ -107,7 +113,7 @@ impl Inner {
             .collect();
         candidates.sort_by_key(|image| image.last_tag_time);
         for candidate in candidates {
-            if self.delete_if_unused(candidate, "the disk is filling up", &mut pruned)? && usage()? < target {
+            if self.delete_if_unused(candidate, "the disk is filling up", &mut pruned)? && used_percent()? < target {
                 break;
             }
         }
@@ -136,13 +142,13 @@ impl Inner {
         {
             return Ok(false);
         }
-        let before = writer.snapshot().layers_size();
+        let size_before = writer.snapshot().layers_size();
         let names: Vec<_> = writer.snapshot().names_of(&candidate.id).cloned().collect();
         let name = names.first().map(|name| name.familiar()).unwrap_or_default();
         let removed = self.apply_removal(&mut writer, &candidate.id, &RemovalPlan { names, image: true });
         self.claims.lock().deleting = None;
         let removed = removed?;
-        let bytes = before - writer.snapshot().layers_size();
+        let bytes = size_before - writer.snapshot().layers_size();
         pruned.bytes += bytes;
         drop((uses, writer));
         self.finish_removal(&removed)?;
@@ -154,7 +160,11 @@ impl Inner {
     /// Prunes the build cache until the disk is less than `percent` full. Returns whether it pruned anything.
     fn shrink_build_cache(&self, percent: u64) -> Result<bool, ImageError> {
         let disk = self.disk_space()?;
-        let min_free_space = (disk.used.saturating_add(disk.free) / 100 * 101_u64.saturating_sub(percent)).max(1);
+        // The extra percent takes the usage below `percent`, not just down to it.
+        let free_percent = 101_u64.saturating_sub(percent);
+        let disk_size = disk.used.saturating_add(disk.free);
+        // Zero would mean no limit, which prunes the whole cache.
+        let min_free_space = (disk_size / 100 * free_percent).max(1);
         let pruned = self.prune_cache(
             CachePrune {
                 min_free_space,
@@ -188,8 +198,11 @@ impl Snapshot {
     /// Returns the images that these references or digests name.
     pub(super) fn find_all(&self, names: &[String]) -> BTreeSet<ImageId> {
         let by_digest = |name: &str| self.with_digest(&name.rsplit('@').next()?.parse().ok()?);
-        let find = |name: &String| self.resolve(name).ok().map(|(id, _)| id).or_else(|| by_digest(name));
-        names.iter().filter_map(find).collect()
+        let find_image = |name: &String| match self.resolve(name) {
+            Ok((id, _)) => Some(id),
+            Err(_) => by_digest(name),
+        };
+        names.iter().filter_map(find_image).collect()
     }
 }
 

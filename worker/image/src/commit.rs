@@ -92,6 +92,7 @@ impl Installer {
         let _layer_lock = inner.layer_locks.acquire(chain_id).await;
         let layer = match self.find(chain_id).await? {
             Some(layer) => {
+                // The store already has the layer. Dropping the unpacked copy deletes its files, which blocks.
                 let discard = self.blocking(move |_| {
                     drop(staged);
                     Ok(())
@@ -105,7 +106,7 @@ impl Installer {
         Ok(base.with(inner, StoredLayer { blob, ..layer }))
     }
 
-    /// `action` names the event for a new image.
+    /// Stores an image and emits its events. `action` names the event that is emitted if the image is new.
     pub(super) async fn create_image(&self, image: NewImage, action: &'static str) -> Result<ImageId, ImageError> {
         let NewImage {
             chain,
@@ -124,7 +125,7 @@ impl Installer {
                 limit,
             });
         }
-        let before = self.store.snapshot();
+        let snapshot_before = self.store.snapshot();
         let staged = StagedImage {
             document: ConfigDocument::parse(&config)?,
             config,
@@ -134,7 +135,7 @@ impl Installer {
             source: ImageSource::Local { parent },
         };
         let id = self.finish(staged).await?;
-        if !before.contains(&id) {
+        if !snapshot_before.contains(&id) {
             self.store.inner.emit(action, &id);
         }
         for name in names.iter() {
@@ -144,6 +145,8 @@ impl Installer {
     }
 }
 
+/// Writes `upper` as a tar, which gives the layer's diff ID and its archive. Then it moves the directory itself into
+/// the store, so that nothing has to be unpacked.
 async fn commit_upper(installer: Installer, base: LayerChain, upper: PathBuf) -> Result<LayerChain, ImageError> {
     let inner = &installer.store.inner;
     let cancel = installer.cancel.clone();
@@ -179,7 +182,7 @@ async fn commit_upper(installer: Installer, base: LayerChain, upper: PathBuf) ->
     Ok(base.with(inner, layer.await?))
 }
 
-/// Runs `write` on a new temporary file.
+/// Runs `write` on a new temporary file, and returns that file with the result of `write`.
 fn write_tar<T>(
     inner: &Inner,
     cancel: CancellationToken,

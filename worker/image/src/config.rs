@@ -71,7 +71,8 @@ pub struct PullOptions {
     /// `None` means the host's platform.
     pub platform: Option<Platform>,
     pub origin: PullOrigin,
-    /// Stores the image without a name, and neither uses nor changes the image that the reference names locally.
+    /// Stores the image without a name, and neither uses nor changes the image that the reference names locally. A
+    /// build sets this when it pulls a base image for another platform.
     pub is_unnamed: bool,
 }
 
@@ -116,8 +117,8 @@ impl RegistryAuth {
     #[must_use]
     pub fn decode(header: &str) -> Option<Self> {
         // Clients differ in alphabet and padding.
-        let portable = header.trim().replace('+', "-").replace('/', "_");
-        let document: AuthDocument = serde_json::from_slice(&BASE64.decode(portable).ok()?).ok()?;
+        let url_safe = header.trim().replace('+', "-").replace('/', "_");
+        let document: AuthDocument = serde_json::from_slice(&BASE64.decode(url_safe).ok()?).ok()?;
         let AuthDocument {
             mut username,
             mut password,

@@ -3,6 +3,8 @@
 //! A pulled or loaded archive is kept byte for byte, and a layer that was made here is kept as its uncompressed tar.
 //! Either is a file named by its digest. Invariants: an archive enters the store only after it was found to hold its
 //! layer, and it is never replaced. A record refers to it only after a sync. All functions block.
+//!
+//! A diff ID is the digest of a layer's uncompressed tar. A lease protects content from garbage collection.
 
 use std::{
     collections::BTreeSet,
@@ -55,6 +57,7 @@ impl LayerBlob {
     /// Adds the file at `source` to the store without syncing it. The caller holds a lease on the digest.
     pub(super) fn commit(&self, paths: &Paths, source: &Path) -> Result<(), ImageError> {
         let target = paths.blob(&self.digest);
+        // A file of another size is incomplete, for example after a host crash, and must make way.
         if fs::metadata(&target).is_ok_and(|file| file.len() != self.size) {
             files::remove_file(&target)?;
         }

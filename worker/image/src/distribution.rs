@@ -31,6 +31,21 @@ pub struct Distribution {
     volumes: Option<Vec<String>>,
 }
 
+impl Distribution {
+    /// Estimates the bytes of the fields whose size the registry controls.
+    fn size_in_memory(&self) -> usize {
+        let mut bytes = self.descriptor.media_type.len();
+        for platform in &self.platforms {
+            bytes += size_of::<Platform>() + platform.to_string().len();
+        }
+        for path in self.volumes.as_deref().unwrap_or_default() {
+            bytes += size_of::<String>() + path.len();
+        }
+        bytes
+    }
+}
+
+/// The result of the last lookup of each reference.
 #[derive(Debug, Default)]
 pub(super) struct DistributionCache {
     by_reference: Mutex<BTreeMap<Reference, Distribution>>,
@@ -41,17 +56,9 @@ impl DistributionCache {
         self.lock().get(reference).cloned()
     }
 
+    /// Remembers a lookup, unless it is too large. If the cache is full, the first reference in sort order makes room.
     fn insert(&self, reference: &Reference, found: &Distribution) {
-        let size = |platform: &Platform| size_of::<Platform>() + platform.to_string().len();
-        let volumes: usize = found
-            .volumes
-            .iter()
-            .flatten()
-            .map(|path| size_of::<String>() + path.len())
-            .sum();
-        if found.platforms.iter().map(size).sum::<usize>() + found.descriptor.media_type.len() + volumes
-            > limits::LOOKUP_BYTES_MAX
-        {
+        if found.size_in_memory() > limits::LOOKUP_BYTES_MAX {
             return;
         }
         let mut by_reference = self.lock();
@@ -67,8 +74,9 @@ impl DistributionCache {
 }
 
 impl ImageStore {
-    /// Describes a local image by one of its digests, as its registry would. The descriptor of an ID is that of the
-    /// configuration. Returns `None` unless the image can be sent to other hosts under that digest.
+    /// Describes a local image by one of its digests, as its registry would. If the digest is the image's ID, the
+    /// descriptor is that of the configuration. Returns `None` unless the image can be sent to other hosts under that
+    /// digest.
     pub async fn local_distribution(&self, digest: &Digest) -> Option<Distribution> {
         let image = self.snapshot().sendable(digest).pop()?;
         let bytes = tokio::fs::read(self.inner.paths.blob(digest)).await.ok()?;
@@ -129,8 +137,8 @@ impl ImageStore {
         Ok(found)
     }
 
-    /// Returns the `VOLUME`s of the image with this digest, which a lookup of `reference` has found. Of an index, it reads
-    /// the image for this host, or else the first one.
+    /// Returns the `VOLUME`s of the image with this digest, which a lookup of `reference` has found. If the digest is
+    /// that of an index, it reads the image for this host's platform, or else the first image in the index.
     ///
     /// # Errors
     /// Fails if the image is neither in the store nor in the registry.
@@ -158,12 +166,11 @@ impl ImageStore {
             let content = session.manifest(&reference.at_digest(digest)).await?;
             match Document::parse(&content.bytes, &content.media_type)? {
                 Document::Index(entries) => {
-                    let first = |error| entries.iter().find(|entry| entry.is_image()).ok_or(error);
-                    digest = manifest::choose(&entries, &host)
-                        .or_else(first)?
-                        .descriptor
-                        .digest
-                        .clone();
+                    let entry = match manifest::choose(&entries, &host) {
+                        Ok(entry) => entry,
+                        Err(no_match) => entries.iter().find(|entry| entry.is_image()).ok_or(no_match)?,
+                    };
+                    digest = entry.descriptor.digest.clone();
                 }
                 Document::Manifest(manifest) => {
                     let volumes = read_config(&session, &manifest.config).await?.config.volumes;

@@ -53,14 +53,12 @@ impl Inner {
 
     pub(super) fn emit_removed(&self, image: &ImageId, removed: &[Removed]) {
         for effect in removed {
-            self.emit(
-                if matches!(effect, Removed::Untagged(_)) {
-                    "untag"
-                } else {
-                    "delete"
-                },
-                image,
-            );
+            let action = if matches!(effect, Removed::Untagged(_)) {
+                "untag"
+            } else {
+                "delete"
+            };
+            self.emit(action, image);
         }
     }
 

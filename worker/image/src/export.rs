@@ -77,6 +77,7 @@ enum Gathered {
 pub(super) type Credentials = (String, RegistryAuth);
 
 impl ExportLayer {
+    /// Describes the layer for a manifest, if its archive is sent unchanged.
     pub(super) fn as_stored(&self) -> SentLayer {
         SentLayer {
             digest: self.blob.digest.clone(),
@@ -99,10 +100,10 @@ impl Export {
     /// Returns the image's own manifest if that lists these layers, and otherwise a new one. `prefers_docker` selects
     /// Docker's media types, which every registry accepts, if they can describe the layers.
     pub(super) fn manifest(&self, layers: &[SentLayer], prefers_docker: bool) -> (Descriptor, Vec<u8>) {
-        if let Some(own) = &self.manifest
-            && own.describes(&self.id, layers)
+        if let Some(original) = &self.manifest
+            && original.describes(&self.id, layers)
         {
-            return (own.descriptor.clone(), own.bytes.clone());
+            return (original.descriptor.clone(), original.bytes.clone());
         }
         let is_docker = prefers_docker && layers.iter().all(|layer| layer.compression == Compression::Gzip);
         let (media_type, config_type) = if is_docker {
@@ -164,7 +165,8 @@ impl ImageStore {
         }
     }
 
-    /// Gathers the image, or else a copy of it.
+    /// Gathers the image for sending. If archives are missing, it tries to restore them, and failing that returns a
+    /// repacked copy of the image.
     pub(super) async fn export(&self, id: &ImageId, credentials: Option<Credentials>) -> Result<Export, ImageError> {
         if let Gathered::Complete(export) = self.gather(id).await? {
             return Ok(*export);
@@ -230,11 +232,11 @@ impl ImageStore {
         .await
     }
 
-    /// Creates an unnamed copy of an image, with new archives of all but its bottom `kept` layers.
-    async fn repack(&self, id: &ImageId, kept: usize) -> Result<ImageId, ImageError> {
+    /// Creates an unnamed copy of an image, with new archives of all but its bottom `kept_layers`.
+    async fn repack(&self, id: &ImageId, kept_layers: usize) -> Result<ImageId, ImageError> {
         let (original, config) = self.open_image(id).await?;
-        let mut chain = original.prefix(kept);
-        for layer in original.layers.iter().skip(kept) {
+        let mut chain = original.prefix(kept_layers);
+        for layer in original.layers.iter().skip(kept_layers) {
             let directory = layers::diff(&self.inner.paths, &layer.chain_id);
             chain = self
                 .commit_tar(&chain, move |out| archive::write_layer(&directory, None, out).map(drop))
@@ -360,6 +362,7 @@ fn sources(inner: &Inner, diff_id: &Digest) -> Vec<(Reference, Descriptor)> {
     for (image, position, _) in snapshot.layers_with(diff_id) {
         let listed = read_manifest(inner, image).and_then(|manifest| manifest.parsed.layers.into_iter().nth(position));
         let Some(descriptor) = listed else { continue };
+        // A name with a digest shows that the image was pulled from that repository or pushed to it.
         for name in snapshot.names_of(&image.id).filter(|name| name.digest().is_some()) {
             if !sources.iter().any(|(known, _)| known.name() == name.name()) {
                 sources.push((name.clone(), descriptor.clone()));

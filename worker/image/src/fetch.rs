@@ -2,6 +2,9 @@
 //!
 //! Only missing layers are downloaded, in parallel with unpacking. No source is trusted: manifests and the configuration
 //! are verified against the digests that lead to them, and each unpacked layer against the configuration.
+//!
+//! A layer is stored twice: unpacked, under its chain ID, and as the archive that it came in, which push and save need.
+//! A lease protects either from garbage collection until the image's record refers to it.
 
 use std::{fs::File, path::Path, sync::Arc};
 
@@ -36,7 +39,8 @@ pub(super) trait Source: Sync {
     async fn manifest(&self, digest: &Digest) -> Result<ManifestContent, ImageError>;
     async fn config(&self, config: &Descriptor) -> Result<Bytes, ImageError>;
     async fn layer(&self, blob: &LayerBlob, target: Target<'_>) -> Result<(), ImageError>;
-    /// Returns whether its archives are those of the manifest, and so worth keeping beside others of the same layers.
+    /// Returns whether the source serves exactly the archives that the manifest lists. If so, they are fetched even if
+    /// the store has other archives of the same layers, so that a push can reproduce the manifest.
     fn has_original_archives(&self) -> bool;
 }
 
@@ -73,8 +77,12 @@ pub(super) struct Fetch<'a> {
 
 impl Fetch<'_> {
     /// Descends from a manifest or index to the configuration for a platform.
-    pub(super) async fn resolve(&self, top: ManifestContent, wanted: &Platform) -> Result<ResolvedImage, ImageError> {
-        let mut content = top;
+    pub(super) async fn resolve(
+        &self,
+        outermost: ManifestContent,
+        wanted: &Platform,
+    ) -> Result<ResolvedImage, ImageError> {
+        let mut content = outermost;
         let mut manifests = Vec::new();
         while manifests.len() <= limits::INDEX_DEPTH_MAX {
             let parsed = Document::parse(&content.bytes, &content.media_type)?;
@@ -136,7 +144,7 @@ impl Fetch<'_> {
             .leases
             .take([chain.clone(), archives].concat());
         let (layers, _leases): (Vec<_>, Vec<_>) = self.layers(&resolved, &chain).await?.into_iter().unzip();
-        let described = |content: ManifestContent| {
+        let with_descriptor = |content: ManifestContent| {
             let descriptor = Descriptor {
                 media_type: content.media_type,
                 digest: content.digest,
@@ -148,7 +156,7 @@ impl Fetch<'_> {
             config: resolved.config.to_vec(),
             document: resolved.document,
             layers,
-            manifests: resolved.manifests.into_iter().map(described).collect(),
+            manifests: resolved.manifests.into_iter().map(with_descriptor).collect(),
             names,
             source: ImageSource::Registry(origin),
         };
@@ -163,10 +171,11 @@ impl Fetch<'_> {
     ) -> Result<Vec<(StoredLayer, Option<Lease>)>, ImageError> {
         let downloads = Semaphore::new(limits::CONCURRENT_LAYERS_MAX);
         let unpacks = Semaphore::new(limits::CONCURRENT_UNPACKS_MAX);
+        // Each layer signals on a channel when it is committed, and the layer above it waits for that signal.
         let mut below = None;
         let mut jobs = Vec::with_capacity(chain.len());
         for (at, blob) in resolved.layers.iter().enumerate() {
-            let (done, next) = oneshot::channel();
+            let (done, committed) = oneshot::channel();
             let diff_id = &resolved.document.rootfs.diff_ids[at];
             let job = Layer {
                 fetch: *self,
@@ -177,7 +186,8 @@ impl Fetch<'_> {
                 unpacks: &unpacks,
             };
             self.progress.layer(blob.digest.short(), Status::PullingFsLayer);
-            jobs.push(job.install(below.replace(next), done));
+            jobs.push(job.install(below, done));
+            below = Some(committed);
         }
         try_join_all(jobs).await
     }
@@ -195,8 +205,8 @@ struct Layer<'a> {
 }
 
 impl Layer<'_> {
-    /// Gets the layer, waits for the one `below`, commits this one, and signals `done` to the one above. Returns the
-    /// layer, and a lease on its archive if that is not the source's.
+    /// Gets the layer, waits until the layer `below` is committed, commits this layer, and signals `done` to the layer
+    /// above. Returns the layer, and a lease on its archive if an archive from the store was reused.
     async fn install(
         self,
         below: Option<oneshot::Receiver<()>>,
@@ -208,6 +218,8 @@ impl Layer<'_> {
         };
         let _layer_lock = installer.store.inner.layer_locks.acquire(chain_id).await;
         let found = installer.find(chain_id).await?;
+        // The store has the unpacked layer and its archive, only the unpacked layer, or no unpacked layer. Only the
+        // last case stages a layer that must be committed.
         let (blob, lease, staged) = match (&found, self.stored_blob(chain_id)) {
             (Some(_), Some((blob, lease))) => (blob, Some(lease), None),
             (Some(_), None) => (self.add_archive().await?, None, None),
@@ -231,7 +243,9 @@ impl Layer<'_> {
         Ok((layer, lease))
     }
 
-    /// Returns the archive if an image already has it for this layer, or has the tar that a push compressed to it.
+    /// Leases an archive in the store that makes the download unnecessary. If the source has the original archives,
+    /// this must be the same archive, or the tar that a push compressed to it. Otherwise any archive of the layer will
+    /// do.
     fn stored_blob(&self, chain_id: &Digest) -> Option<(LayerBlob, Lease)> {
         let inner = &self.fetch.installer.store.inner;
         if !self.fetch.source.has_original_archives() {
@@ -243,7 +257,10 @@ impl Layer<'_> {
         }) {
             return Some((wanted, lease));
         }
-        layers::compressed(&inner.paths, chain_id).filter(|compressed| compressed.digest == wanted.digest)?;
+        let pushed = layers::compressed(&inner.paths, chain_id)?;
+        if pushed.digest != wanted.digest {
+            return None;
+        }
         inner.known_blob(self.diff_id, |blob| blob.compress)
     }
 
@@ -287,7 +304,8 @@ impl Layer<'_> {
         installer.commit_blob(self.blob.clone(), file).await?;
         drop(slot);
         if staged.entries() >= limits::EARLY_SYNC_ENTRIES_MIN && self.others_are_running() {
-            // Small files, and other programs' data, would otherwise wait for the final sync, while the cores are idle.
+            // Sync while other layers keep the CPUs busy. Otherwise this layer's small files, and other programs' data,
+            // would all be written by the final sync, during which nothing else runs.
             installer
                 .blocking(|inner| files::sync_filesystem(&inner.paths.layers()))
                 .await?;

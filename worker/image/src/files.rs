@@ -182,6 +182,7 @@ pub(super) fn list_directory(directory: &Path) -> Result<Vec<String>, ImageError
     Ok(names.into_iter().filter_map(|name| name.into_string().ok()).collect())
 }
 
+/// Creates a directory and its parents with mode 0700. With `force_mode`, an existing directory gets that mode too.
 fn create_private_directory(directory: &Path, force_mode: bool) -> Result<(), ImageError> {
     let failed = |error| ImageError::storage("create", directory, error);
     DirBuilder::new()

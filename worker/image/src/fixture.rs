@@ -62,6 +62,7 @@ impl LayerBuilder {
         self.entry(b'1', path, target, b"", &Meta::default())
     }
 
+    /// Appends an entry with the tar type flag `kind`, after a pax header if it has xattrs or a long path.
     pub(super) fn entry(mut self, kind: u8, path: &str, link: &str, data: &[u8], meta: &Meta) -> Self {
         let mut records: Vec<(String, &[u8])> = meta
             .xattrs
@@ -101,6 +102,8 @@ impl LayerBuilder {
         header.set_device_major(meta.device.0).unwrap();
         header.set_device_minor(meta.device.1).unwrap();
         let raw = header.as_mut_bytes();
+        // The name, the type flag (offset 156) and the link target (offset 157) are written directly, because the
+        // crate's setters refuse invalid values.
         raw[..path.len()].copy_from_slice(path);
         raw[156] = kind;
         raw[157..157 + link.len()].copy_from_slice(link);
@@ -111,6 +114,7 @@ impl LayerBuilder {
     }
 }
 
+/// Encodes `length key=value\n`. The length includes its own digits, so it is recomputed until it is stable.
 fn pax_record(key: &str, value: &[u8]) -> Vec<u8> {
     let rest = key.len() + value.len() + 3;
     let mut length = rest;

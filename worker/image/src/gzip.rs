@@ -23,12 +23,13 @@ use super::limits::{UPLOAD_BLOCK_BYTES, UPLOAD_BLOCKS_MAX};
 /// bounded number of blocks is read ahead.
 pub(super) fn blocks(path: PathBuf, size: u64, compress: bool) -> impl Stream<Item = io::Result<(Bytes, u64)>> + Send {
     let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let ahead = if compress {
+    let read_ahead = if compress {
         (cores + 2).min(UPLOAD_BLOCKS_MAX)
     } else {
         2
     };
     let path = Arc::new(path);
+    // An empty file still has one block, so that its compressed form is valid gzip.
     let jobs = stream::iter(0..size.div_ceil(UPLOAD_BLOCK_BYTES).max(1)).map(move |index| {
         let path = Arc::clone(&path);
         spawn_blocking(move || {
@@ -39,16 +40,17 @@ pub(super) fn blocks(path: PathBuf, size: u64, compress: bool) -> impl Stream<It
             Ok((Bytes::from(if compress { member(&block)? } else { block }), end))
         })
     });
-    jobs.buffered(ahead)
+    jobs.buffered(read_ahead)
         .map(|joined| joined.unwrap_or_else(|error| Err(io::Error::other(error))))
 }
 
-/// Compresses a block. Deflate is slowest on data that is already compressed, so such a block is only stored.
+/// Encodes a block as one gzip member. Deflate is slowest on data that is already compressed, so if a sample of the
+/// block does not shrink, the block is stored without compression.
 fn member(block: &[u8]) -> io::Result<Vec<u8>> {
     let sample: Vec<&[u8]> = block.chunks(SAMPLE_BYTES).step_by(SAMPLE_STEP).collect();
     let sample = sample.concat();
-    let is_dense = sample.len() > SAMPLE_BYTES && gzip(&sample, LEVEL)?.len() >= sample.len();
-    gzip(block, if is_dense { Compression::none() } else { LEVEL })
+    let is_incompressible = sample.len() > SAMPLE_BYTES && gzip(&sample, LEVEL)?.len() >= sample.len();
+    gzip(block, if is_incompressible { Compression::none() } else { LEVEL })
 }
 
 fn gzip(bytes: &[u8], level: Compression) -> io::Result<Vec<u8>> {

@@ -48,7 +48,8 @@ impl ImageStore {
         held
     }
 
-    /// Returns the digests of the images that can be run but not sent, because an earlier release stored them.
+    /// Returns the digests under which an image can be run but not sent, because an earlier release stored it without
+    /// its layer archives or its index.
     #[must_use]
     pub fn unsendable(&self) -> BTreeSet<Digest> {
         let snapshot = self.snapshot();
@@ -68,7 +69,8 @@ impl ImageStore {
         self.inner.index.changes()
     }
 
-    /// Returns the image with this digest, in any repository. A running collection keeps that image.
+    /// Returns the image with this digest, in any repository, and protects it from the current or next collection of
+    /// unused images.
     #[must_use]
     pub fn find_by_digest(&self, digest: &Digest) -> Option<ImageId> {
         self.snapshot().with_digest(digest).filter(|id| self.inner.claim(id))
@@ -82,7 +84,8 @@ impl ImageStore {
 }
 
 impl Snapshot {
-    /// Of an index, it returns only an image that this host can run.
+    /// Returns the image that has this digest among its documents or in one of its names. An index can lead to several
+    /// images. The best match for this host's platform is then returned, or `None` if the host can run none of them.
     pub(super) fn with_digest(&self, digest: &Digest) -> Option<ImageId> {
         let named = self.names.iter().filter(|(name, _)| name.digest() == Some(digest));
         let named = named.filter_map(|(_, id)| self.images.get(id));
@@ -109,6 +112,7 @@ impl Snapshot {
     pub(super) fn registry_digests(&self) -> BTreeSet<&Digest> {
         self.names
             .iter()
+            // A name whose digest is the image's own ID does not come from a registry.
             .filter_map(|(name, id)| name.digest().filter(|digest| **digest != id.0))
             .collect()
     }
@@ -131,12 +135,16 @@ impl Image {
     /// Returns whether `digest`, which is one of the image's, is that of an index.
     fn is_in_index(&self, digest: &Digest) -> bool {
         let stored = &self.stored;
-        let others = stored.other_manifests.iter();
-        let others = others.filter(|other| [OCI_MANIFEST, DOCKER_MANIFEST].contains(&other.media_type.as_str()));
-        stored.id.0 != *digest
-            && !others
-                .chain(&stored.manifest)
-                .any(|manifest| manifest.digest == *digest)
+        if stored.id.0 == *digest {
+            return false;
+        }
+        // An index is recognized by exclusion, because the image may have its digest only in a name.
+        let mut manifests = stored
+            .other_manifests
+            .iter()
+            .filter(|other| [OCI_MANIFEST, DOCKER_MANIFEST].contains(&other.media_type.as_str()))
+            .chain(&stored.manifest);
+        !manifests.any(|manifest| manifest.digest == *digest)
     }
 
     fn has_archives(&self) -> bool {

@@ -97,7 +97,8 @@ impl ImageConfig {
         Value::Object(document).to_string().into_bytes()
     }
 
-    /// Gives the history exactly one entry for each layer. Docker refuses to load an image with more.
+    /// Makes exactly `layers` history entries claim a layer, because Docker refuses to load an image with more. Surplus
+    /// entries are marked as `empty_layer`, and blank entries are added for layers that have none.
     fn align_history(&mut self, layers: usize) {
         let mut entries = 0;
         for entry in self.history.iter_mut().filter(|entry| !entry.empty_layer) {
@@ -116,6 +117,7 @@ fn describes_the_build(key: &str) -> bool {
     ) || key.starts_with("moby.buildkit.")
 }
 
+/// Returns the fields of a value as a JSON object, or no fields if it does not serialize to an object.
 fn object(value: &impl Serialize) -> Map<String, Value> {
     match serde_json::to_value(value) {
         Ok(Value::Object(fields)) => fields,
@@ -136,6 +138,7 @@ fn without_defaults(value: &impl Serialize) -> Map<String, Value> {
     fields
 }
 
+/// The top-level fields that are parsed or regenerated, and so do not belong in `extra`.
 const TYPED_FIELDS: [&str; 9] = [
     "created",
     "author",

@@ -46,17 +46,13 @@ impl ImageStore {
             let chain = installer
                 .add_tar(&store.empty_chain(), installer.decompress(file).await?)
                 .await?;
-            installer
-                .create_image(
-                    NewImage {
-                        chain,
-                        config,
-                        parent: None,
-                        names: Vec::from_iter(name),
-                    },
-                    "import",
-                )
-                .await
+            let image = NewImage {
+                chain,
+                config,
+                parent: None,
+                names: Vec::from_iter(name),
+            };
+            installer.create_image(image, "import").await
         })
         .await
     }

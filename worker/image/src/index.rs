@@ -70,11 +70,12 @@ impl StoredImage {
         self.other_manifests.iter().chain(&self.manifest)
     }
 
+    /// Remembers another manifest or index that leads to the image. Beyond the limit, the oldest are forgotten.
     pub(super) fn add_manifest(&mut self, manifest: &Descriptor) {
         if !self.manifests().any(|known| known.digest == manifest.digest) {
             self.other_manifests.push(manifest.clone());
-            self.other_manifests
-                .drain(..self.other_manifests.len().saturating_sub(limits::OTHER_MANIFESTS_MAX));
+            let surplus = self.other_manifests.len().saturating_sub(limits::OTHER_MANIFESTS_MAX);
+            self.other_manifests.drain(..surplus);
         }
     }
 }
@@ -90,9 +91,9 @@ impl StoredLayer {
 
     pub(super) fn add_references(&self, referenced: &mut Referenced) {
         referenced.layers.insert(self.chain_id.clone());
-        referenced
-            .blobs
-            .extend(self.blob.iter().map(|blob| blob.digest.clone()));
+        if let Some(blob) = &self.blob {
+            referenced.blobs.insert(blob.digest.clone());
+        }
     }
 }
 
@@ -162,8 +163,10 @@ impl Snapshot {
 
     /// Like [`Self::resolve`], but also finds unreadable images.
     pub(super) fn resolve_any(&self, text: &str) -> Result<(ImageId, Option<Reference>), ImageError> {
-        let missing =
-            || ImageError::NoSuchImage(Reference::parse(text).map_or_else(|_| text.into(), |name| name.familiar()));
+        let missing = || match Reference::parse(text) {
+            Ok(name) => ImageError::NoSuchImage(name.familiar()),
+            Err(_) => ImageError::NoSuchImage(text.into()),
+        };
         let hex = text.strip_prefix("sha256:").unwrap_or(text);
         if let Ok(id) = format!("sha256:{hex}").parse::<ImageId>() {
             return if self.contains(&id) {
@@ -180,7 +183,10 @@ impl Snapshot {
         let is_prefix = !hex.is_empty() && hex.len() < 64 && hex.bytes().all(super::digest::is_lower_hex);
         if !is_prefix {
             // Distinguish a malformed name from one that does not exist.
-            return Err(Reference::parse(text).err().map_or_else(missing, ImageError::from));
+            return match Reference::parse(text) {
+                Ok(_) => Err(missing()),
+                Err(malformed) => Err(malformed.into()),
+            };
         }
         let mut found = self
             .images
@@ -370,6 +376,7 @@ impl Index {
 #[derive(Debug)]
 pub(super) struct Writer<'a> {
     index: &'a Index,
+    /// The writer's working copy, which readers see once it is published.
     next: Snapshot,
     _guard: MutexGuard<'a, ()>,
 }
@@ -398,12 +405,12 @@ impl Writer<'_> {
             self.write_image(&image.stored)?;
             self.next.images.insert(id.clone(), Arc::new(image));
         }
-        let named = self.add_names(&id, names);
-        if named.is_err() && is_new {
+        let outcome = self.add_names(&id, names);
+        if outcome.is_err() && is_new {
             // The record would be unreachable, and its content is about to be garbage-collected.
             files::discard(&self.image_path(&id));
         }
-        named
+        outcome
     }
 
     /// Points `names` at an existing image.
@@ -507,7 +514,8 @@ fn unreadable_message(id: &ImageId, error: &ImageError) -> String {
     )
 }
 
-/// Checks the version first, because the other fields of a newer version may not parse.
+/// Parses one of the versioned JSON files. Checks the version first, because the other fields of a newer version may
+/// not parse.
 pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     #[derive(Deserialize)]
     struct Header {
@@ -529,7 +537,8 @@ fn read_image(paths: &Paths, path: &Path, id: &ImageId) -> Result<Image, ImageEr
     };
     let bytes = fs::read(path).map_err(|error| ImageError::storage("read", path, error))?;
     let mut stored: StoredImage = parse(&bytes).map_err(damaged)?;
-    // An earlier release deletes these blobs as garbage.
+    // An earlier release does not know `other_manifests`, and deletes their blobs as garbage. After a downgrade and
+    // another upgrade, some may therefore be gone.
     stored
         .other_manifests
         .retain(|manifest| paths.blob(&manifest.digest).exists());

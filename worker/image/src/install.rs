@@ -2,6 +2,9 @@
 //!
 //! Owns the lifecycle of an install job: disk work runs on blocking threads that stop when the job is cancelled, and a
 //! failed or dropped job leaves nothing behind. Callers supply the content.
+//!
+//! A layer is first staged, which means unpacked in a temporary directory, and then committed, which moves it to its
+//! final path. A document is a manifest, an index or a configuration. A lease protects content from garbage collection.
 
 use std::{
     fs::{self, File},
@@ -65,7 +68,8 @@ pub(super) struct StagedImage {
 /// Where an image comes from.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ImageSource {
-    /// Pulled from a registry or another host. If the store has the image, this manifest and archives replace the stored ones.
+    /// Pulled from a registry or another host. If the store has the image, the new manifest and layer archives replace
+    /// the stored ones.
     Registry(PullOrigin),
     /// Loaded or created on this host. If the image is already stored, only its missing parts are added.
     Local { parent: Option<ImageId> },
@@ -332,7 +336,8 @@ impl Installer {
                 .iter()
                 .map(|(descriptor, bytes)| (&descriptor.digest, bytes));
             let documents: Vec<_> = manifests.chain([(&id.0, &image.config)]).collect();
-            // The caller's lease ends if the job is cancelled, but this thread runs to its end.
+            // This thread takes its own lease. It runs to its end even if the job is cancelled, which ends the
+            // caller's lease.
             let layers = image.layers.iter().flat_map(StoredLayer::digests);
             let _lease = inner
                 .leases
@@ -341,7 +346,8 @@ impl Installer {
                 layers::check(&inner.paths, &layer.chain_id)?;
             }
             let is_synced = inner.is_synced(&image.layers);
-            // Another job may find a file and refer to it at once, so its content is always synced.
+            // Another job may find a document and refer to it at once, so its content is always synced. The directory
+            // entry can be left to the syncfs below, if that runs.
             let durability = if is_synced {
                 Durability::Synced
             } else {
@@ -356,16 +362,17 @@ impl Installer {
             }
             let mut writer = inner.index.write();
             let mut stored = inner.record_of(writer.snapshot(), &id, &image);
-            let known = writer
-                .snapshot()
-                .images
-                .get(&id)
-                .into_iter()
-                .flat_map(|known| known.stored.manifests());
-            for manifest in known.chain(image.manifests.iter().map(|(descriptor, _)| descriptor)) {
+            // The record keeps the manifests that it had, and gains the new ones.
+            if let Some(known) = writer.snapshot().images.get(&id) {
+                for manifest in known.stored.manifests() {
+                    stored.add_manifest(manifest);
+                }
+            }
+            for (manifest, _) in &image.manifests {
                 stored.add_manifest(manifest);
             }
             writer.add(Image::new(stored, image.document), &image.names)?;
+            // Protect the image from a collection of unused images that began before it was installed.
             inner.claim(&id);
             Ok(id)
         })
@@ -397,7 +404,7 @@ impl Inner {
         let is_pulled_by_task = image.source == ImageSource::Registry(PullOrigin::Task);
         let is_wanted_by_user = match known {
             Some(known) => !known.collectible,
-            // An unreadable image may have been a user's.
+            // If the image exists but is unreadable, it may have been a user's, so it is not made collectible.
             None => snapshot.contains(id),
         };
         let mut stored = StoredImage {
@@ -413,15 +420,16 @@ impl Inner {
         let ImageSource::Local { parent } = &image.source else {
             return stored;
         };
+        // A local image only fills the gaps of an existing record: the stored parent, manifest and archives win.
         stored.parent = stored.parent.or(parent.clone()).filter(|parent| parent != id);
         let Some(known) = known else { return stored };
         stored.manifest = known.manifest.clone().or(stored.manifest);
         for (layer, known) in stored.layers.iter_mut().zip(&known.layers) {
-            layer.blob = known
-                .blob
-                .clone()
-                .filter(|blob| blob.is_present(&self.paths))
-                .or(layer.blob.take());
+            if let Some(blob) = &known.blob
+                && blob.is_present(&self.paths)
+            {
+                layer.blob = Some(blob.clone());
+            }
         }
         if image.names.iter().all(|name| snapshot.names.get(name) == Some(id)) {
             // An unchanged record is not written, so a fully cached build syncs nothing.

@@ -92,7 +92,8 @@ pub(super) fn check(paths: &Paths, chain_id: &Digest) -> Result<(), ImageError> 
     }
 }
 
-/// Returns what the last push compressed the layer's tar to. It only saves work, so an unreadable file is ignored.
+/// Returns the descriptor of the gzip archive that the last push made from the layer's tar. Knowing it only saves work,
+/// so an unreadable file is ignored.
 pub(super) fn compressed(paths: &Paths, chain_id: &Digest) -> Option<Descriptor> {
     serde_json::from_slice(&fs::read(directory(paths, chain_id).join(COMPRESSED)).ok()?).ok()
 }
@@ -144,8 +145,8 @@ pub(super) fn commit(paths: &Paths, tree: TempPath, file: &LayerFile) -> Result<
     tree.persist_unsynced(&target)
 }
 
-/// Returns 16 base32 characters (80 bits) of the chain ID, which makes a second preimage infeasible. Collisions are
-/// detected.
+/// Returns the name of a layer's directory: the first 80 bits of its chain ID as 16 base32 characters. That is too long
+/// for anyone to craft a layer with the name of a given one, and [`find`] detects a collision.
 pub(super) fn short_name(chain_id: &Digest) -> String {
     const LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
     let digits = u128::from_str_radix(chain_id.hex().get(..20).unwrap_or_default(), 16).unwrap_or_default();

@@ -75,9 +75,11 @@ pub(super) fn read_images(file: &Blob, platform: Option<&Platform>) -> Result<Ve
         return Err(ImageError::Archive(reason.into()));
     };
     if platform.is_some() {
-        // A malformed configuration is reported when the image is installed.
-        let fits = |document: ConfigDocument| wanted.rank(&document.platform).is_some();
-        images.retain(|image| ConfigDocument::parse(&image.config).map_or(true, fits));
+        images.retain(|image| match ConfigDocument::parse(&image.config) {
+            Ok(document) => wanted.rank(&document.platform).is_some(),
+            // The image is kept, so that installing it reports the malformed configuration.
+            Err(_) => true,
+        });
         if images.is_empty() {
             return Err(ImageError::NoPlatform(wanted));
         }
@@ -125,6 +127,7 @@ fn docker_images(archive: &Archive) -> Result<Vec<ArchiveImage>, ImageError> {
     entries.into_iter().map(image).collect()
 }
 
+/// Returns the images that index.json lists. Entries for the same image are merged into one with all their names.
 fn oci_images(archive: &Archive, platform: &Platform) -> Result<Vec<ArchiveImage>, ImageError> {
     let bytes = archive.read("index.json", limits::MANIFEST_BYTES_MAX)?;
     let Document::Index(entries) = Document::parse(&bytes, "")? else {
@@ -132,15 +135,16 @@ fn oci_images(archive: &Archive, platform: &Platform) -> Result<Vec<ArchiveImage
     };
     let mut found: Vec<ArchiveImage> = Vec::new();
     let images: Vec<&IndexEntry> = entries.iter().filter(|entry| entry.is_image()).collect();
-    // Unnamed entries are treated as platform variants of one image.
+    // If any entries have names, exactly those are loaded. Otherwise the entries are treated as the platform variants
+    // of one image, and the best match is loaded.
     let (named, nameless): (Vec<_>, Vec<_>) = images
         .into_iter()
         .partition(|entry| !names_from_annotations(&entry.annotations).is_empty());
     let mut chosen: Vec<&IndexEntry> = named;
     if chosen.is_empty() {
         let nameless: Vec<IndexEntry> = nameless.into_iter().cloned().collect();
-        let pick = manifest::choose(&nameless, platform)?.descriptor.digest.clone();
-        chosen.extend(entries.iter().find(|entry| entry.descriptor.digest == pick));
+        let best_digest = manifest::choose(&nameless, platform)?.descriptor.digest.clone();
+        chosen.extend(entries.iter().find(|entry| entry.descriptor.digest == best_digest));
     }
     for entry in chosen {
         let image = oci_image(archive, entry, platform)?;
@@ -152,6 +156,7 @@ fn oci_images(archive: &Archive, platform: &Platform) -> Result<Vec<ArchiveImage
     Ok(found)
 }
 
+/// Reads the image of one entry of index.json. If the entry is itself an index, it selects the image for `platform`.
 fn oci_image(archive: &Archive, entry: &IndexEntry, platform: &Platform) -> Result<ArchiveImage, ImageError> {
     let mut descriptor = entry.descriptor.clone();
     let mut bytes = archive.read_verified(&descriptor, "manifest", limits::MANIFEST_BYTES_MAX)?;
@@ -231,6 +236,7 @@ impl Archive {
                     let Ok(target) = std::str::from_utf8(&entry.link) else {
                         continue;
                     };
+                    // A symlink's target is relative to the symlink, and a hard link's to the root of the archive.
                     let base = if entry.kind == EntryKind::Symlink { path } else { "" };
                     Member::Link(normalize_path(base, target))
                 }
@@ -247,6 +253,7 @@ impl Archive {
         Ok(Self { file, members })
     }
 
+    /// Returns the byte range of a member, following links.
     fn blob(&self, path: &str) -> Result<Blob, ImageError> {
         let mut path = normalize_path("", path);
         for _ in 0..LINKS_MAX {

@@ -16,7 +16,8 @@ pub(super) const LAYERS_MAX: usize = 500;
 pub(super) const INDEX_ENTRIES_MAX: usize = 1000;
 /// Maximum indexes above a manifest. Real images have at most two.
 pub(super) const INDEX_DEPTH_MAX: usize = 4;
-/// Further manifests and indexes that are kept for one image. It gains one whenever another platform of its tag is rebuilt.
+/// Maximum additional manifests and indexes that are kept for one image. An image gains an index whenever another
+/// platform of its tag is rebuilt.
 pub(super) const OTHER_MANIFESTS_MAX: usize = 64;
 /// Maximum size of a message of an image transfer between hosts. A list of 500 layers has about 100 KiB.
 pub(super) const PEER_MESSAGE_BYTES_MAX: u32 = 256 << 10;
@@ -36,7 +37,8 @@ pub(super) const UNPACK_BLOCKS_MAX: usize = 8;
 pub(super) const WRITEBACK_FILE_BYTES_MIN: u64 = 64 << 10;
 /// Bytes of a large file that are unpacked between two starts of writeback. It is enough for sequential writes.
 pub(super) const WRITEBACK_STEP_BYTES: usize = 8 << 20;
-/// Entries from which a layer is synced while others are still fetched. Fewer add little to the final sync.
+/// A layer with at least this many entries is synced while other layers are still being fetched. A smaller layer adds
+/// little to the final sync.
 pub(super) const EARLY_SYNC_ENTRIES_MIN: u64 = 1000;
 /// Maximum concurrent pulls. More would only compete for the same network and disk.
 pub(super) const CONCURRENT_PULLS_MAX: usize = 8;
@@ -64,7 +66,8 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum attempts for a request that fails with transient errors.
 pub(super) const ATTEMPTS_MAX: u32 = 5;
-/// The same once a pull or push has begun. Their delays add up to about a minute, in which a registry can restart.
+/// Maximum attempts for a request once a pull or push has begun. The delays add up to about a minute, in which a
+/// registry can restart.
 pub(super) const TRANSFER_ATTEMPTS_MAX: u32 = 17;
 /// With `--max-download-attempts`, the delay grows by this much with each attempt, as in dockerd.
 pub(super) const CONFIGURED_BACKOFF_STEP: Duration = Duration::from_secs(5);
@@ -133,5 +136,5 @@ pub(super) const PLUGIN_CONFIG_BYTES_MAX: u64 = 1 << 20;
 pub(super) const PROJECT_FILES_GRACE_SECONDS: i64 = 30 * 60;
 /// The unused project files of one stack beyond which uploads are refused. It allows eight of the largest size.
 pub(super) const UNUSED_PROJECT_BYTES_MAX: u64 = 4 << 30;
-/// What the smallest upload counts as, so that their number is bounded too.
+/// Each upload counts as at least this size against that limit, so that the number of uploads is bounded too.
 pub(super) const PROJECT_UPLOAD_BYTES_MIN: u64 = 4 << 20;

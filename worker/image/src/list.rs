@@ -32,34 +32,42 @@ impl ImageStore {
     /// # Errors
     /// Fails if the image named by `before` or `since` does not exist.
     pub fn list(&self, filters: &ImageFilters) -> Result<Vec<ImageRecord>, ImageError> {
-        let created = |names: &[String]| -> Result<Vec<Option<i128>>, ImageError> {
-            names
-                .iter()
-                .map(|name| Ok(self.inspect(name)?.created_nanos()))
-                .collect()
-        };
-        let before = created(&filters.before)?
-            .into_iter()
-            .flatten()
-            .chain(filters.until)
-            .min();
-        let since = created(&filters.since)?.into_iter().flatten().max();
+        let mut upper_limits = self.creation_times(&filters.before)?;
+        if let Some(until) = filters.until {
+            upper_limits.push(until);
+        }
+        let before = upper_limits.into_iter().min();
+        let since = self.creation_times(&filters.since)?.into_iter().max();
         let snapshot = self.snapshot();
         let mut records: Vec<ImageRecord> = snapshot.records().collect();
         records.retain_mut(|record| {
             let built = record.created_nanos().unwrap_or(0);
             let has_tag = !record.repo_tags.is_empty();
             let has_digest = !record.repo_digests.is_empty();
-            before.is_none_or(|limit| built < limit)
-                && since.is_none_or(|limit| built > limit)
-                && filters
-                    .dangling
-                    .is_none_or(|wanted| if wanted { !has_tag } else { has_tag || has_digest })
+            let is_in_period = before.is_none_or(|limit| built < limit) && since.is_none_or(|limit| built > limit);
+            let matches_dangling = match filters.dangling {
+                Some(true) => !has_tag,
+                Some(false) => has_tag || has_digest,
+                None => true,
+            };
+            is_in_period
+                && matches_dangling
                 && filters.label.iter().all(|label| has_label(record, label))
                 && retain_matching_names(record, &filters.reference)
         });
         records.sort_by_cached_key(|record| (Reverse(record.created_nanos()), record.id.clone()));
         Ok(records)
+    }
+
+    /// Returns the build times of the named images in Unix nanoseconds. Images without a build time are left out.
+    fn creation_times(&self, names: &[String]) -> Result<Vec<i128>, ImageError> {
+        let mut times = Vec::new();
+        for name in names {
+            if let Some(time) = self.inspect(name)?.created_nanos() {
+                times.push(time);
+            }
+        }
+        Ok(times)
     }
 
     /// Returns for each image the unpacked bytes of its layers that another image has too.
@@ -110,9 +118,10 @@ fn retain_matching_names(record: &mut ImageRecord, patterns: &[String]) -> bool 
 
 /// Go's `path.Match`: `*` and `?` stop at slashes.
 fn glob(pattern: &[u8], text: &[u8]) -> bool {
-    // `star` holds the position of the last `*` and how far it has matched. Only the last one needs backtracking.
     let mut pattern_at = 0;
     let mut text_at = 0;
+    // The position of the last `*` in the pattern, and the position in the text where its match ends. After a mismatch,
+    // that `*` takes one more byte. Earlier ones never need backtracking.
     let mut star = None;
     loop {
         match pattern.get(pattern_at) {
@@ -144,7 +153,8 @@ fn glob(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// Matches one byte of text and returns how many pattern bytes that consumed.
+/// Matches one byte of text against the first element of the pattern: `?`, an escaped byte, a class such as `[^a-z]`,
+/// or a literal. Returns the length of that element, or `None` if it does not match.
 fn match_byte(pattern: &[u8], byte: u8) -> Option<usize> {
     match *pattern.first()? {
         b'?' => (byte != b'/').then_some(1),

@@ -128,7 +128,8 @@ impl Load {
         Ok(LoadedImage { id, names })
     }
 
-    /// Returns the layer and a lease on its archive.
+    /// Installs one layer from its member of the archive. `chain` lists the chain IDs from the bottom layer up to this
+    /// one. Returns the layer, and a lease that protects its archive from garbage collection.
     async fn layer(&self, member: Blob, diff_id: Digest, chain: &[Digest]) -> Result<(StoredLayer, Lease), ImageError> {
         let installer = &self.installer;
         let inner = &self.installer.store.inner;
@@ -144,11 +145,20 @@ impl Load {
         let lease = inner.leases.take([blob.digest.clone()]);
         let layer = match found {
             Some(layer) => {
-                // As in Docker, an archive may leave out the content of layers that the host already has.
+                // As in Docker, an archive may leave out the content of layers that the host already has. A member that
+                // is not the layer is therefore no error: the layer keeps the archive that the store has for it, if
+                // any.
                 if installer.verify(file.file.path().into(), &diff_id).await.is_err() {
-                    let known = inner.known_blob(&diff_id, |_| true);
-                    let (blob, lease) = known.map_or((None, lease), |(blob, lease)| (Some(blob), lease));
-                    return Ok((StoredLayer { blob, ..layer }, lease));
+                    return Ok(match inner.known_blob(&diff_id, |_| true) {
+                        Some((known, known_lease)) => (
+                            StoredLayer {
+                                blob: Some(known),
+                                ..layer
+                            },
+                            known_lease,
+                        ),
+                        None => (StoredLayer { blob: None, ..layer }, lease),
+                    });
                 }
                 layer
             }
@@ -161,13 +171,8 @@ impl Load {
                 installer.commit_layer(staged, chain).await?
             }
         };
-        Ok((
-            StoredLayer {
-                blob: Some(installer.commit_blob(blob, file).await?),
-                ..layer
-            },
-            lease,
-        ))
+        let blob = Some(installer.commit_blob(blob, file).await?);
+        Ok((StoredLayer { blob, ..layer }, lease))
     }
 }
 

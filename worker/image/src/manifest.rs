@@ -83,7 +83,8 @@ impl Document {
         let invalid = |reason: String| ImageError::malformed("manifest", reason);
         let wire: RawDocument = decode_reply(bytes).map_err(|error| invalid(error.to_string()))?;
         let declared_type = wire.media_type.as_deref().unwrap_or(media_type);
-        if wire.schema_version == 1 || declared_type.contains("manifest.v1+") && declared_type.contains("docker") {
+        let has_schema_1_type = declared_type.contains("manifest.v1+") && declared_type.contains("docker");
+        if wire.schema_version == 1 || has_schema_1_type {
             return Err(invalid(
                 "it uses the obsolete Docker schema 1; push the image again with a current tool".into(),
             ));
@@ -154,17 +155,18 @@ fn index_entry(wire: RawDescriptor) -> Result<IndexEntry, ImageError> {
     })
 }
 
-/// Returns the index entry that best matches a platform, or else the 32-bit platform that it can run.
+/// Returns the index entry that best matches a platform. Failing that, it returns an entry without a platform, and then
+/// the best entry for the 32-bit platform whose programs `wanted` can run.
 pub(super) fn choose<'a>(entries: &'a [IndexEntry], wanted: &Platform) -> Result<&'a IndexEntry, ImageError> {
     let images = || entries.iter().filter(|entry| entry.is_image());
-    let best = |wanted: &Platform| {
+    let best_match_for = |wanted: &Platform| {
         let ranked = images().filter_map(|entry| Some((wanted.rank(entry.platform.as_ref()?)?, entry)));
         ranked.min_by_key(|(rank, _)| *rank).map(|(_, entry)| entry)
     };
-    best(wanted)
+    best_match_for(wanted)
         // Single-image archives may omit the platform.
         .or_else(|| images().find(|entry| entry.platform.is_none()))
-        .or_else(|| best(&wanted.compatible_32_bit()?))
+        .or_else(|| best_match_for(&wanted.compatible_32_bit()?))
         .ok_or_else(|| ImageError::NoPlatform(wanted.clone()))
 }
 

@@ -45,24 +45,28 @@ impl Platform {
             return None;
         }
         let (wanted, wanted_variant) = normalise(&self.architecture, &self.variant);
-        let (given, given_variant) = normalise(&offered.architecture, &offered.variant);
+        let (image_architecture, image_variant) = normalise(&offered.architecture, &offered.variant);
         if wanted.is_empty() {
             return Some(0);
         }
-        if wanted != given {
+        if wanted != image_architecture {
             return None;
         }
-        if wanted_variant == given_variant {
+        if wanted_variant == image_variant {
             return Some(0);
         }
         if wanted_variant.is_empty() {
             // The CPU may lack a later variant's instructions, so the oldest one is the safest.
-            return Some(level(&given_variant).unwrap_or(u8::MAX));
+            return Some(level(&image_variant).unwrap_or(u8::MAX));
         }
-        match (wanted.as_str(), level(&wanted_variant), level(&given_variant)) {
+        match (wanted.as_str(), level(&wanted_variant), level(&image_variant)) {
             // A CPU can run code built for an older variant of its architecture.
-            ("arm" | "amd64", Some(have), Some(need)) if need <= have => Some(have - need),
-            ("amd64", Some(have), None) if given_variant.is_empty() => Some(have),
+            ("arm" | "amd64", Some(cpu_level), Some(image_level)) if image_level <= cpu_level => {
+                Some(cpu_level - image_level)
+            }
+            // An amd64 image without a variant is for the baseline, which every CPU runs. It ranks after all other
+            // variants.
+            ("amd64", Some(cpu_level), None) if image_variant.is_empty() => Some(cpu_level),
             _ => None,
         }
     }
@@ -164,6 +168,7 @@ fn normalise(architecture: &str, variant: &str) -> (String, String) {
     (name.into(), implied.into())
 }
 
+/// Returns the number of a variant, such as 7 for `v7`.
 fn level(variant: &str) -> Option<u8> {
     variant.strip_prefix('v')?.parse().ok()
 }

@@ -157,7 +157,7 @@ impl ImageStore {
                 push_blob(&session, directory.join(layer.digest.hex()), layer, &progress).await?;
             }
             push_blob(&session, directory.join(PLUGIN_CONFIG), &config, &progress).await?;
-            // Only the OCI format may omit the field.
+            // Only the OCI format may omit `mediaType`, so a manifest without it is an OCI manifest.
             let document: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
             let media_type = document["mediaType"].as_str().unwrap_or(OCI_MANIFEST);
             let tag = reference.tag().ok_or(ImageError::PushDigest)?.to_owned();
@@ -375,6 +375,7 @@ fn read_config(entry: &Entry, data: &mut dyn Read) -> Result<Vec<u8>, ImageError
     Ok(bytes)
 }
 
+/// Extracts a layer's archive, which is in the plugin's `directory`, into the plugin's root file system.
 fn extract_layer(directory: &Path, layer: &Descriptor, cancel: &CancellationToken) -> Result<(), ImageError> {
     let rootfs = directory.join(PLUGIN_ROOTFS);
     let root = Root::open(&rootfs).map_err(|error| ImageError::storage("open", &rootfs, error))?;
@@ -412,6 +413,7 @@ async fn push_blob(
         progress.layer(id, Status::LayerAlreadyExists);
         return Ok(());
     }
+    // Each attempt of the upload opens the file again, so the closure owns its inputs.
     let file = path.clone();
     let reporter = progress.clone();
     let name = id.to_owned();
@@ -436,6 +438,7 @@ async fn push_blob(
     Ok(())
 }
 
+/// Writes a file, and computes its digest and size.
 struct HashingWriter {
     file: BufWriter<File>,
     hasher: Hasher,

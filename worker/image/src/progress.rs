@@ -197,6 +197,7 @@ impl ProgressSender {
                 let message = tokio::select! {
                     biased;
                     message = listener.next() => Some(message),
+                    // Once the work has ended, only the messages that are already queued are forwarded.
                     () = done.cancelled() => listener.next_ready(),
                 };
                 let Some(message) = message else { return };
@@ -224,6 +225,7 @@ impl ProgressSender {
 }
 
 impl Inbox {
+    /// Queues a message. A byte counter replaces a queued counter of the same layer and kind, which bounds the queue.
     fn push(&self, message: Progress) {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         let is_counter = message.counter().is_some();

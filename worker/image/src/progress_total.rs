@@ -9,9 +9,11 @@ use super::progress::{Counter, Progress, Status};
 /// The bytes of a pull, summed over its layers.
 #[derive(Debug, Default)]
 pub struct PullTotals {
+    /// The download progress of each layer, by its short ID.
     layers: BTreeMap<String, Counter>,
     /// Bytes downloaded at the previous sample.
     last_sampled: u64,
+    /// The bytes extracted from each layer, by its short ID.
     extracted: BTreeMap<String, u64>,
     /// Extraction has advanced since the previous sample.
     is_extracting: bool,
@@ -39,6 +41,7 @@ impl PullTotals {
         match progress.status {
             Status::Downloading(counter) => drop(self.layers.insert(layer, counter)),
             Status::VerifyingChecksum | Status::DownloadComplete | Status::Extracting(_) | Status::PullComplete => {
+                // These states follow the download, so all bytes of the layer have arrived.
                 if let Some(counter) = self.layers.get_mut(&layer) {
                     counter.current = counter.total.max(counter.current);
                 }
@@ -55,10 +58,14 @@ impl PullTotals {
             total: sum(|layer| layer.total.max(layer.current)),
         };
         // The count can decrease when a layer's download restarts.
-        let received = bytes
-            .current
-            .saturating_sub(std::mem::replace(&mut self.last_sampled, bytes.current));
-        let extracted = std::mem::take(&mut self.is_extracting).then(|| self.extracted.values().sum());
+        let received = bytes.current.saturating_sub(self.last_sampled);
+        self.last_sampled = bytes.current;
+        let extracted = if self.is_extracting {
+            Some(self.extracted.values().sum())
+        } else {
+            None
+        };
+        self.is_extracting = false;
         PullState {
             bytes,
             extracted,

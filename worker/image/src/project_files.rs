@@ -43,7 +43,8 @@ impl ProjectFiles {
         format!("{REPOSITORY}@{}", Digest::sha256(self.config().as_bytes()))
     }
 
-    /// Any change of this text changes the IDs, and so restarts every service that has project files.
+    /// Returns the image configuration. Any change of this text changes the image IDs, and so restarts every service
+    /// that has project files.
     fn config(&self) -> String {
         let stack = serde_json::Value::from(self.stack.as_str());
         let rootfs = format!(r#"{{"type":"layers","diff_ids":["{}"]}}"#, self.archive);
@@ -75,10 +76,12 @@ impl ImageStore {
         keep: Vec<String>,
     ) -> Result<(), ImageError> {
         self.run_job(move |installer| async move {
-            // One upload of a stack at a time, so that together they cannot exceed its limit.
+            // Uploads of one stack take turns, so that together they cannot exceed its limit. The table of layer locks
+            // serves for this too, with a hash of the stack's name as the key.
             let lock_key = Digest::sha256(files.stack.as_bytes());
             let _turn = installer.store.inner.layer_locks.acquire(&lock_key).await;
             check_unused_size(&installer.store.snapshot(), &files.stack, &keep)?;
+            // One byte beyond the limit is read, so that `install` can tell that the archive is too large.
             let tar = installer.receive(archive.take(BYTES_MAX + 1)).await?;
             install(&installer, &files, tar).await
         })
@@ -184,13 +187,15 @@ async fn install(installer: &Installer, files: &ProjectFiles, tar: Blob) -> Resu
         layers: chain.layers.to_vec(),
         manifests: Vec::new(),
         names: vec![Reference::parse(&files.reference())?],
-        // Unlike a local image, this gets a new time if it exists. A full disk does not end its grace period.
+        // The image is stored as if a user had pulled it. A pull renews the time of an existing image, which restarts
+        // its grace period, and a user's image is not collected when the disk fills up.
         source: ImageSource::Registry(PullOrigin::User),
     };
     installer.finish(staged).await.map(drop)
 }
 
-/// Checks that each entry creates exactly one file.
+/// Checks that each entry creates exactly one file: no entry is a whiteout, repeats a path, or implies a parent
+/// directory that has no entry. Also limits the number of entries.
 fn check_entries(archive: impl Read) -> Result<(), String> {
     let mut reader = TarReader::new(archive);
     let mut kinds = BTreeMap::new();

@@ -85,6 +85,7 @@ impl Proxies {
             (&self.http, 80)
         };
         let port = url.port_u16().unwrap_or(default_port);
+        // The hosts in `no_proxy` that apply to this port.
         let direct: Vec<&str> = entries().filter_map(|entry| exempt_host(entry, port)).collect();
         Matcher::builder()
             .all(normalize(proxy)?)

@@ -2,6 +2,10 @@
 //!
 //! Owns the steps of a pull and its progress messages. Each pull runs in its own task, which is cancelled when its last
 //! caller drops it; [`Installer`] then cleans up. `registry` implements the protocol and `fetch` gets the content.
+//!
+//! When the disk fills up, unused images that only tasks pulled are collected. A pull that reuses a local image must
+//! therefore protect it. A task's pull claims the image, which keeps it through the current or next collection. A
+//! user's pull exempts it from collection for good.
 
 use std::{
     collections::HashMap,
@@ -68,6 +72,7 @@ struct PullKey {
     options: PullOptions,
 }
 
+/// The result of a pull, or `None` while it is running.
 type Outcome = Option<Result<PulledImage, ImageError>>;
 
 /// Shared handle to a running pull. Dropping the last reference cancels the pull.
@@ -95,11 +100,14 @@ impl ImageStore {
             reference: reference.clone(),
             options,
         });
-        let mut outcome = running.outcome.clone();
-        let finished = async { outcome.wait_for(Option::is_some).await.map(|outcome| outcome.clone()) };
-        let outcome = running.progress.forward(progress, finished).await;
-        // While callers hold the task, it ends without an outcome only if the runtime shuts down.
-        outcome.ok().flatten().unwrap_or(Err(ImageError::Cancelled))
+        let mut receiver = running.outcome.clone();
+        let finished = async { receiver.wait_for(Option::is_some).await.map(|outcome| outcome.clone()) };
+        let received = running.progress.forward(progress, finished).await;
+        match received {
+            Ok(Some(result)) => result,
+            // While callers hold the task, it ends without an outcome only if the runtime shuts down.
+            Ok(None) | Err(_) => Err(ImageError::Cancelled),
+        }
     }
 
     /// Pulls every tag of the reference's repository, one after the other, and stops at the first that fails.
@@ -186,17 +194,12 @@ struct Pull {
 }
 
 impl Pull {
+    /// Tries three ways to reuse a local image, the cheapest first, and otherwise downloads the image.
     async fn run(self) -> Result<PulledImage, ImageError> {
         let store = &self.installer.store;
         let reference = &self.key.reference;
-        // Content under a digest is immutable, so the registry is not asked for a manifest.
-        if let Some(digest) = reference.digest()
-            && let Some(id) = self.reuse(store.resolve_local(reference)).await?
-        {
-            if self.key.options.origin == PullOrigin::User {
-                self.add_missing_archives(&id).await;
-            }
-            return Ok(self.done(id, digest.clone(), true));
+        if let Some(pulled) = self.reuse_pinned_image().await? {
+            return Ok(pulled);
         }
         let _slot = store
             .inner
@@ -206,21 +209,57 @@ impl Pull {
             .await
             .map_err(|_| ImageError::Cancelled)?;
         let session = store.session(reference, self.key.options.auth.clone()).await;
-        // Docker Hub counts a manifest download as a pull, but not a HEAD request.
-        if store.resolve_local(reference).is_some()
-            && let Some(digest) = session.current_digest(reference).await?
-            && let Some(id) = self.reuse(self.local_if_current(&digest)).await?
-        {
-            self.report_start();
-            return Ok(self.done(id, digest, true));
+        if let Some(pulled) = self.reuse_after_head_request(&session).await? {
+            return Ok(pulled);
         }
         let content = session.manifest(reference).await?;
         // Send no progress earlier, so that a failure up to here is reported as the request's own error.
         self.report_start();
+        // Not every registry answers a HEAD request with a digest, so the local image may still be current.
         if let Some(id) = self.reuse(self.local_if_current(&content.digest)).await? {
-            return Ok(self.done(id, content.digest, true));
+            return Ok(self.finish_up_to_date(id, content.digest));
         }
         self.install(&session, content).await
+    }
+
+    /// Completes the pull without asking for a manifest if the reference has a digest that is already in the store.
+    /// Content under a digest is immutable, so that image cannot be outdated.
+    async fn reuse_pinned_image(&self) -> Result<Option<PulledImage>, ImageError> {
+        let reference = &self.key.reference;
+        let Some(digest) = reference.digest() else {
+            return Ok(None);
+        };
+        let local = self.installer.store.resolve_local(reference);
+        let Some(id) = self.reuse(local).await? else {
+            return Ok(None);
+        };
+        if self.key.options.origin == PullOrigin::User {
+            self.add_missing_archives(&id).await;
+        }
+        Ok(Some(self.finish_up_to_date(id, digest.clone())))
+    }
+
+    /// Completes the pull if a HEAD request shows that the local image is current. This is tried before downloading the
+    /// manifest, because Docker Hub counts such a download against its rate limit, but not a HEAD request.
+    async fn reuse_after_head_request(&self, session: &Session) -> Result<Option<PulledImage>, ImageError> {
+        let reference = &self.key.reference;
+        if self.installer.store.resolve_local(reference).is_none() {
+            return Ok(None);
+        }
+        let Some(digest) = session.current_digest(reference).await? else {
+            return Ok(None);
+        };
+        let Some(id) = self.reuse(self.local_if_current(&digest)).await? else {
+            return Ok(None);
+        };
+        self.report_start();
+        Ok(Some(self.finish_up_to_date(id, digest)))
+    }
+
+    /// Ends a pull that reused a local image.
+    fn finish_up_to_date(&self, id: ImageId, digest: Digest) -> PulledImage {
+        let up_to_date = true;
+        self.finish(id, digest, up_to_date)
     }
 
     /// Fetches the layer archives that an earlier release did not keep. The image runs without them, so a failure is
@@ -252,24 +291,33 @@ impl Pull {
     }
 
     /// Returns the local image if the reference already points to the same digest as in the registry.
-    fn local_if_current(&self, top: &Digest) -> Option<ImageRecord> {
+    fn local_if_current(&self, registry_digest: &Digest) -> Option<ImageRecord> {
         let snapshot = self.installer.store.snapshot();
-        let id = snapshot.names.get(&self.key.reference.at_digest(top.clone()))?;
-        let is_named = self.key.reference.digest().is_some() || snapshot.names.get(&self.key.reference) == Some(id);
-        // A user's pull also fetches the layer archives that an earlier release did not keep.
-        let paths = &self.installer.store.inner.paths;
-        let has_archive = |layer: &StoredLayer| layer.blob.as_ref().is_some_and(|blob| blob.is_present(paths));
-        let is_complete = self.key.options.origin == PullOrigin::Task
-            || snapshot.images.get(id)?.stored.layers.iter().all(has_archive);
-        if is_named && is_complete {
-            snapshot.record(id)
-        } else {
-            None
+        let id = snapshot
+            .names
+            .get(&self.key.reference.at_digest(registry_digest.clone()))?;
+        let is_pinned = self.key.reference.digest().is_some();
+        let tag_is_current = snapshot.names.get(&self.key.reference) == Some(id);
+        if !is_pinned && !tag_is_current {
+            return None;
         }
+        // A user's pull also fetches the layer archives that an earlier release did not keep, so it cannot reuse an
+        // image that lacks any. A task only runs the image, which needs no archives.
+        if self.key.options.origin == PullOrigin::User {
+            let paths = &self.installer.store.inner.paths;
+            let has_archive = |layer: &StoredLayer| layer.blob.as_ref().is_some_and(|blob| blob.is_present(paths));
+            let image = snapshot.images.get(id)?;
+            if !image.stored.layers.iter().all(has_archive) {
+                return None;
+            }
+        }
+        snapshot.record(id)
     }
 
-    /// Returns the ID of a local image if it satisfies this pull. A user's pull exempts it from collection.
+    /// Returns the ID of a local image if it satisfies this pull, and protects that image from collection.
     async fn reuse(&self, local: Option<ImageRecord>) -> Result<Option<ImageId>, ImageError> {
+        // Local images are found by name. An unnamed pull, such as a build's pull for another platform, must not use
+        // the image that has the name.
         if self.key.options.is_unnamed {
             return Ok(None);
         }
@@ -277,7 +325,8 @@ impl Pull {
             return Ok(None);
         };
         if self.key.options.origin == PullOrigin::Task {
-            return Ok(self.installer.store.inner.claim(&id).then_some(id));
+            let still_exists = self.installer.store.inner.claim(&id);
+            return Ok(if still_exists { Some(id) } else { None });
         }
         self.installer
             .blocking(move |inner| {
@@ -298,7 +347,7 @@ impl Pull {
     }
 
     /// Reports the end of a successful pull as progress and as an event, and returns its outcome.
-    fn done(&self, id: ImageId, digest: Digest, up_to_date: bool) -> PulledImage {
+    fn finish(&self, id: ImageId, digest: Digest, up_to_date: bool) -> PulledImage {
         let name = self.key.reference.familiar();
         self.progress.overall(Status::Digest(digest.clone()));
         self.progress.overall(if up_to_date {
@@ -320,11 +369,12 @@ impl Pull {
         }
     }
 
+    /// Downloads and stores the image that `content`, a manifest or an index, leads to.
     async fn install(&self, session: &Session, content: ManifestContent) -> Result<PulledImage, ImageError> {
         let reference = &self.key.reference;
         let options = &self.key.options;
         let source = RegistrySource { session, reference };
-        let top = content.digest.clone();
+        let registry_digest = content.digest.clone();
         let fetch = Fetch {
             installer: &self.installer,
             progress: &self.progress,
@@ -344,7 +394,7 @@ impl Pull {
                 actual,
             });
         }
-        let mut names = vec![reference.at_digest(top.clone())];
+        let mut names = vec![reference.at_digest(registry_digest.clone())];
         if reference.digest().is_none() {
             names.push(reference.clone());
         }
@@ -356,7 +406,7 @@ impl Pull {
             names.clear();
         }
         fetch.install(resolved, names, options.origin).await?;
-        Ok(self.done(id, top, up_to_date))
+        Ok(self.finish(id, registry_digest, up_to_date))
     }
 }
 

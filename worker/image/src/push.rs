@@ -2,6 +2,8 @@
 //!
 //! Owns the steps of a push and its progress messages; `registry` implements the protocol. A pulled layer is sent as it
 //! was pulled. A layer that was made here is compressed while it is sent. Dropping the future cancels the push.
+//!
+//! To mount a blob is to have the registry copy it from another of its repositories, which saves the upload.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -114,7 +116,8 @@ impl Push<'_> {
             self.progress.overall(Status::Note(note));
         }
         let (layers, ()) = tokio::try_join!(self.push_layers(&export), self.push_config(&export))?;
-        let (manifest, bytes) = export.manifest(&layers, true);
+        let prefers_docker_format = true;
+        let (manifest, bytes) = export.manifest(&layers, prefers_docker_format);
         let tag = name.tag().unwrap_or_default().to_owned();
         self.session
             .put_manifest(&tag, &manifest.media_type, bytes.clone().into())
@@ -122,7 +125,8 @@ impl Push<'_> {
         let id = export.id.clone();
         let pinned = name.at_digest(manifest.digest.clone());
         let pushed = manifest.clone();
-        let named = self.store.blocking(move |inner| {
+        // Store the manifest, and name the image by its digest, as a pull of it would have.
+        let record_manifest = self.store.blocking(move |inner| {
             // Garbage collection needs this lock too, so the manifest needs no lease.
             let mut writer = inner.index.write();
             // The image may have been removed during the push.
@@ -134,7 +138,7 @@ impl Push<'_> {
             stored.add_manifest(&pushed);
             writer.add(Image::new(stored, image.document.clone()), &[pinned])
         });
-        named.await?;
+        record_manifest.await?;
         self.store.inner.emit_transfer("push", &export.id, &name);
         self.progress.overall(Status::PushedTag {
             tag,
@@ -187,6 +191,8 @@ impl Push<'_> {
             size,
             compression: Compression::Gzip,
         };
+        // The registry can be asked for a blob only by its digest. For a layer that is compressed while it is sent,
+        // that is known only from an earlier push.
         let expected = if layer.blob.compress {
             layers::compressed(paths, &layer.chain_id).map(|known| gzipped(known.digest, known.size))
         } else {
@@ -220,7 +226,8 @@ impl Push<'_> {
         Ok(gzipped(descriptor.digest, size))
     }
 
-    /// Returns how the repository got the blob, if it has it or can mount it from another one.
+    /// Checks whether the repository has the blob, and otherwise tries to mount it. Returns the status to report, or
+    /// `None` if the blob must be uploaded.
     async fn find_in_registry(&self, layer: &ExportLayer, digest: &Digest) -> Result<Option<Status>, ImageError> {
         if self.session.has_blob(digest).await? {
             return Ok(Some(Status::LayerAlreadyExists));
@@ -256,7 +263,8 @@ impl Push<'_> {
         sources
     }
 
-    /// `count` receives the bytes of the stored blob that were sent so far.
+    /// Returns a stored blob as the body of an upload, compressed if `compress` is set. `count` receives the bytes of
+    /// the stored blob that were sent so far.
     fn source(
         &self,
         digest: &Digest,

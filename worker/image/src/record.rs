@@ -210,6 +210,7 @@ pub(super) fn normalized_json(bytes: &[u8]) -> Result<serde_json::Value, ImageEr
                   config User Env Entrypoint Cmd WorkingDir StopSignal StopTimeout Shell OnBuild Healthcheck Test \
                   Interval Timeout StartPeriod StartInterval Retries";
     let mut json = serde_json::from_slice(bytes).map_err(malformed)?;
+    // The keys inside these fields are the user's data, so their case must not change.
     let maps = ["ExposedPorts", "Volumes", "Labels"];
     shoal_syntax::json_keys::normalize(&mut json, &Vec::from_iter(fields.split(' ')), &maps);
     Ok(json)
@@ -228,11 +229,13 @@ fn parse_time(text: &str) -> Option<time::OffsetDateTime> {
     time::OffsetDateTime::parse(text, &time::format_description::well_known::Rfc3339).ok()
 }
 
+/// Reads a set as Go writes it, such as `{"80/tcp": {}}`, as the list of its keys. `null` is the empty set.
 fn keys_or_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     let map = Option::<BTreeMap<String, serde::de::IgnoredAny>>::deserialize(deserializer)?;
     Ok(map.unwrap_or_default().into_keys().collect())
 }
 
+/// Writes a list in the form that [`keys_or_null`] reads.
 fn keys_as_objects<S: serde::Serializer>(keys: &[String], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_map(keys.iter().map(|key| (key, serde_json::Map::new())))
 }

@@ -50,6 +50,7 @@ impl DiskTrends {
 /// Returns the disk's entry for the report, or `None` if it has enough space. `previous` is its entry in the last
 /// report.
 fn report_entry(disk: &Disk, trend: &VecDeque<u64>, previous: Option<&FillingDisk>) -> Option<FillingDisk> {
+    // A disk that is already reported gets wider thresholds, so that it does not flap in and out of the report.
     let margin = if previous.is_some() { DISK_MARGIN } else { 1.0 };
     let free = disk.available_bytes as f64;
     let size = disk.bytes as f64;

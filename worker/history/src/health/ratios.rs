@@ -75,6 +75,7 @@ impl<Subject: Ord + Clone> RatioMonitor<Subject> {
             if let Some(percent) = self.percent_to_report(total, previous) {
                 self.reported.insert(subject.clone(), percent);
             }
+            // A window with nothing in it, such as that of a route without requests, is not worth keeping.
             if total.whole > 0 {
                 self.windows.insert(subject, window);
             }

@@ -50,18 +50,19 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
+    /// Records how an entry of the upper directory differs from the same path in the lower layers.
     fn compare(&mut self, new: &Entry) -> io::Result<()> {
         let path = Path::new("/").join(new.as_path());
-        if self
+        let is_below_new_directory = self
             .new_directory
             .as_ref()
-            .is_some_and(|directory| path.starts_with(directory))
-        {
+            .is_some_and(|directory| path.starts_with(directory));
+        if is_below_new_directory {
             self.add(&path, Change::Added);
             return Ok(());
         }
         let old = match self.lower.lstat(&path) {
-            // A socket, which is not part of the image.
+            // ENXIO means a socket. An image cannot contain sockets, so the path counts as absent.
             Err(error) if error.raw_os_error() == Some(libc::ENXIO) => None,
             old => if_exists(old)?,
         };
@@ -77,7 +78,8 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Compares names instead of reading whiteouts, because an opaque directory deletes files without them.
+    /// Records the entries of `directory` that only the lower layers have. It compares names instead of reading
+    /// whiteouts, because an opaque directory deletes files without them.
     fn add_deleted(&mut self, directory: &Path) -> io::Result<()> {
         let Some(present) = if_exists(self.merged.list(directory))? else {
             return Ok(());
@@ -102,8 +104,9 @@ impl Comparison<'_> {
     }
 }
 
+/// Compares the metadata of two entries, except for their paths.
 fn differs(old: &Entry, new: &Entry) -> bool {
-    // Copying a file up changes the time of its directory.
+    // Copying a file up changes the time of its directory, so a directory's time is left out of the comparison.
     let mtime = if new.kind == EntryKind::Directory {
         new.mtime
     } else {

@@ -21,9 +21,11 @@ impl Compression {
     pub fn detect(head: &[u8]) -> Self {
         match head {
             [0x1f, 0x8b, ..] => Self::Gzip,
+            // A zstd stream starts with a regular frame or with a skippable frame.
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Self::Zstd,
             [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Self::Xz,
-            // A plain archive starts with a file name, so check the start of the first block too.
+            // A plain archive starts with a file name, which could be `BZh1`. So this also checks `1A`, the start of
+            // the magic number of bzip2's first block.
             [b'B', b'Z', b'h', b'1'..=b'9', b'1', b'A', ..] => Self::Bzip2,
             _ => Self::Plain,
         }
@@ -32,10 +34,10 @@ impl Compression {
 
 /// Wraps a stream in the matching decompressor.
 pub fn decoder<'a>(source: impl Read + Send + 'a) -> io::Result<Box<dyn Read + Send + 'a>> {
-    let mut source = BufReader::with_capacity(BUFFER, source);
+    let mut source = BufReader::with_capacity(BUFFER_BYTES, source);
     // The first read may be short, and detection needs six bytes.
-    let mut head = Vec::with_capacity(HEAD);
-    source.by_ref().take(HEAD as u64).read_to_end(&mut head)?;
+    let mut head = Vec::with_capacity(MAGIC_BYTES);
+    source.by_ref().take(MAGIC_BYTES as u64).read_to_end(&mut head)?;
     let compression = Compression::detect(&head);
     let whole = io::Cursor::new(head).chain(source);
     Ok(match compression {
@@ -47,8 +49,8 @@ pub fn decoder<'a>(source: impl Read + Send + 'a) -> io::Result<Box<dyn Read + S
     })
 }
 
-const HEAD: usize = 6;
-const BUFFER: usize = 128 << 10;
+const MAGIC_BYTES: usize = 6;
+const BUFFER_BYTES: usize = 128 << 10;
 
 #[cfg(test)]
 mod tests {

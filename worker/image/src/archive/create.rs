@@ -43,6 +43,7 @@ impl From<io::Error> for EntryError {
 }
 
 /// Splits a path into components. Leading slashes and `.` refer to the archive's root, and `..` is applied lexically.
+/// At the root, `..` has no effect in an absolute path and is an error in a relative one.
 pub(crate) fn split(path: &[u8]) -> Result<PathComponents, EntryError> {
     if path.contains(&0) {
         return Err(EntryError::Invalid("its path contains a NUL byte".into()));
@@ -86,17 +87,17 @@ pub(crate) fn create_leaf(
     match entry.kind {
         EntryKind::File => {
             let mut file = parent.create_file(name)?;
-            let is_early = writeback == Writeback::Early && entry.size >= limits::WRITEBACK_FILE_BYTES_MIN;
-            let mut dirty = 0;
+            let writes_back_early = writeback == Writeback::Early && entry.size >= limits::WRITEBACK_FILE_BYTES_MIN;
+            let mut dirty_bytes = 0;
             while let count @ 1.. = data.read(buffer).map_err(EntryError::Stream)? {
                 file.write_all(&buffer[..count])?;
-                dirty += count;
-                if is_early && dirty >= limits::WRITEBACK_STEP_BYTES {
+                dirty_bytes += count;
+                if writes_back_early && dirty_bytes >= limits::WRITEBACK_STEP_BYTES {
                     writeback::start(&file);
-                    dirty = 0;
+                    dirty_bytes = 0;
                 }
             }
-            if is_early {
+            if writes_back_early {
                 writeback::start(&file);
             }
             set_metadata(&file, entry)?;
@@ -108,7 +109,8 @@ pub(crate) fn create_leaf(
         EntryKind::Fifo => parent.create_node(name, FileType::Fifo, (0, 0))?,
         EntryKind::Directory | EntryKind::HardLink => return Err(Errno::INVAL.into()),
     }
-    // These must not be opened, so their metadata is set by name.
+    // Opening a symlink would follow it, and opening a device or FIFO could block or have effects. Their metadata is
+    // therefore set by name.
     parent.chown(name, entry.uid, entry.gid)?;
     if entry.kind != EntryKind::Symlink {
         parent.set_node_mode(name, entry.mode)?;

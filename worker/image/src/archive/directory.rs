@@ -51,13 +51,14 @@ impl DirFd {
     /// need not exist, but as in Docker each target must be an existing directory.
     pub(crate) fn resolve_symlinks(&self, parts: &[Vec<u8>]) -> Result<PathComponents, Errno> {
         let mut resolved = PathComponents::new();
-        // The next component is last. Those above the first `own` come from symlinks.
+        // `pending` is a stack with the next component on top. Its bottom `original_left` components come from `parts`,
+        // and those above them from the targets of symlinks.
         let mut pending: Vec<Vec<u8>> = parts.iter().rev().cloned().collect();
-        let mut own = pending.len();
+        let mut original_left = pending.len();
         let mut links = 0;
         while let Some(part) = pending.pop() {
-            let is_from_link = pending.len() >= own;
-            own = own.min(pending.len());
+            let is_from_link = pending.len() >= original_left;
+            original_left = original_left.min(pending.len());
             if part == b".." {
                 resolved.pop();
                 continue;
@@ -81,6 +82,7 @@ impl DirFd {
                     pending.extend(names.map(<[u8]>::to_vec));
                 }
                 _ if is_from_link => return Err(Errno::NOENT),
+                // The path leaves the existing directories here, so the rest of it has no symlinks.
                 _ => {
                     resolved.push(part);
                     resolved.extend(pending.drain(..).rev());
@@ -137,7 +139,8 @@ impl DirFd {
         rustix::fs::chownat(&self.0, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)
     }
 
-    /// Sets the mode of a device or FIFO. chmod follows symlinks, and a container may have put one in the node's place.
+    /// Sets the mode of a device or FIFO. chmod follows symlinks, and a container may have put a symlink in the node's
+    /// place, so the node is first pinned with a descriptor and checked.
     pub(crate) fn set_node_mode(&self, name: &[u8], mode: u32) -> Result<(), Errno> {
         let node = open_handle(&self.0, name)?;
         if FileType::from_raw_mode(rustix::fs::fstat(&node)?.st_mode) == FileType::Symlink {

@@ -23,7 +23,8 @@ use crate::writeback::Writeback;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ExtractOptions {
-    /// The user and group of every entry, and of parents that have no entry. By default, `root` owns such parents.
+    /// The user and group that replace those of every entry, and that own the parent directories that have no entry.
+    /// With `None`, entries keep their owners, and such parents get the IDs in `root`.
     pub owner: Option<(u32, u32)>,
     /// The user and group of root, which are not 0 in the mounts of a user namespace.
     pub root: (u32, u32),
@@ -97,21 +98,26 @@ impl<'a> Extractor<'a> {
         let Some(name) = parents.pop() else { return Ok(()) };
         let parent = self.open_parent(&parents).map_err(|error| failed(error.into()))?;
         let found = parent.lstat(&name).map_err(|error| failed(error.into()))?;
-        let was_directory = found.as_ref().map(is_directory);
+        let exists = found.is_some();
+        let was_directory = found.as_ref().is_some_and(is_directory);
         let is_dir = entry.kind == EntryKind::Directory;
-        if self.options.no_overwrite_dir_non_dir && was_directory == Some(!is_dir) {
-            let [existing, new] =
-                [!is_dir, is_dir].map(|is_directory| if is_directory { "directory" } else { "non-directory" });
+        if self.options.no_overwrite_dir_non_dir && exists && was_directory != is_dir {
+            let (existing, new) = if was_directory {
+                ("directory", "non-directory")
+            } else {
+                ("non-directory", "directory")
+            };
             let path = self.path_of(&parents).join(as_path(&name)).display().to_string();
             return Err(ArchiveError::Overwrite { path, existing, new });
         }
-        let owned = self.options.owner.map(|(uid, gid)| Entry {
+        let with_new_owner = self.options.owner.map(|(uid, gid)| Entry {
             uid,
             gid,
             ..entry.clone()
         });
-        let entry = owned.as_ref().unwrap_or(entry);
-        if was_directory.is_some_and(|was_directory| !(was_directory && is_dir)) {
+        let entry = with_new_owner.as_ref().unwrap_or(entry);
+        let merges_directories = was_directory && is_dir;
+        if exists && !merges_directories {
             parent.remove(&name).map_err(|error| failed(error.into()))?;
         }
         let created = match entry.kind {
@@ -140,7 +146,7 @@ impl<'a> Extractor<'a> {
                 .directory(path)
                 .and_then(|directory| rustix::fs::futimens(directory, &times(*mtime)))
             {
-                // A later entry or the container has replaced it.
+                // These errors mean that a later entry or the container has replaced the directory.
                 Ok(()) | Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
                 Err(error) => return Err(ArchiveError::file(path.as_os_str().as_encoded_bytes(), error)),
             }
@@ -162,6 +168,8 @@ impl<'a> Extractor<'a> {
         Err(EntryError::Invalid(problem))
     }
 
+    /// Opens an entry's parent directory, and creates it if it is missing. Reuses the previous entry's if it is the
+    /// same.
     fn open_parent(&mut self, parents: &[Vec<u8>]) -> io::Result<DirFd> {
         match self.parent.take() {
             Some((known, directory)) if known == parents => Ok(directory),

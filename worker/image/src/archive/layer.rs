@@ -49,11 +49,13 @@ pub(super) fn walk_layer(
 ) -> Result<(), ArchiveError> {
     let walk = Root::open(upper).and_then(|root| root.walk(Path::new("/")));
     let mut walk = walk.map_err(|error| ArchiveError::file(upper.as_os_str().as_encoded_bytes(), error))?;
+    // The first entry is the root, which a layer does not list.
     walk.next_entry()?;
     while let Some(found) = walk.next_entry()? {
         let kind = found.entry.kind;
         let path = found.entry.path.clone();
-        if kind == EntryKind::CharDevice && found.entry.device == (0, 0) {
+        let is_whiteout = kind == EntryKind::CharDevice && found.entry.device == (0, 0);
+        if is_whiteout {
             let name_at = path.iter().rposition(|&byte| byte == b'/').map_or(0, |slash| slash + 1);
             visit(LayerEntry::Whiteout(
                 [&path[..name_at], WHITEOUT, &path[name_at..]].concat(),
@@ -75,6 +77,7 @@ pub(super) fn walk_layer(
     Ok(())
 }
 
+/// Returns whether `metacopy` or `redirect_dir` has left the content of this entry in a lower layer.
 fn is_incomplete(found: &Found) -> Result<bool, ArchiveError> {
     let key: &[u8] = match found.entry.kind {
         EntryKind::File => b"trusted.overlay.metacopy",
@@ -84,7 +87,8 @@ fn is_incomplete(found: &Found) -> Result<bool, ArchiveError> {
     Ok(found.overlay_xattr(key)?.is_some())
 }
 
-/// Visits a file or a whole directory as the overlay shows it.
+/// Visits a file or a whole directory as the overlay shows it. A directory is marked as opaque, because its entire
+/// content is listed, and nothing of the lower layers may show through.
 fn walk_merged(
     merged: &Root,
     start: &Entry,

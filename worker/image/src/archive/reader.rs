@@ -55,7 +55,8 @@ impl<R: Read> TarReader<R> {
         self.position
     }
 
-    /// Returns whether a header had a valid checksum. An error is then not due to the source being another kind of file.
+    /// Returns whether any header so far had a valid checksum. If so, an error means a damaged archive, and not a file
+    /// of another kind.
     pub fn is_tar(&self) -> bool {
         self.is_tar
     }
@@ -64,8 +65,10 @@ impl<R: Read> TarReader<R> {
     pub fn next_entry(&mut self) -> Result<Option<Entry>, TarError> {
         let mut extension = Extension::default();
         loop {
-            self.skip()?;
-            let Some(block) = self.block()? else { return Ok(None) };
+            self.skip_rest_of_entry()?;
+            let Some(block) = self.read_header_block()? else {
+                return Ok(None);
+            };
             let header = tar::Header::from_byte_slice(&block);
             if !checksum_is_valid(&block) {
                 return Err(malformed(&header.path_bytes(), "its header checksum is wrong"));
@@ -74,15 +77,17 @@ impl<R: Read> TarReader<R> {
             let size =
                 field(&block, SIZE_AT).ok_or_else(|| malformed(&header.path_bytes(), "its size is not a number"))?;
             match block[TYPE_AT] {
+                // A pax header, which applies to the next entry.
                 b'x' => {
                     // As in Docker, only the last header's attributes apply. That also bounds their size.
                     extension.xattrs.clear();
-                    extension.read_pax(&self.extension(size, header)?)?;
+                    extension.read_pax(&self.read_extension_data(size, header)?)?;
                 }
                 // Global headers concern archives as a whole; Docker ignores them too.
-                b'g' => drop(self.extension(size, header)?),
-                b'L' => extension.path = Some(until_nul(self.extension(size, header)?)),
-                b'K' => extension.link = Some(until_nul(self.extension(size, header)?)),
+                b'g' => drop(self.read_extension_data(size, header)?),
+                // GNU's long name and long link target of the next entry.
+                b'L' => extension.path = Some(until_nul(self.read_extension_data(size, header)?)),
+                b'K' => extension.link = Some(until_nul(self.read_extension_data(size, header)?)),
                 type_flag => {
                     let entry = extension.complete(header, type_flag, size)?;
                     self.begin_data(entry.size)?;
@@ -94,12 +99,13 @@ impl<R: Read> TarReader<R> {
 
     /// Reads whatever follows the last entry, so that the source's digest covers all of it.
     pub fn drain(mut self) -> Result<R, TarError> {
-        self.skip()?;
+        self.skip_rest_of_entry()?;
         io::copy(&mut self.source, &mut io::sink())?;
         Ok(self.source)
     }
 
     fn begin_data(&mut self, size: u64) -> Result<(), TarError> {
+        // The data is padded to a whole number of blocks.
         let padding = size.wrapping_neg() % BLOCK as u64;
         if size > limits::LAYER_BYTES_MAX {
             return Err(malformed(b"", "its size exceeds the limit"));
@@ -109,15 +115,16 @@ impl<R: Read> TarReader<R> {
         Ok(())
     }
 
-    fn skip(&mut self) -> Result<(), TarError> {
+    fn skip_rest_of_entry(&mut self) -> Result<(), TarError> {
         let data = self.data;
         let rest = self.data + self.padding;
         self.data = 0;
         self.padding = 0;
         let skipped = io::copy(&mut self.source.by_ref().take(rest), &mut io::sink())?;
         self.position += skipped;
-        // Some builders end the stream directly after the last file's data, and Docker accepts that.
-        if skipped < rest && skipped != data {
+        // Some builders end the stream directly after the last file's data, without padding, and Docker accepts that.
+        let ends_after_data = skipped == data;
+        if skipped < rest && !ends_after_data {
             Err(truncated())
         } else {
             Ok(())
@@ -125,7 +132,7 @@ impl<R: Read> TarReader<R> {
     }
 
     /// Reads the next header. Returns `None` at the end-of-archive marker or at EOF.
-    fn block(&mut self) -> Result<Option<[u8; BLOCK]>, TarError> {
+    fn read_header_block(&mut self) -> Result<Option<[u8; BLOCK]>, TarError> {
         let mut block = [0; BLOCK];
         let mut filled = 0;
         while filled < BLOCK {
@@ -143,7 +150,7 @@ impl<R: Read> TarReader<R> {
         Ok(block.iter().any(|&byte| byte != 0).then_some(block))
     }
 
-    fn extension(&mut self, size: u64, header: &tar::Header) -> Result<Vec<u8>, TarError> {
+    fn read_extension_data(&mut self, size: u64, header: &tar::Header) -> Result<Vec<u8>, TarError> {
         if size > limits::TAR_EXTENSION_BYTES_MAX {
             return Err(malformed(&header.path_bytes(), "its extended header is too large"));
         }
@@ -210,15 +217,19 @@ impl Extension {
         Ok(())
     }
 
+    /// Builds an entry from its ustar header and these overrides, which are used up.
     fn complete(&mut self, header: &tar::Header, type_flag: u8, size: u64) -> Result<Entry, TarError> {
         let extension = std::mem::take(self);
         let path = extension.path.unwrap_or_else(|| header.path_bytes().into_owned());
-        let number = |at: Range<usize>, name: &str| {
+        let header_number = |at: Range<usize>, name: &str| {
             field(header.as_bytes(), at).ok_or_else(|| malformed(&path, &format!("its {name} is not a number")))
         };
-        let id = |given: Option<u64>, at: Range<usize>, name: &str| -> Result<u32, TarError> {
-            let wide = given.map_or_else(|| number(at, name), Ok)?;
-            // chown treats `u32::MAX` as "leave unchanged".
+        let owner_id = |from_pax: Option<u64>, at: Range<usize>, name: &str| -> Result<u32, TarError> {
+            let wide = match from_pax {
+                Some(id) => id,
+                None => header_number(at, name)?,
+            };
+            // `u32::MAX` is refused too, because chown treats it as "leave unchanged".
             u32::try_from(wide)
                 .ok()
                 .filter(|&id| id != u32::MAX)
@@ -251,9 +262,9 @@ impl Extension {
         };
         Ok(Entry {
             kind,
-            mode: (number(MODE_AT, "mode")? & 0o7777) as u32,
-            uid: id(extension.uid, UID_AT, "uid")?,
-            gid: id(extension.gid, GID_AT, "gid")?,
+            mode: (header_number(MODE_AT, "mode")? & 0o7777) as u32,
+            uid: owner_id(extension.uid, UID_AT, "uid")?,
+            gid: owner_id(extension.gid, GID_AT, "gid")?,
             size,
             mtime,
             device,
@@ -298,7 +309,7 @@ fn checksum_is_valid(block: &[u8; BLOCK]) -> bool {
     sum == stated
 }
 
-/// Parses a numeric header field: octal, or binary if the first bit is set. An empty field is zero.
+/// Parses a numeric header field: octal, or big-endian binary if its first byte is 0x80. An empty field is zero.
 fn field(block: &[u8; BLOCK], at: Range<usize>) -> Option<u64> {
     let bytes = &block[at];
     if bytes[0] == 0x80 {
@@ -315,12 +326,16 @@ fn field(block: &[u8; BLOCK], at: Range<usize>) -> Option<u64> {
     }
 }
 
+/// Parses a decimal number of a pax record. Unlike `str::parse`, it accepts no sign.
 fn number(text: &[u8]) -> Option<u64> {
-    let digits = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
-    digits.then(|| std::str::from_utf8(text).ok()?.parse().ok()).flatten()
+    if text.is_empty() || !text.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// `seconds[.fraction]`, seconds possibly negative.
+/// Parses a pax time, `seconds[.fraction]`, into seconds and nanoseconds. The nanoseconds always count forward, so
+/// `-1.25` becomes -2 seconds and 750,000,000 nanoseconds.
 fn decimal_time(text: &[u8]) -> Option<(i64, u32)> {
     let text = std::str::from_utf8(text).ok()?;
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));

@@ -95,6 +95,7 @@ impl Root {
                 .collect::<Vec<_>>()
         };
         let mut resolved = PathBuf::from("/");
+        // A stack of the components that remain, with the next one on top.
         let mut pending = reversed(path);
         let mut links = 0;
         while let Some(part) = pending.pop() {
@@ -137,6 +138,7 @@ impl Root {
         self.ensure_directory(path, owner, mode).map(drop)
     }
 
+    /// Like [`Self::create_directories`], but returns the open directory.
     pub(super) fn ensure_directory(&self, path: &Path, owner: (u32, u32), mode: u32) -> io::Result<DirFd> {
         match self.directory(path) {
             Err(Errno::NOENT) => {}
@@ -198,6 +200,7 @@ impl Root {
             path
         };
         let handle = Confinement::InRoot.open(self, path, flags)?;
+        // The files of /proc and /sys are hidden, because they could show the daemon more than the container may see.
         if walk::is_kernel_file_system(&handle)? && !is_directory(&rustix::fs::fstat(&handle)?) {
             return Err(Errno::NOENT);
         }

@@ -29,12 +29,14 @@ use crate::limits::PATH_DEPTH_MAX;
 /// A depth-first walk in the order of the names' bytes. It skips sockets, and entries that vanish.
 #[derive(Debug)]
 pub struct Walk {
+    /// The first entry, until it has been returned.
     start: Option<OwnedFd>,
-    /// The directory that was returned last, and its path.
+    /// The directory that was returned last, and its path. The next step enters it, unless the caller skips it.
     next_directory: Option<(Arc<OwnedFd>, Vec<u8>)>,
     levels: Vec<Level>,
 }
 
+/// A directory that the walk has entered, and the names in it that remain to be visited.
 #[derive(Debug)]
 struct Level {
     directory: Arc<OwnedFd>,
@@ -213,7 +215,9 @@ fn portable_xattrs(handle: impl AsFd) -> Result<Xattrs, Errno> {
     let is_portable = |key: &&[u8]| is_allowed_xattr(key) && prefixes.iter().any(|prefix| key.starts_with(prefix));
     let mut xattrs = Vec::new();
     for key in names.split(|&byte| byte == 0).filter(is_portable) {
-        xattrs.extend(xattr(&handle, key)?.map(|value| (key.to_vec(), value)));
+        if let Some(value) = xattr(&handle, key)? {
+            xattrs.push((key.to_vec(), value));
+        }
     }
     xattrs.sort();
     Ok(xattrs)
@@ -263,8 +267,8 @@ pub(super) fn list(directory: impl AsFd) -> Result<Vec<Vec<u8>>, Errno> {
     Ok(names)
 }
 
-/// Returns whether a file is in /proc, /sys or a similar file system. The kernel generates such a file for its reader,
-/// and the daemon may see more than the container.
+/// Returns whether a file is in /proc, /sys or a similar file system. Such files must not be copied: the kernel
+/// generates their content for the reader, and the daemon may see more than the container.
 pub(super) fn is_kernel_file_system(handle: impl AsFd) -> Result<bool, Errno> {
     Ok(KERNEL_FILE_SYSTEMS.contains(&rustix::fs::fstatfs(handle)?.f_type))
 }

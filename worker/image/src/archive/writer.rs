@@ -87,7 +87,7 @@ impl<W: Write> TarWriter<W> {
                 records.extend(pax_record(key.as_bytes(), value));
             }
         }
-        // A pax key ends at the first equals sign.
+        // A pax key ends at the first equals sign, so an attribute with one in its name cannot be stored.
         for (key, value) in entry.xattrs.iter().filter(|(key, _)| !key.contains(&b'=')) {
             records.extend(pax_record(&[b"SCHILY.xattr.", key.as_slice()].concat(), value));
         }
@@ -111,6 +111,7 @@ impl<W: Write> TarWriter<W> {
         self.out.write_all(header(entry, &path, kind, size)?.as_bytes())
     }
 
+    /// Writes the zeros that fill up the last block after `size` bytes of data.
     fn pad(&mut self, size: u64) -> io::Result<()> {
         self.out
             .write_all(&[0; BLOCK][..(size.wrapping_neg() % BLOCK as u64) as usize])
@@ -147,8 +148,10 @@ fn header(entry: &Entry, path: &[u8], kind: EntryType, size: u64) -> io::Result<
 
 /// `length key=value\n`, where the length includes its own digits.
 fn pax_record(key: &[u8], value: &[u8]) -> Vec<u8> {
+    // The three extra bytes are the space, the equals sign and the newline.
     let rest = key.len() + value.len() + 3;
     let digits = |number: usize| number.to_string().len();
+    // Adding the digits can make the length one digit longer, as from 98 to 101, so they are counted twice.
     let length = rest + digits(rest + digits(rest));
     [format!("{length} ").as_bytes(), key, b"=", value, b"\n"].concat()
 }

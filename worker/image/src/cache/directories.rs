@@ -50,12 +50,13 @@ pub(crate) struct DirectoryRecord {
     pub(super) usage: Usage,
 }
 
-/// The directories that are in use, by name. Each user holds a clone of the value.
+/// The directories that are in use, by name. Each user holds a clone of the `Arc`, so a directory whose `Arc` has no
+/// other reference is unused.
 #[derive(Debug, Default)]
 pub(crate) struct DirectoryUsers(Mutex<HashMap<String, Arc<()>>>);
 
 impl DirectoryUsers {
-    /// Calls `action` with the users of all directories, none of which gains a user meanwhile.
+    /// Drops the entries of unused directories, and calls `action` with the rest. No directory gains a user meanwhile.
     pub(super) fn with<T>(&self, action: impl FnOnce(&mut HashMap<String, Arc<()>>) -> T) -> T {
         let mut users = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         users.retain(|_, user| Arc::strong_count(user) > 1);
@@ -77,7 +78,7 @@ impl ImageStore {
         let name = Digest::sha256(format!("{} {id}", kind.as_str()).as_bytes())
             .hex()
             .to_owned();
-        let new = DirectoryRecord {
+        let new_record = DirectoryRecord {
             kind,
             usage: Usage::new(description),
         };
@@ -90,7 +91,7 @@ impl ImageStore {
             if let Some(record) = &mut record {
                 record.usage.touch();
             }
-            let created = create(&inner.paths, &directory, &record.unwrap_or(new));
+            let created = create(&inner.paths, &directory, &record.unwrap_or(new_record));
             let is_new = created.map_err(|error| ImageError::storage("create", &directory, error))?;
             Ok(CacheDirectory {
                 path: directory.join(DATA),
@@ -107,9 +108,10 @@ impl Inner {
     pub(super) fn detach_cache_directory(&self, name: &str) -> Result<Option<TempPath>, ImageError> {
         let path = self.paths.cache().join(name);
         self.directory_users.with(|users| {
-            (!users.contains_key(name) && path.exists())
-                .then(|| self.move_to_trash(path))
-                .transpose()
+            if users.contains_key(name) || !path.exists() {
+                return Ok(None);
+            }
+            self.move_to_trash(path).map(Some)
         })
     }
 }

@@ -52,7 +52,7 @@ pub struct CachePrune {
     pub min_free_space: u64,
 }
 
-/// An entry, and how the store knows it.
+/// A cache entry, with the name under which the store keeps it.
 struct Item {
     entry: CacheEntry,
     /// The hex digits of a step's key, or a directory's name.
@@ -105,18 +105,21 @@ impl CachePrune {
     fn excess(&self, used: u64, free: u64) -> Option<u64> {
         let above_reserve = used.saturating_sub(self.reserved_space);
         if self.max_used_space == 0 && self.min_free_space == 0 {
-            return (self.reserved_space > 0).then_some(above_reserve);
+            // The reserve is the only limit. Without it, everything may be pruned.
+            return if self.reserved_space > 0 {
+                Some(above_reserve)
+            } else {
+                None
+            };
         }
         let above_maximum = if self.max_used_space > 0 {
             used.saturating_sub(self.max_used_space)
         } else {
             0
         };
-        Some(
-            above_maximum
-                .max(self.min_free_space.saturating_sub(free))
-                .min(above_reserve),
-        )
+        let missing_free_space = self.min_free_space.saturating_sub(free);
+        let needed = above_maximum.max(missing_free_space);
+        Some(needed.min(above_reserve))
     }
 
     fn allows(&self, entry: &CacheEntry) -> bool {
@@ -157,7 +160,7 @@ impl Inner {
         let used = items.iter().map(|item| item.entry.reclaimable()).sum();
         let mut excess = options.excess(used, self.disk_space()?.free);
         let mut pruned = Vec::new();
-        let mut keys = BTreeSet::new();
+        let mut step_keys = BTreeSet::new();
         for item in items
             .into_iter()
             .filter(|item| options.allows(&item.entry) && matches(&item.entry))
@@ -166,20 +169,20 @@ impl Inner {
                 break;
             }
             if item.entry.kind == CacheKind::Step {
-                keys.insert(item.name.clone());
+                step_keys.insert(item.name.clone());
             } else if self.detach_cache_directory(&item.name)?.is_none() {
                 continue;
             }
             excess = excess.map(|bytes| bytes.saturating_sub(item.entry.reclaimable()));
             pruned.push(item);
         }
-        if !keys.is_empty() {
+        if !step_keys.is_empty() {
             let writer = self.index.write();
-            self.steps.lock().by_key.retain(|key, _| !keys.contains(key.hex()));
+            self.steps.lock().by_key.retain(|key, _| !step_keys.contains(key.hex()));
             let written = self.write_steps(&writer);
             drop(writer);
             self.collect_garbage()?;
-            // On a full disk, the write succeeds only after the layers are gone.
+            // On a full disk, the first write fails. It is repeated now that the layers are gone.
             written.or_else(|_| self.write_steps(&self.index.write()))?;
         }
         Ok(listed(pruned.into_iter()))
@@ -190,6 +193,7 @@ impl Inner {
         let mut items = self.step_items();
         for name in files::list_directory(&self.paths.cache())? {
             let record = DirectoryRecord::read(&self.paths, &name);
+            // A directory without a readable record counts as a cache mount that was never used, so it is pruned first.
             let record = record.unwrap_or(DirectoryRecord {
                 kind: CacheKind::Mount,
                 usage: Usage::default(),
@@ -220,15 +224,15 @@ impl Inner {
             .collect();
         let size = |layer: &StoredLayer| layer.size + layer.blob.as_ref().map_or(0, |blob| blob.size);
         let items = steps.by_key.values().map(|step| {
-            let top = step.layers.last().map(|layer| &layer.chain_id).or(step.base.as_ref());
+            let top_layer = step.layers.last().map(|layer| &layer.chain_id).or(step.base.as_ref());
             let entry = CacheEntry {
                 parent: step
                     .base
                     .as_ref()
                     .and_then(|base| by_layer.get(base))
                     .map(|key| short_id(key.hex())),
-                in_use: top.is_some_and(|top| leased.contains_key(top)),
-                shared: top.is_some_and(|top| in_images.contains(top)),
+                in_use: top_layer.is_some_and(|top_layer| leased.contains_key(top_layer)),
+                shared: top_layer.is_some_and(|top_layer| in_images.contains(top_layer)),
                 size: step.layers.iter().map(size).sum(),
                 ..CacheEntry::new(step.key.hex(), CacheKind::Step, &step.usage)
             };

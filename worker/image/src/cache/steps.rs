@@ -29,7 +29,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct CacheHit {
     pub chain: LayerChain,
-    /// As it was saved.
+    /// The step's time in the image's history, from [`NewCacheRecord::created`].
     pub created: String,
 }
 
@@ -134,8 +134,8 @@ impl ImageStore {
         })
     }
 
-    /// Stores the steps that a build ran, replacing records with the same keys. Call it at the end of every build: now
-    /// and then it also stores when the other records were last used.
+    /// Stores the steps that a build ran, replacing records with the same keys. Call it at the end of every build, even
+    /// without records: it also saves the times of cache hits, once they have been unsaved for long enough.
     ///
     /// # Errors
     /// Fails if a disk operation fails.
@@ -145,8 +145,8 @@ impl ImageStore {
             if records.is_empty() && unsaved_since.is_none_or(|since| since.elapsed() < limits::CACHE_USE_SAVE_DELAY) {
                 return Ok(());
             }
-            let new: Vec<Step> = records.iter().map(Step::of).collect();
-            let layers: Vec<StoredLayer> = new.iter().flat_map(|step| step.layers.clone()).collect();
+            let new_steps: Vec<Step> = records.iter().map(Step::of).collect();
+            let layers: Vec<StoredLayer> = new_steps.iter().flat_map(|step| step.layers.clone()).collect();
             if !inner.is_synced(&layers) {
                 files::sync_filesystem(&inner.paths.layers())?;
             }
@@ -154,7 +154,7 @@ impl ImageStore {
             let mut steps = inner.steps.lock();
             steps
                 .by_key
-                .extend(new.into_iter().map(|step| (step.key.clone(), step)));
+                .extend(new_steps.into_iter().map(|step| (step.key.clone(), step)));
             steps.evict_surplus();
             drop(steps);
             inner.write_steps(&writer)

@@ -1,4 +1,4 @@
-//! The receiving side of an image transfer: another host as the source of a fetch.
+//! Receives an image from another host, by making that host the [`Source`] of an ordinary fetch.
 
 use bytes::Bytes;
 use shoal_boxed_async::boxed_async;
@@ -64,7 +64,8 @@ impl ImageStore {
     }
 }
 
-/// The lock is held from a request to the end of its reply.
+/// The stream to the sending host. Layers are fetched concurrently, so the lock is held from a request to the end of
+/// its reply.
 struct Peer<S>(Mutex<S>);
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Peer<S> {
@@ -79,27 +80,32 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Peer<S> {
             progress: &progress,
             source: &self,
         };
-        let top = self.document(&wanted.digest, limits::CONFIG_BYTES_MAX).await?;
-        let mut resolved = if top.media_type == CONFIG_TYPE {
-            let document = ConfigDocument::parse(&top.bytes)?;
+        let outermost = self.document(&wanted.digest, limits::CONFIG_BYTES_MAX).await?;
+        // An image that is requested by its ID starts at its configuration, and has no manifest.
+        let mut resolved = if outermost.media_type == CONFIG_TYPE {
+            let document = ConfigDocument::parse(&outermost.bytes)?;
             ResolvedImage {
                 manifests: Vec::new(),
                 layers: Vec::new(),
-                config: top.bytes,
+                config: outermost.bytes,
                 document,
             }
         } else {
-            fetch.resolve(top, &Platform::host()).await?
+            fetch.resolve(outermost, &Platform::host()).await?
         };
         let (layers, in_registry) = self.layers(resolved.id()).await?;
+        // The sender's archives may differ from those in the manifest, so its list replaces the manifest's.
         resolved.layers = layers;
         for (layer, diff_id) in resolved.layers.iter_mut().zip(&resolved.document.rootfs.diff_ids) {
+            // `compress` marks an uncompressed tar, whose digest is the diff ID. The sender is not trusted to set it
+            // correctly.
             layer.compress &= layer.digest == *diff_id;
         }
-        // A name with the digest of a manifest means that a registry has it.
-        let is_named = in_registry || resolved.manifests.is_empty();
+        // A name with a manifest's digest tells the store that a registry has the image, so it is given only if that is
+        // true. A name with the image's ID implies nothing of the kind.
+        let may_be_named = in_registry || resolved.manifests.is_empty();
         let name = match wanted.repository {
-            Some(repository) if is_named => Some(repository.at_digest(wanted.digest)),
+            Some(repository) if may_be_named => Some(repository.at_digest(wanted.digest)),
             Some(_) | None => None,
         };
         let id = fetch
@@ -113,6 +119,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Peer<S> {
         Ok((id, stream))
     }
 
+    /// Returns the sender's layer archives, bottom first, and whether a registry has the image under the requested
+    /// digest.
     async fn layers(&self, id: ImageId) -> Result<(Vec<LayerBlob>, bool), ImageError> {
         let mut stream = self.0.lock().await;
         wire::write(&mut *stream, &PeerRequest::Layers(id.clone())).await?;
@@ -126,6 +134,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Peer<S> {
     async fn document(&self, digest: &Digest, limit: u64) -> Result<ManifestContent, ImageError> {
         let mut stream = self.0.lock().await;
         let (mut media_type, size) = request_blob(&mut *stream, digest, limit).await?;
+        // The digest does not cover the media type, so only known values are accepted.
         if media_type != CONFIG_TYPE && !MEDIA_TYPES.contains(&media_type.as_str()) {
             media_type.clear();
         }

@@ -27,6 +27,7 @@ impl ImageStore {
                 leases.push(lease);
             }
         }
+        // Serve requests until the receiver is done, or asks for a digest that is not part of the image.
         let missing = loop {
             match wire::read(stream, limits::PEER_IDLE_TIMEOUT).await? {
                 PeerRequest::Done => return Ok(()),
@@ -68,18 +69,19 @@ impl ImageStore {
     }
 }
 
-/// Returns `None` if the blob is not part of the image.
+/// Returns the media type of one of the image's blobs, which is empty for a layer's archive. Returns `None` if the blob
+/// is not part of the image.
 fn media_type(image: &StoredImage, digest: &Digest) -> Option<String> {
     if image.id.0 == *digest {
         return Some(CONFIG_TYPE.to_owned());
     }
-    let manifest = image.manifests().find(|manifest| manifest.digest == *digest);
+    if let Some(manifest) = image.manifests().find(|manifest| manifest.digest == *digest) {
+        return Some(manifest.media_type.clone());
+    }
     let is_layer = image
         .layers
         .iter()
         .filter_map(|layer| layer.blob.as_ref())
         .any(|blob| blob.digest == *digest);
-    manifest
-        .map(|manifest| manifest.media_type.clone())
-        .or_else(|| is_layer.then(String::new))
+    if is_layer { Some(String::new()) } else { None }
 }

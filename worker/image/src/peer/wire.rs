@@ -49,6 +49,7 @@ pub(crate) async fn write_bytes(stream: &mut (impl AsyncWrite + Unpin), bytes: &
     within(limits::PEER_STALL_TIMEOUT, stream.flush()).await
 }
 
+/// Reads one message. `limit` bounds the wait for its start.
 pub(crate) async fn read<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
     limit: Duration,
@@ -68,6 +69,7 @@ pub(crate) async fn read_bytes(stream: &mut (impl AsyncRead + Unpin), buffer: &m
         .map(drop)
 }
 
+/// Runs an operation on the stream with a timeout, and converts its errors.
 async fn within<T>(limit: Duration, operation: impl Future<Output = io::Result<T>>) -> Result<T, ImageError> {
     let outcome = tokio::time::timeout(limit, operation).await;
     let outcome = outcome.map_err(|_| ImageError::Peer(format!("the connection stalled for {} s", limit.as_secs())))?;

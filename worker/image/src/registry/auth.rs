@@ -69,6 +69,7 @@ impl Challenge {
             .get_all(WWW_AUTHENTICATE)
             .iter()
             .filter_map(|value| Self::parse(value.to_str().ok()?));
+        // `true` sorts after `false`, so the maximum is a Bearer challenge if there is one.
         offered.max_by_key(|challenge| matches!(challenge, Self::Bearer { .. }))
     }
 
@@ -116,6 +117,7 @@ impl Authenticator<'_> {
         }
     }
 
+    /// Obtains a bearer token from the token service at the URL `realm`.
     async fn token(&self, realm: &str, service: &str, scope: &str) -> Result<Option<Authorization>, RequestError> {
         let url = self.token_url(realm)?;
         let host = authority_of(&url).to_owned();
@@ -124,66 +126,14 @@ impl Authenticator<'_> {
         if !is_https(&url) && !allows_plain {
             return Err(self.protocol_error(format!("credentials are not sent to {realm:?}, which is not HTTPS")));
         }
-        let own_scope = format!("repository:{}:pull", self.repository);
-        let scope = if scope.is_empty() && !self.repository.is_empty() {
-            own_scope.as_str()
-        } else {
-            scope
-        };
-        let mut scopes: Vec<&str> = self.scopes.iter().map(String::as_str).collect();
-        scopes.extend(
-            scope
-                .split_whitespace()
-                .filter(|scope| !self.scopes.iter().any(|own| own == scope)),
-        );
-        let refresh = self
+        let scopes = self.scopes_to_request(scope);
+        let refresh_token = self
             .auth
             .map(|auth| auth.identity_token.as_str())
             .filter(|token| !token.is_empty());
-        let (url, request) = match refresh {
-            Some(refresh) => {
-                let form = query(&[
-                    ("grant_type", "refresh_token"),
-                    ("service", service),
-                    ("client_id", "shoal"),
-                    ("scope", &scopes.join(" ")),
-                    ("refresh_token", refresh),
-                ]);
-                let mut headers = HeaderMap::new();
-                headers.insert(
-                    CONTENT_TYPE,
-                    HeaderValue::from_static("application/x-www-form-urlencoded"),
-                );
-                (
-                    url,
-                    RegistryRequest {
-                        method: Method::POST,
-                        headers,
-                        form: Some(form),
-                        ..RegistryRequest::default()
-                    },
-                )
-            }
-            None => {
-                let mut pairs = vec![("service", service)];
-                pairs.extend(scopes.iter().map(|scope| ("scope", *scope)));
-                let mut headers = HeaderMap::new();
-                if let Some(auth) = self.user() {
-                    pairs.push(("account", &auth.username));
-                    if let Some(basic) = Authorization::basic(auth) {
-                        basic.apply(&mut headers);
-                    }
-                }
-                let separator = if realm.contains('?') { '&' } else { '?' };
-                let url = self.token_url(&format!("{realm}{separator}{}", query(&pairs)))?;
-                (
-                    url,
-                    RegistryRequest {
-                        headers,
-                        ..RegistryRequest::default()
-                    },
-                )
-            }
+        let (url, request) = match refresh_token {
+            Some(refresh_token) => (url, refresh_request(service, &scopes, refresh_token)),
+            None => self.basic_request(realm, service, &scopes)?,
         };
         let FinalResponse {
             response,
@@ -212,11 +162,55 @@ impl Authenticator<'_> {
         }
     }
 
+    /// Returns the session's scopes, followed by the other scopes of the challenge. If the challenge names none, the
+    /// right to pull the repository takes their place.
+    fn scopes_to_request(&self, challenge_scope: &str) -> Vec<String> {
+        let pull_scope = format!("repository:{}:pull", self.repository);
+        let needed = if challenge_scope.is_empty() && !self.repository.is_empty() {
+            pull_scope.as_str()
+        } else {
+            challenge_scope
+        };
+        let mut scopes = self.scopes.to_vec();
+        for scope in needed.split_whitespace() {
+            if !self.scopes.iter().any(|known| known == scope) {
+                scopes.push(scope.to_owned());
+            }
+        }
+        scopes
+    }
+
+    /// Builds the URL and the GET request for a token, with Basic authentication if there is a user name or password.
+    fn basic_request(
+        &self,
+        realm: &str,
+        service: &str,
+        scopes: &[String],
+    ) -> Result<(Uri, RegistryRequest), RequestError> {
+        let mut pairs = vec![("service", service)];
+        pairs.extend(scopes.iter().map(|scope| ("scope", scope.as_str())));
+        let mut headers = HeaderMap::new();
+        if let Some(auth) = self.user() {
+            pairs.push(("account", auth.username.as_str()));
+            if let Some(basic) = Authorization::basic(auth) {
+                basic.apply(&mut headers);
+            }
+        }
+        let separator = if realm.contains('?') { '&' } else { '?' };
+        let url = self.token_url(&format!("{realm}{separator}{}", query(&pairs)))?;
+        let request = RegistryRequest {
+            headers,
+            ..RegistryRequest::default()
+        };
+        Ok((url, request))
+    }
+
     fn token_url(&self, text: &str) -> Result<Uri, RequestError> {
         let url = parse(text, &self.endpoint.authority);
         url.map_err(|_| self.protocol_error(format!("its token service {text:?} is not a URL")))
     }
 
+    /// Returns the credentials if they have a user name or a password, and not only tokens.
     fn user(&self) -> Option<&RegistryAuth> {
         self.auth
             .filter(|auth| !auth.username.is_empty() || !auth.password.is_empty())
@@ -242,6 +236,29 @@ impl Authenticator<'_> {
     }
 }
 
+/// Builds the OAuth 2 request that exchanges a refresh token for an access token.
+fn refresh_request(service: &str, scopes: &[String], refresh_token: &str) -> RegistryRequest {
+    let form = query(&[
+        ("grant_type", "refresh_token"),
+        ("service", service),
+        ("client_id", "shoal"),
+        ("scope", &scopes.join(" ")),
+        ("refresh_token", refresh_token),
+    ]);
+    let mut headers = HeaderMap::new();
+    headers.insert(
+        CONTENT_TYPE,
+        HeaderValue::from_static("application/x-www-form-urlencoded"),
+    );
+    RegistryRequest {
+        method: Method::POST,
+        headers,
+        form: Some(form),
+        ..RegistryRequest::default()
+    }
+}
+
+/// The reply of a token service, which may use either field.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct TokenResponse {

@@ -70,16 +70,16 @@ impl Session {
             descriptor,
             report,
         };
-        let mut last = None;
+        let mut last_error = None;
         for endpoint_index in 0..self.endpoints.len() {
             match fetch.download_from(endpoint_index, &mut partial).await {
                 Ok(()) => return Ok(()),
                 // Trying another endpoint cannot fix a local disk error.
                 Err(error @ (ImageError::DiskFull { .. } | ImageError::Storage { .. })) => return Err(error),
-                Err(error) => self.record_error(endpoint_index, &error, &mut last),
+                Err(error) => self.record_error(endpoint_index, &error, &mut last_error),
             }
         }
-        Err(last.unwrap_or(ImageError::Cancelled))
+        Err(last_error.unwrap_or(ImageError::Cancelled))
     }
 }
 
@@ -87,14 +87,14 @@ impl Fetch<'_> {
     async fn download_from(&self, endpoint_index: usize, partial: &mut Partial<'_>) -> Result<(), ImageError> {
         let mut attempt = 1;
         loop {
-            let before = partial.length;
+            let length_before = partial.length;
             let failure = match self.attempt_download(endpoint_index, partial).await {
                 Ok(()) => return Ok(()),
                 Err(failure) => self.session.download_failure(endpoint_index, failure),
             };
             // Reset the attempt count after real progress, so a connection that drops every few megabytes still
             // finishes.
-            if partial.length >= before.saturating_add(RETRY_RESET_BYTES) {
+            if partial.length >= length_before.saturating_add(RETRY_RESET_BYTES) {
                 attempt = 1;
             }
             let Some(pause) = retry_delay(attempt, failure.retry) else {

@@ -67,6 +67,7 @@ pub(super) fn client(tls: ClientConfig, proxy: Option<(Intercept, ClientConfig)>
 #[derive(Debug, Clone)]
 pub(super) enum Connector {
     Direct(HttpConnector),
+    /// The address and credentials of the proxy, and the connector that reaches it.
     Proxy(Intercept, HttpsConnector<HttpConnector>),
 }
 
@@ -85,15 +86,15 @@ impl Service<Uri> for Connector {
             Self::Direct(tcp) => {
                 let direct = |tcp| Stream {
                     inner: MaybeHttpsStream::Http(tcp),
-                    is_proxied: false,
+                    needs_full_url: false,
                 };
                 return Box::pin(tcp.call(url).map_ok(direct).map_err(BoxError::from));
             }
             Self::Proxy(proxy, to_proxy) => (proxy, to_proxy),
         };
         let address = proxy.uri().clone();
-        let is_proxied = url.scheme_str() == Some("http");
-        let connecting = if is_proxied {
+        let needs_full_url = url.scheme_str() == Some("http");
+        let connecting = if needs_full_url {
             to_proxy.call(address.clone())
         } else {
             let mut tunnel = Tunnel::new(address.clone(), to_proxy.clone());
@@ -105,7 +106,7 @@ impl Service<Uri> for Connector {
         let failed = move |source| BoxError::from(ProxyError { proxy: address, source });
         Box::pin(
             connecting
-                .map_ok(move |inner| Stream { inner, is_proxied })
+                .map_ok(move |inner| Stream { inner, needs_full_url })
                 .map_err(failed),
         )
     }
@@ -115,12 +116,12 @@ impl Service<Uri> for Connector {
 #[derive(Debug)]
 pub(super) struct Stream {
     inner: MaybeHttpsStream<TokioIo<TcpStream>>,
-    is_proxied: bool,
+    needs_full_url: bool,
 }
 
 impl Connection for Stream {
     fn connected(&self) -> Connected {
-        self.inner.connected().proxy(self.is_proxied)
+        self.inner.connected().proxy(self.needs_full_url)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Downloads a URL to a file through the proxies and CAs that registries use, for `ADD` and `import`.
 //!
-//! The server is no registry, so its certificate is always verified, and it gets only the credentials in the URL.
+//! The server is not a registry, so its certificate is always verified, and it gets only the credentials in the URL.
 
 use std::{path::Path, sync::Arc};
 
@@ -161,7 +161,7 @@ impl Download<'_> {
     }
 }
 
-/// The query is left out of the message, because it often holds a signature.
+/// Returns the error for a failed download. The URL's query is left out, because it often holds a signature.
 fn failed(url: &str, reason: &str) -> ImageError {
     ImageError::Download {
         url: url.split('?').next().unwrap_or_default().to_owned(),

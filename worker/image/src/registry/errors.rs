@@ -46,6 +46,7 @@ pub(super) fn connection_lost(registry: &str, what: &str, source: crate::error::
     ImageError::Unreachable {
         registry: registry.into(),
         url: what.into(),
+        // The hint completes the message: "registry ... cannot be reached any more".
         hint: " any more",
         source,
     }

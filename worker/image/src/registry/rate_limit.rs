@@ -41,9 +41,10 @@ impl RateLimits {
         Some((pause.until - now, pause.detail.clone()))
     }
 
-    /// Records a 429 response.
+    /// Records a 429 response, and pauses the account for the backoff or for `retry_after`, whichever is longer.
     pub(super) fn record(&self, account: Account, detail: &str, retry_after: Option<Duration>, now: Instant) {
         let mut pauses = self.lock();
+        // A pause is remembered for a while after its end, so that another 429 soon afterwards leads to a longer pause.
         pauses.retain(|_, pause| now < pause.until + limits::RATE_LIMIT_PAUSE_MAX);
         let (backoff, earliest) = match pauses.get(&account) {
             // Requests that were already in flight do not count again.

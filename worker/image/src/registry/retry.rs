@@ -18,7 +18,7 @@ pub(super) enum Retry {
         /// The delay that the registry requested, which replaces the backoff.
         retry_after: Option<Duration>,
     },
-    /// The total attempts that the operator has set.
+    /// Retry with a linearly growing delay, up to the total attempts that the operator has set.
     Configured(u32),
 }
 
@@ -37,7 +37,9 @@ impl Failure {
         }
     }
 
-    /// Waits out an outage of a registry that has already answered. `attempts` is the operator's limit.
+    /// Adapts the retry policy to a pull or push that has begun. The registry has already answered, so an outage is
+    /// probably brief and gets more attempts. `attempts` is the operator's limit, which replaces the default. Permanent
+    /// failures, corrupt content and rate limits keep their policy.
     pub(super) fn during_transfer(mut self, attempts: Option<u32>) -> Self {
         let Retry::UpTo { retry_after, .. } = self.retry else {
             return self;

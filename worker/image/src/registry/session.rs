@@ -1,4 +1,7 @@
 //! A registry session for one repository: its endpoints in order, their tokens, and retries.
+//!
+//! An endpoint is the registry or one of its mirrors. A server that wants authentication sends a challenge, and the
+//! session's answer to it, a grant, is reused for later requests to that endpoint.
 
 use std::{
     net::IpAddr,
@@ -42,6 +45,7 @@ pub(crate) struct Session {
     pub(super) repository: String,
     /// The access that tokens are requested for, in addition to what a challenge names.
     pub(super) scopes: Vec<String>,
+    /// The repository's short name, for messages.
     familiar: String,
     /// Whether a request has had a response other than a server error.
     pub(super) has_answered: AtomicBool,
@@ -100,8 +104,11 @@ impl Session {
         if registry == "docker.io" {
             endpoints.extend(Endpoint::for_mirrors(&policy).map(|mirror| SessionEndpoint::new(mirror, None)));
         }
-        let own = Endpoint::for_registry(registry, &policy, &addresses);
-        endpoints.push(SessionEndpoint::new(own, auth.as_ref().and_then(initial_grant)));
+        let registry_endpoint = Endpoint::for_registry(registry, &policy, &addresses);
+        endpoints.push(SessionEndpoint::new(
+            registry_endpoint,
+            auth.as_ref().and_then(initial_grant),
+        ));
         Self {
             transport: Transport::new(state, policy),
             repository: reference.repository().to_owned(),
@@ -124,28 +131,29 @@ impl Session {
 
     /// Fetches the manifest or index for a tag or digest from the first endpoint that has it.
     pub(crate) async fn manifest(&self, reference: &Reference) -> Result<ManifestContent, ImageError> {
-        let mut last = None;
+        let mut last_error = None;
         for endpoint_index in 0..self.endpoints.len() {
             match retrying(|| self.manifest_at(endpoint_index, reference)).await {
                 Ok(content) => return Ok(content),
-                Err(error) => self.record_error(endpoint_index, &error, &mut last),
+                Err(error) => self.record_error(endpoint_index, &error, &mut last_error),
             }
         }
-        Err(last.unwrap_or(ImageError::Cancelled))
+        Err(last_error.unwrap_or(ImageError::Cancelled))
     }
 
-    /// Asks for the digest of a reference with a HEAD request. Returns `None` if only a download can tell, because the
-    /// registry does not support HEAD, or because its error has no body.
+    /// Asks for the digest of a reference with a HEAD request. Returns `None` if the caller must download the manifest
+    /// instead: the registry does not support HEAD or names no digest, or it failed and only the body of a GET response
+    /// would say why.
     pub(crate) async fn current_digest(&self, reference: &Reference) -> Result<Option<Digest>, ImageError> {
-        let mut last = None;
+        let mut last_error = None;
         for endpoint_index in 0..self.endpoints.len() {
             match retrying(|| self.request_manifest(endpoint_index, Method::HEAD, reference)).await {
                 Ok(response) => return Ok(content_digest(response.headers())),
                 Err(ImageError::UnexpectedStatus { status: 405 | 501, .. }) => return Ok(None),
-                Err(error) => self.record_error(endpoint_index, &error, &mut last),
+                Err(error) => self.record_error(endpoint_index, &error, &mut last_error),
             }
         }
-        match last {
+        match last_error {
             Some(error) if error.is_unreachable() || matches!(error, ImageError::Unauthorized { .. }) => Err(error),
             _ => Ok(None),
         }
@@ -269,15 +277,20 @@ impl Session {
                 limit: byte_size(limits::CONFIG_BYTES_MAX),
             });
         }
-        let mut last = None;
+        let mut last_error = None;
         for endpoint_index in 0..self.endpoints.len() {
-            let patiently = |failure| self.download_failure(endpoint_index, failure);
-            match retrying(|| self.small_blob_at(endpoint_index, what, digest).map_err(patiently)).await {
+            let with_transfer_retries = |failure| self.download_failure(endpoint_index, failure);
+            match retrying(|| {
+                self.small_blob_at(endpoint_index, what, digest)
+                    .map_err(with_transfer_retries)
+            })
+            .await
+            {
                 Ok(bytes) => return Ok(bytes),
-                Err(error) => self.record_error(endpoint_index, &error, &mut last),
+                Err(error) => self.record_error(endpoint_index, &error, &mut last_error),
             }
         }
-        Err(last.unwrap_or(ImageError::Cancelled))
+        Err(last_error.unwrap_or(ImageError::Cancelled))
     }
 
     async fn small_blob_at(
@@ -306,7 +319,8 @@ impl Session {
         Ok(bytes)
     }
 
-    /// A mirror is not waited for, because the next endpoint has the blob too.
+    /// Sets the retry policy for a failed blob download. An outage of the registry is waited out, but that of a mirror
+    /// is not, because the next endpoint has the blob too.
     pub(super) fn download_failure(&self, endpoint_index: usize, failure: Failure) -> Failure {
         if self.endpoint(endpoint_index).is_mirror {
             return failure;
@@ -319,7 +333,7 @@ impl Session {
     }
 
     /// Records an endpoint's error. The registry is tried last, so its error replaces those of mirrors.
-    pub(super) fn record_error(&self, endpoint_index: usize, error: &ImageError, last: &mut Option<ImageError>) {
+    pub(super) fn record_error(&self, endpoint_index: usize, error: &ImageError, last_error: &mut Option<ImageError>) {
         let endpoint = self.endpoint(endpoint_index);
         if endpoint.is_mirror {
             tracing::warn!(
@@ -328,7 +342,7 @@ impl Session {
                 "mirror failed; trying the next endpoint"
             );
         }
-        *last = Some(error.clone());
+        *last_error = Some(error.clone());
     }
 
     /// Sends an authorized request to one endpoint, and records a 429 response. `wanted` names the image in errors.
@@ -372,7 +386,8 @@ impl Session {
         outcome
     }
 
-    /// After a 401, reauthenticates once and retries.
+    /// Sends a request with the endpoint's current grant. If the server challenges it, this answers the challenge and
+    /// repeats the request, at most once.
     async fn authorized_request(
         &self,
         endpoint_index: usize,
@@ -380,15 +395,19 @@ impl Session {
         mut request: RegistryRequest,
         wanted: Option<&str>,
     ) -> Result<Response<Incoming>, Failure> {
-        let SessionEndpoint { endpoint, grant: slot } = &self.endpoints[endpoint_index];
-        let mut used = slot.lock().await.clone();
+        let SessionEndpoint {
+            endpoint,
+            grant: shared_grant,
+        } = &self.endpoints[endpoint_index];
+        let mut used_grant = shared_grant.lock().await.clone();
         // A server that the registry merely points to gets no credentials, whatever it asks for.
-        let mut answered = request
+        let is_for_other_server = request
             .location
             .as_ref()
             .is_some_and(|location| !location.is_on_registry());
+        let mut may_answer_challenge = !is_for_other_server;
         loop {
-            if let Some(grant) = &used {
+            if let Some(grant) = &used_grant {
                 grant.authorization.apply(&mut request.headers);
                 request.audience.clone_from(&grant.audience);
             }
@@ -411,16 +430,16 @@ impl Session {
             let may_be_hidden = matches!(error_response.status.as_u16(), 401 | 403 | 404)
                 && challenge.is_none()
                 && redirected_to.is_none();
-            let has_unused_credentials = used.is_none() && self.auth.is_some() && !endpoint.is_mirror;
-            if may_be_hidden && !answered && has_unused_credentials {
+            let has_unused_credentials = used_grant.is_none() && self.auth.is_some() && !endpoint.is_mirror;
+            if may_be_hidden && may_answer_challenge && has_unused_credentials {
                 challenge = self.root_challenge(endpoint).await?;
             }
-            if !answered && let Some(challenge) = challenge {
-                answered = true;
-                used = self
-                    .authorize(endpoint_index, &challenge, redirected_to.clone(), used)
+            if may_answer_challenge && let Some(challenge) = challenge {
+                may_answer_challenge = false;
+                used_grant = self
+                    .authorize(endpoint_index, &challenge, redirected_to.clone(), used_grant)
                     .await?;
-                if used.is_some() {
+                if used_grant.is_some() {
                     continue;
                 }
             }
@@ -460,13 +479,18 @@ impl Session {
         endpoint_index: usize,
         challenge: &Challenge,
         audience: Option<Uri>,
-        used: Option<Grant>,
+        used_grant: Option<Grant>,
     ) -> Result<Option<Grant>, Failure> {
-        let SessionEndpoint { endpoint, grant: slot } = &self.endpoints[endpoint_index];
-        let mut current = slot.lock().await;
-        if *current != used {
+        let SessionEndpoint {
+            endpoint,
+            grant: shared_grant,
+        } = &self.endpoints[endpoint_index];
+        let mut current = shared_grant.lock().await;
+        if *current != used_grant {
+            // Another request has obtained a new grant meanwhile.
             return Ok(current.clone());
         }
+        // The whole registry has moved only if its root redirects to the same server.
         if let Some(target) = &audience {
             let root = self
                 .transport

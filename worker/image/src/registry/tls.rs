@@ -74,14 +74,15 @@ impl TlsSources {
         let Some(found) = list(&self.identity, &["cert", "key"])?.into_iter().next() else {
             return Ok(None);
         };
-        let (certificate_path, key_path) = (found.with_extension("cert"), found.with_extension("key"));
+        let certificate_path = found.with_extension("cert");
+        let key_path = found.with_extension("key");
         if !certificate_path.exists() || !key_path.exists() {
             return Err(invalid(
                 &found,
                 "a client certificate needs NAME.cert and NAME.key; name a CA certificate NAME.crt",
             ));
         }
-        // The parser's error may quote the file.
+        // The parser's error is discarded, because it may quote the private key.
         let key = PrivateKeyDer::from_pem_slice(&read(&key_path)?);
         let key = key.map_err(|_| invalid(&key_path, "it contains no unencrypted private key in PEM format"))?;
         let key = provider
@@ -89,7 +90,8 @@ impl TlsSources {
             .load_private_key(key)
             .map_err(|error| invalid(&key_path, error))?;
         let identity = CertifiedKey::new(read_certificates(&certificate_path)?, key);
-        // Other errors are left to the server: rustls cannot parse the version 1 certificates of `openssl x509 -req`.
+        // Only a definite mismatch is an error here. The check also fails for the version 1 certificates of `openssl
+        // x509 -req`, which rustls cannot parse but a server may accept.
         if identity.keys_match() == Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) {
             return Err(invalid(
                 &key_path,
@@ -121,7 +123,7 @@ fn list(directories: &[PathBuf], extensions: &[&str]) -> Result<Vec<PathBuf>, Im
         let mut paths = paths.map_err(|error| invalid(directory, error))?;
         paths.retain(|path| {
             path.extension()
-                .is_some_and(|own| extensions.iter().any(|wanted| own == *wanted))
+                .is_some_and(|extension| extensions.iter().any(|wanted| extension == *wanted))
         });
         paths.sort();
         found.extend(paths);
@@ -156,7 +158,8 @@ fn invalid(path: &Path, reason: impl ToString) -> ImageError {
     }
 }
 
-/// Checks the dates of a certificate that no chain is built for.
+/// Checks the dates of a server certificate that is itself listed as trusted. No chain is verified for it, so nothing
+/// else checks them.
 fn check_validity(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), CertificateError> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);

@@ -50,7 +50,8 @@ pub(crate) struct RegistryState {
 pub(super) struct Transport {
     pub(super) state: Arc<RegistryState>,
     pub(super) policy: Arc<RegistryPolicy>,
-    /// Treat no server as insecure, because none is a registry.
+    /// Ignores the list of insecure registries and verifies every certificate. It is set for downloads from servers
+    /// that are not registries.
     pub(super) verifies_all: bool,
     system_certificates: OnceCell<Arc<Vec<CertificateDer<'static>>>>,
     /// Clients by the endpoint's authority and the server's origin.
@@ -91,6 +92,7 @@ pub(super) struct RegistryRequest {
     pub(super) upload: Option<UploadBody>,
     /// A URL that an earlier response named, to use in place of the path.
     pub(super) location: Option<Route>,
+    /// The request downloads a blob, so the response headers may take longer.
     pub(super) is_blob: bool,
 }
 
@@ -149,6 +151,7 @@ impl Transport {
         }
         let authority = &endpoint.authority;
         let url = |scheme: &str| parse(&format!("{scheme}://{authority}{}{path}", endpoint.prefix), authority);
+        // Each arm either returns, or falls through to the plain HTTP attempt below.
         match endpoint.scheme {
             Scheme::Https => return self.follow(endpoint, url("https")?, request).await,
             Scheme::Http => return self.follow(endpoint, url("http")?, request).await,
@@ -159,9 +162,10 @@ impl Transport {
             },
         }
         let outcome = self.follow(endpoint, url("http")?, request).await;
-        // Any other status may come from a proxy, another web server, or an HTTPS server that was briefly down.
+        // Plain HTTP is remembered only after a status that a registry would send. Any other status may come from a
+        // proxy, another web server, or an HTTPS server that was briefly down.
         let is_registry = |status: StatusCode| status.is_success() || status == StatusCode::UNAUTHORIZED;
-        if outcome.as_ref().is_ok_and(|last| is_registry(last.response.status())) {
+        if outcome.as_ref().is_ok_and(|reply| is_registry(reply.response.status())) {
             self.plain().insert(authority.clone(), Instant::now());
         } else {
             self.plain().remove(authority);
@@ -179,6 +183,8 @@ impl Transport {
         let mut url = first.clone();
         let origin = request.location.as_ref().map_or(&first, |location| &location.origin);
         for redirects in 0..=limits::REDIRECTS_MAX {
+            // Credentials go only to the server that they are meant for. A form consists of credentials, so it cannot
+            // follow a redirect elsewhere at all.
             let is_audience = is_same_server(request.audience.as_ref().unwrap_or(origin), &url);
             if request.form.is_some() && !is_audience {
                 return Err(withheld_credentials(authority_of(&first), &url));
@@ -228,6 +234,7 @@ impl Transport {
         is_covered_by_endpoint || self.policy.is_insecure(authority_of(url), &[])
     }
 
+    /// Sends one request, through a proxy if one applies, without following redirects.
     async fn exchange(
         &self,
         endpoint: &Endpoint,
@@ -242,9 +249,10 @@ impl Transport {
         request
             .headers_mut()
             .insert(USER_AGENT, HeaderValue::from_static(AGENT));
-        // Inside a tunnel, the header would reach the server.
-        let forwarder = if is_https(&url) { None } else { proxy };
-        if let Some(credentials) = forwarder.as_ref().and_then(Intercept::basic_auth) {
+        // Only a proxy that forwards plain HTTP gets its credentials in the request. HTTPS uses a tunnel, inside which
+        // the header would reach the server.
+        let forwarding_proxy = if is_https(&url) { None } else { proxy };
+        if let Some(credentials) = forwarding_proxy.as_ref().and_then(Intercept::basic_auth) {
             request.headers_mut().insert(PROXY_AUTHORIZATION, credentials.clone());
         }
         let response = send_until_stalled(&client, request)
@@ -260,7 +268,7 @@ impl Transport {
                     seconds: waited.as_secs(),
                 }),
             })?;
-        if let Some(proxy) = forwarder
+        if let Some(proxy) = forwarding_proxy
             && response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED
         {
             let error = ProxyError {
@@ -308,18 +316,18 @@ impl Transport {
             let system = self.system_certificates.get_or_try_init(load).await;
             sources.system = Arc::clone(system.map_err(|_| ImageError::Cancelled)?);
         }
-        let own = self.certificate_directories(authority_of(url));
+        let server_directories = self.certificate_directories(authority_of(url));
         let is_endpoint = authority_of(url) == endpoint.authority;
-        let inherited = if is_endpoint {
+        let endpoint_directories = if is_endpoint {
             Vec::new()
         } else {
             self.certificate_directories(&endpoint.authority)
         };
-        sources.trust = [own.clone(), inherited].concat();
+        sources.trust = [server_directories.clone(), endpoint_directories].concat();
         sources.identity = if endpoint.has_host_of(url) {
             sources.trust.clone()
         } else {
-            own
+            server_directories
         };
         spawn_blocking(move || sources.load())
             .await
@@ -332,7 +340,7 @@ impl Transport {
         } else {
             authority
         };
-        // A redirect could name the host `..`.
+        // A redirect could name the host `..`, which must not become a path outside the certificate directories.
         if name.starts_with('.') {
             return Vec::new();
         }
@@ -433,7 +441,8 @@ fn request_error(url: &Uri, error: impl std::error::Error + Send + Sync + 'stati
     let at_proxy = std::iter::successors(Some(first), |&error| error.source()).any(|error| error.is::<ProxyError>());
     let https_failed = at_connect && is_https(url);
     let at_handshake = https_failed && !at_proxy && !is_network_failure(first);
-    // Without a port, plain HTTP uses another one. Proxies often allow tunnels only to port 443.
+    // Plain HTTP may still work if the TLS handshake failed, if the proxy refused the tunnel (many allow only port
+    // 443), or if the URL has no port, so that HTTP would use a different one.
     let try_plain = https_failed && (at_handshake || at_proxy || url.port().is_none());
     let hint = if at_handshake { TLS_HINT } else { "" };
     let display_url = format!(

@@ -61,13 +61,16 @@ impl Session {
         self
     }
 
-    /// Returns whether the repository has a blob. A refusal counts as no: the upload then gets an error with a message.
+    /// Returns whether the repository has a blob. A refusal counts as no, because a HEAD response cannot say why. The
+    /// upload that follows then fails with the registry's message.
     pub(crate) async fn has_blob(&self, digest: &Digest) -> Result<bool, ImageError> {
         let head = || async {
             let outcome = self
                 .request(REGISTRY, Method::HEAD, self.blob_path(digest), HeaderMap::new(), None)
                 .await;
             outcome.map_err(|failure| {
+                // An outage is waited out only if the registry has answered before, so that a wrong address fails
+                // quickly.
                 if self.has_answered.load(Ordering::Relaxed) {
                     failure.during_transfer(None)
                 } else {
@@ -154,7 +157,7 @@ impl Session {
             ..RegistryRequest::default()
         };
         let response = self.send(REGISTRY, &path, patch, None).await;
-        // A local read error also breaks the connection, but is not the registry's fault.
+        // A local read error also breaks the connection. It is checked first, so that it is not blamed on the registry.
         let sent = sent.get().cloned().transpose().map_err(Failure::permanent)?;
         let response = response?;
         let (digest, size) = sent.ok_or_else(|| self.violation("it confirmed an upload before its end"))?;
@@ -239,7 +242,8 @@ fn put_request(media_type: &str, bytes: Bytes, location: Option<Route>) -> Regis
     }
 }
 
-/// Wraps a blob's body so that reading it to its end fills `sent`. A stored blob that has changed on disk fails there.
+/// Wraps a blob's body so that it is hashed while it is sent. At its end, the digest and size are stored in `sent`. If
+/// the blob cannot be read or has changed on disk, `sent` gets the error instead, and the body fails.
 fn hashed(source: &BlobSource, sent: &Sent) -> UploadBody {
     let open = Arc::clone(&source.open);
     let sent = Arc::clone(sent);
@@ -251,6 +255,7 @@ fn hashed(source: &BlobSource, sent: &Sent) -> UploadBody {
         let expected = expected.clone();
         let mut hasher = Hasher::new(expected.as_ref().map_or(Algorithm::Sha256, Digest::algorithm));
         let mut size = 0;
+        // A final `None` is appended to the blocks, so that the closure learns when the body has ended.
         let items = open().map(Some).chain(stream::iter([None])).filter_map(move |item| {
             let outcome = match item {
                 Some(Ok(bytes)) => {

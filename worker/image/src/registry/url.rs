@@ -38,7 +38,8 @@ fn port_of(url: &Uri) -> u16 {
     url.port_u16().unwrap_or(if is_https(url) { 443 } else { 80 })
 }
 
-/// Parses an HTTP or HTTPS URL. One with a user name is rejected, because that could pass for its host.
+/// Parses an HTTP or HTTPS URL. A URL with a user name is rejected, because the user name could be mistaken for the
+/// host. `registry` is only used in the error.
 pub(super) fn parse(text: &str, registry: &str) -> Result<Uri, ImageError> {
     let is_valid = |url: &Uri| {
         let authority = authority_of(url);
@@ -67,6 +68,7 @@ pub(super) fn resolve(base: &Uri, target: &str) -> String {
     format!("{scheme}://{}{directory}/{target}", authority_of(base))
 }
 
+/// Returns the error for a response that violates the registry protocol.
 pub(super) fn protocol(registry: &str, reason: &str) -> ImageError {
     ImageError::Protocol {
         registry: registry.into(),
