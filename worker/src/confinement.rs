@@ -1,4 +1,8 @@
-//! A node's part in limiting tasks: the volumes of a deployer's services, and the read-only API socket.
+//! Enforces on this node what a deployer's services may mount, and gives tasks the read-only API socket.
+//!
+//! A deployer is a user whose role is limited to a stack. The managers check the specs, but only the node can see its
+//! existing volumes and symlinks. A [`Confinement`] names the stack, and the other volumes that an administrator has
+//! allowed it to use.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +17,8 @@ pub fn task_socket(exec_root: &Path) -> PathBuf {
     exec_root.join("api/ro.sock")
 }
 
-/// The mount is read-only, so that a task cannot change the socket's mode for the others.
+/// Mounts the task socket if the container's labels ask for the API. The mount is read-only, so that a task cannot
+/// change the socket's mode for other tasks.
 pub(crate) fn mount_socket(spec: &mut ContainerSpec, exec_root: &Path) {
     if spec.labels.contains_key(API) {
         let kind = MountKind::Bind {
@@ -27,7 +32,8 @@ pub(crate) fn mount_socket(spec: &mut ContainerSpec, exec_root: &Path) {
     }
 }
 
-/// Checks that a volume is allowed, does not exist yet, or is a plain local one of the stack.
+/// Checks that a deployer may use a volume: an administrator has allowed it, it does not exist yet, or it is a local
+/// volume without options that was created for the stack.
 pub(crate) fn check_volume(volumes: &Volumes, confinement: &Confinement, name: &str) -> Result<(), String> {
     let Confinement { stack, allowed_volumes } = confinement;
     if allowed_volumes.iter().any(|allowed| allowed == name) {
@@ -52,15 +58,16 @@ pub fn check_container(
     confinement: &Confinement,
     container: &ContainerRecord,
 ) -> Result<(), String> {
-    let mut named = container
+    let mut named_volumes = container
         .mounts
         .iter()
         .filter_map(MountPoint::volume)
         .filter(|name| VolumeReport::covers(name));
-    named.try_for_each(|name| check_volume(volumes, confinement, name))
+    named_volumes.try_for_each(|name| check_volume(volumes, confinement, name))
 }
 
-/// Fails if an allowed path of the host leads elsewhere. A task that once had its parent may have left a symlink.
+/// Fails if a host path leads through a symlink. A task that once mounted the path's parent may have left one there, to
+/// reach a path that is not allowed. `/etc/localtime` is exempt, because it is normally a symlink.
 pub(crate) fn check_path(path: &str) -> Result<(), String> {
     match Path::new(path)
         .ancestors()
@@ -74,7 +81,8 @@ pub(crate) fn check_path(path: &str) -> Result<(), String> {
     }
 }
 
-/// `roots` are the daemon's own directories, from which it binds cluster volumes.
+/// Restricts the container of a deployer's task, and checks its mounts. `roots` are the daemon's own directories. Bind
+/// mounts from there, such as cluster volumes, are not checked.
 pub(crate) fn confine(
     spec: &mut ContainerSpec,
     volumes: &Volumes,
@@ -82,12 +90,12 @@ pub(crate) fn confine(
     roots: [&Path; 2],
 ) -> Result<(), String> {
     spec.labels.insert(STACK_LABEL.to_owned(), confinement.stack.clone());
-    // Raw sockets could forge other tasks' packets.
-    if !spec
+    // Raw sockets could forge other tasks' packets, so a task gets them only if its spec adds the capability.
+    let adds_raw_sockets = spec
         .capability_add
         .iter()
-        .any(|name| matches!(name.to_ascii_uppercase().as_str(), "CAP_NET_RAW" | "NET_RAW" | "ALL"))
-    {
+        .any(|name| matches!(name.to_ascii_uppercase().as_str(), "CAP_NET_RAW" | "NET_RAW" | "ALL"));
+    if !adds_raw_sockets {
         spec.capability_drop.push("CAP_NET_RAW".to_owned());
     }
     for mount in &mut spec.mounts {
@@ -99,24 +107,28 @@ pub(crate) fn confine(
         let MountKind::Volume { source, options } = &mut mount.kind else {
             continue;
         };
-        let stored = volumes
+        // The option `device` can bind a host path, both in the existing volume and in one that the mount creates.
+        let stored_options = volumes
             .inspect(source)
             .map(|volume| volume.options.into_labels())
             .unwrap_or_default();
-        [&stored, &options.driver_options]
-            .into_iter()
-            .filter_map(|options| options.get("device"))
-            .filter(|path| !path.starts_with("/dev/"))
-            .try_for_each(|path| check_path(path))?;
+        for driver_options in [&stored_options, &options.driver_options] {
+            if let Some(device) = driver_options.get("device")
+                && !device.starts_with("/dev/")
+            {
+                check_path(device)?;
+            }
+        }
         if confinement.allowed_volumes.contains(source) {
             continue;
         }
         options.labels.insert(STACK_LABEL.to_owned(), confinement.stack.clone());
         if options.driver.is_empty() {
-            // Otherwise a plugin's volume of that name would be used.
+            // Without an explicit driver, a plugin's volume of the same name would be used.
             "local".clone_into(&mut options.driver);
         }
-        if !source.is_empty() {
+        let is_anonymous = source.is_empty();
+        if !is_anonymous {
             check_volume(volumes, confinement, source)?;
         }
     }

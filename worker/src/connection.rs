@@ -1,4 +1,4 @@
-//! A connection to another node whose waits can be cancelled, for moves and standby copies.
+//! Wraps a stream to another node so that every wait on it can be cancelled. Moves and standby copies use it.
 
 use std::error::Error;
 use std::io::{self, Read, Write};
@@ -12,10 +12,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-/// An error is a message for the user.
+/// A node's answer to a request. An error is a message for the user.
 pub(crate) type Reply<T> = Result<T, String>;
 
-/// Why a step failed, as a message for the user.
+/// Why a step of a move or of a data job failed, as a message for the user.
 #[derive(Debug)]
 pub(crate) struct StepError(pub(crate) String);
 
@@ -46,7 +46,8 @@ impl Connection {
         unless_cancelled(&self.cancel, self.stream.receive()).await?
     }
 
-    /// Runs `copy` on a thread, and cancels it if the future is dropped. A failure closes the connection.
+    /// Runs `copy` on a thread, and returns the connection with the result. Dropping the future cancels the copy. A
+    /// failure closes the connection.
     pub(crate) async fn copy<T: Send + 'static>(
         self,
         copy: impl FnOnce(&mut BlockingStream) -> Result<T, TransferError> + Send + 'static,
@@ -95,6 +96,7 @@ impl Write for BlockingStream {
     }
 }
 
+/// Awaits `future`, or fails as soon as `cancel` is cancelled.
 pub(crate) async fn unless_cancelled<T>(cancel: &CancellationToken, future: impl Future<Output = T>) -> io::Result<T> {
     tokio::select! {
         biased;

@@ -1,7 +1,7 @@
 //! Performs the data jobs that the core begins: snapshots, backups, standby copies, and the switch to a copy.
 //!
-//! It makes no decisions. Each job runs on a thread of its own, and locks the directories that it uses, so it waits for a
-//! cancelled job that has yet to end. docs/internals/backups.md describes the files.
+//! It makes no decisions. Each job runs on a thread of its own, and locks the directories that it uses. A new job
+//! therefore waits for a cancelled one that has yet to end. docs/internals/backups.md describes the files.
 
 mod backups;
 mod copies;
@@ -35,16 +35,18 @@ use crate::connection::{StepError, blocking};
 use crate::executor::DataJobs;
 use crate::limits::{DATA_JOB_PROGRESS_INTERVAL, SNAPSHOTS_AT_ONCE};
 
+/// Runs this node's data jobs. Dropping it cancels them.
 #[derive(Debug)]
 pub(crate) struct JobRunner {
     node: NodeId,
     resources: Arc<JobResources>,
+    /// The jobs in progress. The receiver of standby copies watches them, to know which snapshots to accept.
     jobs: watch::Sender<BTreeMap<DataJobId, Arc<Job>>>,
     senders: Arc<standby::Senders>,
 }
 
 impl JobRunner {
-    /// Starts to serve other nodes.
+    /// Creates the runner, registers its peer services, and deletes the snapshots that an earlier daemon left.
     pub(crate) fn serve(node: NodeId, engine: Engine, copies: Copies, peers: Peers, swarm_state: SwarmState) -> Self {
         let jobs = watch::Sender::default();
         peers.serve(standby::SERVICE, Arc::new(standby::Receiver(jobs.subscribe())));
@@ -72,6 +74,8 @@ impl JobRunner {
 impl DataJobs for JobRunner {
     fn begin(&self, assignment: Arc<DataJobAssignment>, inputs: mpsc::Sender<Input>) -> BoxFuture<'static, Vec<Input>> {
         let id = assignment.job.id;
+        // The standby's node gets the same job as the sender. There the job only permits the peer service to accept the
+        // snapshot, and lasts until it is cancelled.
         let is_receiver = assignment.job.node != self.node;
         let job = Arc::new(Job::new(Arc::clone(&self.resources), assignment));
         let jobs = self.jobs.clone();
@@ -119,6 +123,7 @@ async fn run(
     loop {
         if let Ok(result) = tokio::time::timeout(DATA_JOB_PROGRESS_INTERVAL, &mut work).await {
             match (&result, &assigned.work) {
+                // Standby copies are updated too often to log each success.
                 (Ok(_), DataWork::Sync { .. }) => {}
                 (Ok(_), work) => tracing::info!(subject, ?work, "completed a data job"),
                 (Err(StepError(reason)), work) => tracing::warn!(subject, ?work, ?reason, "a data job failed"),
@@ -135,6 +140,7 @@ async fn run(
     }
 }
 
+/// Does a job's work, and blocks until it has ended.
 fn perform(job: &Job, senders: &Arc<standby::Senders>) -> Result<DataJobSuccess, StepError> {
     job.check_names()?;
     match &job.assignment.job.work {

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::limits::{HELPER_LOG_BYTES, HELPER_POLL, HELPER_RETRY, HELPER_TIMEOUT};
 
-/// No account has this ID by convention.
+/// The user and group ID of a helper. By convention, no account has it.
 const USER: u32 = 65_533;
 
 /// What the dynamic linker may need of the host.
@@ -38,6 +38,7 @@ pub(crate) struct Helper {
     /// The program's path in the container. `shoald` runs as the proxy or the tunnel depending on this name.
     command: &'static str,
     directory: PathBuf,
+    /// The path of this daemon's executable on the host.
     program: PathBuf,
     /// The earliest time for the next start, so that a helper that crashes is not restarted in a tight loop.
     next_start: Instant,
@@ -66,10 +67,10 @@ impl Helper {
     /// Returns the containers that run. Deletes those that have exited.
     pub(crate) async fn running(&self) -> io::Result<BTreeSet<ContainerId>> {
         let keeper = self.keeper.clone();
-        let mut all = spawn_blocking(move || keeper.list()).await?.map_err(io::Error::other)?;
-        all.retain(|state| state.id.plugin().is_some_and(|name| name.starts_with(self.name)));
+        let mut containers = spawn_blocking(move || keeper.list()).await?.map_err(io::Error::other)?;
+        containers.retain(|state| state.id.plugin().is_some_and(|name| name.starts_with(self.name)));
         let mut running = BTreeSet::new();
-        for state in all {
+        for state in containers {
             if state.pid.is_some() {
                 running.insert(state.id);
             } else {
@@ -108,7 +109,7 @@ impl Helper {
             max_files: 2,
             attributes: BTreeMap::new(),
         });
-        let failure = format!("the {} did not start: see {}", self.name, log.path.display());
+        let failure_message = format!("the {} did not start: see {}", self.name, log.path.display());
         let mut spec = self.prepare(&id)?;
         spec.log = Some(log);
         if let Err(error) = self.on_keeper(&id, move |keeper, _| keeper.run(&spec)).await {
@@ -116,6 +117,7 @@ impl Helper {
             return Err(error);
         }
         let deadline = Instant::now() + HELPER_TIMEOUT;
+        // Try to connect until the helper listens or exits. After the deadline it is killed, which ends the loop too.
         while self.running().await?.contains(&id) {
             match self.connect(&id).await {
                 Ok(connected) => return Ok(connected),
@@ -123,14 +125,14 @@ impl Helper {
                 Err(_) => self.delete(&id).await?,
             }
         }
-        Err(io::Error::other(failure))
+        Err(io::Error::other(failure_message))
     }
 
     async fn connect(&self, id: &ContainerId) -> io::Result<(ContainerId, Channel)> {
-        // The whole path may be too long for a socket's address.
+        // Connect through a descriptor of the directory, because the whole path may be too long for a socket address.
         let directory = fs::File::open(self.directory.join(id.as_str()).join("run"))?;
         let stream = UnixStream::connect(format!("/proc/self/fd/{}/control", directory.as_raw_fd())).await?;
-        // The helper owns the directory, and could have put a link there.
+        // The helper owns the directory, and could have put a link to another socket there. Check who is listening.
         if stream.peer_cred()?.uid() != USER {
             return Err(io::ErrorKind::PermissionDenied.into());
         }

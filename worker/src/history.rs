@@ -1,5 +1,7 @@
 //! Samples the host, its containers and its routes while the node is in a swarm, and follows the containers' exits and
 //! out-of-memory kills. `shoal-history` makes the frames and the health report, and keeps the files.
+//!
+//! A reading is the raw counters at one time. A frame is what the recorder makes of it: the usage during one period.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -68,7 +70,7 @@ impl History {
             .send_replace(Some(CertificateTimes { renewal, expiry }));
     }
 
-    /// Deletes everything, because another swarm must not read it.
+    /// Deletes the history when the node leaves its swarm, because another swarm must not read it.
     pub(crate) async fn clear(&self) {
         let directory = self.directory.clone();
         let remove = move |store: &mut Option<Store>| {
@@ -80,13 +82,14 @@ impl History {
         }
     }
 
-    /// Runs `work` on a thread that may block, while it holds the lock of the store.
+    /// Runs `work` on a thread that may block, while it holds the lock of the store. Returns what `work` returns, or
+    /// `None` if the thread did not finish.
     async fn with_store<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Option<Store>) -> Option<T> + Send + 'static,
     ) -> Option<T> {
         let mut store = Arc::clone(&self.store).lock_owned().await;
-        spawn_blocking(move || work(&mut store)).await.ok().flatten()
+        spawn_blocking(move || work(&mut store)).await.unwrap_or_default()
     }
 }
 
@@ -107,12 +110,14 @@ impl HistorySampler {
     /// Runs until the future is dropped.
     pub(crate) async fn run(self, events: broadcast::Receiver<LocalEvent>) {
         let directory = self.history.directory.clone();
-        let open = move |store: &mut Option<Store>| {
-            store
-                .insert(Store::open(&directory))
-                .saved_report(now().since(Timestamp(0)).as_secs())
+        let open_store = move |store: &mut Option<Store>| {
+            let opened = store.insert(Store::open(&directory));
+            let unix_seconds = now().since(Timestamp(0)).as_secs();
+            opened.saved_report(unix_seconds)
         };
-        let recorder = Mutex::new(Recorder::new(self.history.with_store(open).await));
+        let saved_report = self.history.with_store(open_store).await;
+        let recorder = Mutex::new(Recorder::new(saved_report));
+        // Wakes `publish` when the health report may have changed.
         let changed = Notify::new();
         tokio::join!(
             self.sample(&recorder, &changed),
@@ -132,10 +137,12 @@ impl HistorySampler {
             let frame = lock(recorder).record(&reading);
             drop(reading);
             changed.notify_one();
-            let error = self
-                .history
-                .with_store(move |store| store.as_mut()?.append(&frame?).err())
-                .await;
+            let append_frame = move |store: &mut Option<Store>| match (store, frame) {
+                (Some(store), Some(frame)) => store.append(&frame).err(),
+                _ => None,
+            };
+            let error = self.history.with_store(append_frame).await;
+            // Warn only about the first of consecutive failures.
             if !is_failing && let Some(error) = &error {
                 tracing::warn!(%error, "failed to write the usage history; it will have a gap");
             }
@@ -216,8 +223,10 @@ impl HistorySampler {
             } else if let Some(assigned) = self.assignments.borrow().tasks.get(&task_of(view.record.key)) {
                 let task = &assigned.task;
                 let has_failed = event.attributes.get("exitCode").is_some_and(|code| code != "0");
-                let should_stay = task.spec.restart.condition == RestartCondition::Any && task.job_iteration.is_none();
-                if task.desired <= TaskState::Complete && (has_failed || should_stay) {
+                let should_never_exit =
+                    task.spec.restart.condition == RestartCondition::Any && task.job_iteration.is_none();
+                let is_still_wanted = task.desired <= TaskState::Complete;
+                if is_still_wanted && (has_failed || should_never_exit) {
                     lock(recorder).count_restart(task.service);
                 }
             }
@@ -264,6 +273,7 @@ fn workload(record: &ContainerRecord) -> Workload {
     }
 }
 
+/// Returns the container's memory limit in bytes, or zero if it has none.
 fn memory_limit(record: &ContainerRecord) -> u64 {
     record.resources.limits.memory_bytes.try_into().unwrap_or(0)
 }
@@ -297,6 +307,7 @@ fn container_reading(usage: &ContainerUsage) -> ContainerReading {
 
 fn route_reading(service: ServiceId, traffic: Traffic) -> RouteReading {
     let Traffic {
+        // The last status class is 5xx.
         responses: [.., errors],
         latencies,
         total_micros: latency_micros,

@@ -27,7 +27,8 @@ impl ImageCollector {
         loop {
             let _elapsed = timeout(IMAGE_COLLECTION_INTERVAL, self.downloaded.notified()).await;
             let keep = images_to_keep(&self.assignments.borrow());
-            // A node that keeps as many images as it may is not told about the others that a revision needs.
+            // The leader's list of images to keep has a maximum length. A full list may omit project files that a
+            // revision still needs, so none are deleted then.
             let knows_all_uses = self.assignments.borrow().kept_images.len() < KEPT_IMAGES_MAX;
             if knows_all_uses && let Err(error) = self.store.expire_project_files(keep.clone()).await {
                 tracing::warn!(error = chain(&error), "failed to delete unused project files");

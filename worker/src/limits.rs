@@ -24,7 +24,8 @@ pub(crate) const EVENT_QUEUE_CAPACITY: usize = 64;
 pub(crate) const CONCURRENT_REMOVALS_MAX: usize = 32;
 /// Images pulled concurrently from registries, and again from peers. Each pull also downloads its layers in parallel.
 pub(crate) const CONCURRENT_PULLS_MAX: usize = 4;
-/// How long a node waits for the grant that a caller needs. The leader informs both at once, and the caller may be faster.
+/// How long a node that is asked for an image waits for the leader's permission to send it. The leader informs both
+/// nodes at once, so the request may arrive first.
 pub(crate) const IMAGE_GRANT_WAIT: Duration = Duration::from_secs(3);
 /// Timeout for a request for an image and for its reply, which may wait for a grant.
 pub(crate) const IMAGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,8 +40,8 @@ pub(crate) const ASSIGNMENT_BYTES_MAX: usize = 64 << 20;
 /// Timeout to connect, register and receive the welcome. It equals the leader's heartbeat timeout. A healthy leader
 /// responds in milliseconds, or in a second on a loaded host.
 pub(crate) const REGISTER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a leader whose host answers no probes may take to answer a heartbeat. The next leader has been elected by
-/// then, and needs this node's report to move the floating addresses of the lost one.
+/// How long a leader whose host answers no probes may take to answer a heartbeat. It is short because a new leader has
+/// been elected by then, and needs this node's report to move the old leader's floating addresses.
 pub(crate) const SILENT_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The delays between attempts to connect. The first is about the time that a new leader needs. With the longest, a
 /// recovered manager is noticed quickly, and a thousand workers do not flood it.
@@ -60,7 +61,7 @@ pub(crate) const HEARTBEATS_MISSED: u32 = 3;
 pub(crate) const REMOVAL_CONFIRMATIONS: u32 = 3;
 /// The retry delay after such a rejection, until the removal is confirmed.
 pub(crate) const UNCONFIRMED_REMOVAL_RETRY: Duration = Duration::from_secs(1);
-/// The retry delay after that. It is long, because only leaving and rejoining helps.
+/// The retry delay once the removal is confirmed. It is long, because only leaving and rejoining helps.
 pub(crate) const CONFIRMED_REMOVAL_RETRY: Duration = Duration::from_secs(30);
 /// Consecutive redirects followed before backing off. During an election, managers may redirect to each other in a
 /// loop.
@@ -103,8 +104,8 @@ pub(crate) const CSI_RESPONSE_BYTES_MAX: usize = 16 << 10;
 /// Delay before retrying a failed CSI call.
 pub(crate) const CSI_RETRY: Duration = Duration::from_secs(2);
 
-/// For a volume, the delay doubles with each failure, as CSI asks of callers. A repaired plugin is used again within
-/// half a minute.
+/// The delays between attempts to mount or unmount a volume. They double with each failure, as CSI asks of callers. A
+/// repaired plugin is used again within half a minute.
 pub(crate) const CSI_VOLUME_BACKOFF: Backoff = Backoff {
     first: CSI_RETRY,
     longest: Duration::from_secs(30),
@@ -129,7 +130,7 @@ pub(crate) const MOVE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Passes before a moving container is stopped. Each at least halves the changes, and more gain little.
 pub(crate) const MOVE_LIVE_PASSES_MAX: usize = 5;
 
-/// A pass that sends less than this is the last before the stop: the final pass will be as short.
+/// If a pass sends fewer bytes than this, the container is stopped next, because the final pass will be as short.
 pub(crate) const MOVE_SMALL_PASS_BYTES: u64 = 1 << 20;
 
 /// Space that must stay free on the target of a move, for its state files and for data that grows during the copy.
@@ -151,7 +152,8 @@ pub(crate) const LOG_ARCHIVE_FREE_PERCENT: u64 = 15;
 /// How often an archive that is not empty is compared with its limits. It costs a `statvfs` if nothing has changed.
 pub(crate) const LOG_ARCHIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The least time between two samples of the history, which counts whole seconds. A sample waits as long for the proxy.
+/// The least time between two samples of the history, which counts whole seconds. It is also how long a sample waits
+/// for the proxy's answer.
 pub(crate) const SAMPLE_GAP: Duration = Duration::from_secs(5);
 /// How long before its expiry a certificate that has not been renewed is reported, as in deploy/monitoring/alerts.yml.
 pub(crate) const CERTIFICATE_NOTICE: Duration = Duration::from_hours(7 * 24);
@@ -164,10 +166,11 @@ pub(crate) const DISK_SPACE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the proxy or the tunnel may take to start or to answer. Then it is replaced.
 pub(crate) const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long an update of the services waits for the proxy, so that a stuck one does not hold up the kernel.
+/// How long an update of the services waits for the proxy, so that a stuck proxy does not delay updates of the kernel's
+/// load balancer.
 pub(crate) const PROXY_APPLY_WAIT: Duration = Duration::from_secs(1);
 
-/// How often a starting helper or a draining proxy is asked.
+/// How often a helper (the proxy or the tunnel) is polled while it starts, and the proxy while it drains a task.
 pub(crate) const HELPER_POLL: Duration = Duration::from_millis(10);
 
 /// How often a proxy is asked whether the longer requests of a removed task have ended.
@@ -176,7 +179,8 @@ pub(crate) const PROXY_BUSY_POLL: Duration = Duration::from_millis(200);
 /// The pause between starts of a helper, and between looks at the proxies that are stopping.
 pub(crate) const HELPER_RETRY: Duration = Duration::from_secs(1);
 
-/// The access log's files if neither the swarm nor the node limits logs. The log driver `local` has the same.
+/// The size and number of the access log's files if neither the swarm nor the node limits logs. They are the defaults
+/// of Docker's log driver `local`.
 pub(crate) const ACCESS_LOG_FILE_BYTES: u64 = 20 << 20;
 pub(crate) const ACCESS_LOG_FILES: u32 = 5;
 
@@ -196,7 +200,8 @@ pub(crate) const SNAPSHOTS_AT_ONCE: usize = 4;
 /// How long the command before a snapshot may run. It may write a dump.
 pub(crate) const SNAPSHOT_COMMAND_TIMEOUT: Duration = Duration::from_hours(1);
 
-/// How long a standby's node waits for the job of a snapshot, which its sender may have received first.
+/// How long a standby's node that is offered a snapshot waits for the matching job, which the sender may have received
+/// first.
 pub(crate) const DATA_JOB_ARRIVAL: Duration = Duration::from_secs(10);
 
 /// How often a data job reports its progress.
@@ -208,16 +213,18 @@ pub(crate) const DIRECTORY_LOCK_POLL: Duration = Duration::from_millis(20);
 /// How long restic may transfer nothing while it opens a repository. By itself it retries for a quarter of an hour.
 pub(crate) const RESTIC_OPEN_STALL: Duration = Duration::from_secs(30);
 
-/// The same for its other work.
+/// How long restic may transfer nothing during a backup, a restore, a check or a prune.
 pub(crate) const RESTIC_STALL: Duration = Duration::from_mins(10);
 
-/// Retries and status lines transfer less than this in those times.
+/// The bytes that restic must transfer to count as active. Its retries and status lines alone stay below this during
+/// either stall timeout.
 pub(crate) const RESTIC_ACTIVITY_BYTES: u64 = 256 << 10;
 
-/// One line of restic's output. The longest is the list of a slot's backups, with about 700 bytes for each.
+/// The maximum length of a line of restic's output. The longest is the list of a slot's backups, with about 700 bytes
+/// for each.
 pub(crate) const RESTIC_LINE_BYTES_MAX: u64 = 32 << 20;
 
-/// The manifest of a snapshot, which comes from a repository or from another node.
+/// The maximum size of a snapshot's manifest, which comes from a repository or from another node.
 pub(crate) const MANIFEST_BYTES_MAX: u64 = 4 << 20;
 
 /// How often the load of autoscaled services is reported. The leader takes a sample to be missing after three periods.

@@ -1,5 +1,5 @@
-//! Takes the samples that the leader needs for canaries and autoscaling. No timer runs while it needs none, or while all such
-//! services sleep.
+//! Takes the load samples that the leader needs for canaries and autoscaling: requests from the proxy, and CPU use from
+//! the engine. No timer runs while the leader needs no samples, or while all such services are scaled to zero.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,16 +28,17 @@ impl LoadSampler {
     pub(crate) async fn run(mut self) {
         let mut routes = self.proxy.routes();
         let mut sampled_at = Instant::now();
-        let mut cpu = CpuReading {
+        let mut last_cpu = CpuReading {
             at: sampled_at,
             nanos: BTreeMap::new(),
         };
-        // A request that waits is reported again, in case there was no leader.
-        let mut must_repeat = false;
+        // A request may be waiting for a service that is scaled to zero. Keep reporting it, in case no leader got the
+        // first report.
+        let mut has_active_requests = false;
         loop {
-            let has_cpu = self.is_cpu_wanted();
+            let wants_cpu = self.is_cpu_wanted();
             let mut period = routes.borrow().as_deref().and_then(proxy_period);
-            if has_cpu || must_repeat {
+            if wants_cpu || has_active_requests {
                 period.get_or_insert(LOAD_PERIOD);
             }
             tokio::select! {
@@ -48,19 +49,22 @@ impl LoadSampler {
                 Ok(()) = self.assignments.changed() => continue,
             }
             sampled_at = Instant::now();
-            let has_proxy = routes.borrow().as_deref().is_some_and(needs_proxy_samples);
+            let wants_proxy_sample = routes.borrow().as_deref().is_some_and(needs_proxy_samples);
             let mut report = LoadReport::default();
-            // `doctor` reports a proxy that does not answer, and the leader misses its samples.
-            if has_proxy && let Ok(reply) = self.proxy.query(ProxyRequest::Sample).await {
+            // A failed query is ignored: `shoal doctor` reports a proxy that does not answer, and the leader notices
+            // the missing samples.
+            if wants_proxy_sample && let Ok(reply) = self.proxy.query(ProxyRequest::Sample).await {
                 report = reply.load;
             }
-            must_repeat = report.requests.as_ref().is_some_and(|active| !active.is_empty());
-            if has_cpu && sampled_at >= cpu.at + LOAD_PERIOD.mul_f32(0.8) {
+            has_active_requests = report.requests.as_ref().is_some_and(|active| !active.is_empty());
+            // The proxy may be sampled more often, but CPU use is read about once per period. The factor allows for a
+            // timer that fires just before a full period since the last reading.
+            if wants_cpu && sampled_at >= last_cpu.at + LOAD_PERIOD.mul_f32(0.8) {
                 let usage = self.read_usage().await;
                 let next = CpuReading::new(&usage);
                 report.anonymous_volumes = usage.iter().filter_map(anonymous_volume).collect();
-                report.cpu = next.millicores_since(&cpu);
-                cpu = next;
+                report.cpu = next.millicores_since(&last_cpu);
+                last_cpu = next;
             }
             if report != LoadReport::default() {
                 let _no_session = self.reports.send(report);
@@ -93,6 +97,8 @@ impl LoadSampler {
     }
 }
 
+/// Returns the task and the mount point of its first writable anonymous volume. The managers cannot find it themselves,
+/// because only the node knows the volumes that an image declares.
 fn anonymous_volume(usage: &ContainerUsage) -> Option<(TaskId, String)> {
     let record = &usage.record;
     let mount = record
@@ -138,6 +144,7 @@ impl CpuReading {
         }
     }
 
+    /// Returns each task's average CPU use since the earlier reading. Tasks that it lacks are left out.
     fn millicores_since(&self, earlier: &Self) -> BTreeMap<TaskId, u64> {
         let micros = (self.at - earlier.at).as_micros() as u64;
         let mut millicores = BTreeMap::new();

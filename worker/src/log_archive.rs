@@ -78,7 +78,7 @@ impl LogArchive {
         }
     }
 
-    /// Returns the names of the tasks.
+    /// Returns the name of the task of each archived file.
     pub(crate) async fn names(&self) -> Vec<String> {
         let files = self.blocking("list the kept logs", Self::files).await;
         files
@@ -90,17 +90,14 @@ impl LogArchive {
     /// Returns the stack of the task `name`. It is empty if there was none, or it was not recorded.
     pub(crate) fn stack(&self, name: &str) -> String {
         let mut value = [0; 256];
-        // The newest file is missing if it was empty.
-        let read = |number| {
-            getxattr(
-                rotated_log_path(&self.path(name), number),
-                STACK_ATTRIBUTE,
-                &mut value[..],
-            )
-            .ok()
-        };
-        let length = (0..2).find_map(read).unwrap_or_default();
-        String::from_utf8_lossy(&value[..length]).into_owned()
+        // The newest file was not archived if it was empty, so also try the first rotated one.
+        for number in 0..2 {
+            let path = rotated_log_path(&self.path(name), number);
+            if let Ok(length) = getxattr(path, STACK_ATTRIBUTE, &mut value[..]) {
+                return String::from_utf8_lossy(&value[..length]).into_owned();
+            }
+        }
+        String::new()
     }
 
     /// Returns the bytes in all files.
@@ -116,7 +113,8 @@ impl LogArchive {
         self.blocking("measure the kept logs", measure).await
     }
 
-    /// The stream holds no file open until its second line is read, so that thousands can wait for their turn.
+    /// Returns the lines of a task's log. It reads the first line and closes the file, and opens it again only when the
+    /// second line is needed. A merge by time can therefore wait on thousands of logs without holding them open.
     pub(crate) async fn lines(&self, name: &str, query: LogQuery) -> Result<Lines, ContainerError> {
         let Some(first) = read_log_file(self.path(name), query.clone()).await?.next().await else {
             return Ok(stream::empty().boxed());
@@ -127,9 +125,10 @@ impl LogArchive {
         Ok(stream::iter([first]).chain(rest).boxed())
     }
 
-    /// Deletes everything, because another swarm must not read it.
+    /// Deletes all logs when the node leaves its swarm, because another swarm must not read them.
     pub(crate) async fn clear(&self) {
         self.blocking("delete the kept logs", |archive| {
+            // No amount of deleting satisfies this shortage, so every file goes.
             archive.prune(SystemTime::now(), u64::MAX)
         })
         .await;
@@ -140,6 +139,7 @@ impl LogArchive {
         loop {
             let prune = |archive: &Self| archive.prune(SystemTime::now(), archive.shortage());
             let Some(expiry) = self.blocking("delete old logs", prune).await else {
+                // The archive is empty, or pruning has failed. Wait for the next log.
                 self.added.notified().await;
                 continue;
             };
@@ -153,6 +153,7 @@ impl LogArchive {
         }
     }
 
+    /// Runs `work` on a thread that may block. If it fails, logs "failed to `action`" and returns the default value.
     async fn blocking<T: Default + Send + 'static>(
         &self,
         action: &str,
@@ -171,6 +172,8 @@ impl LogArchive {
         self.directory.join(format!("{name}.log"))
     }
 
+    /// Hard-links the non-empty files of a rotated log into the archive, or copies them if it is on another file
+    /// system.
     fn link(&self, name: &str, stack: &str, log: &Path) -> io::Result<()> {
         for number in 0..LOG_FILES_MAX {
             let source = rotated_log_path(log, number);
@@ -186,7 +189,8 @@ impl LogArchive {
                 Err(error) if error.kind() == io::ErrorKind::CrossesDevices => fs::copy(&source, &target).map(drop)?,
                 linked => linked?,
             }
-            // Without it, only a role for the whole swarm shows the log after its service is removed.
+            // The file system may lack extended attributes. Once the service is removed, only users with a role for the
+            // whole swarm can then read the log.
             let _unsupported = setxattr(&target, STACK_ATTRIBUTE, stack.as_bytes(), XattrFlags::empty());
             self.added.notify_one();
         }
@@ -209,7 +213,8 @@ impl LogArchive {
         wanted.saturating_sub(disk.f_bavail * disk.f_frsize)
     }
 
-    /// Deletes the oldest files, at least `shortage` bytes of them. Returns when the next one expires.
+    /// Deletes the expired files, and then the oldest ones until the archive fits its size limit and at least
+    /// `shortage` bytes are freed. Returns when the next file expires, or `None` if no file is left.
     fn prune(&self, now: SystemTime, shortage: u64) -> io::Result<Option<SystemTime>> {
         let mut files = Vec::new();
         for file in self.files()? {

@@ -6,6 +6,10 @@
 //!
 //! Invariants: the source serves only the target of a move that it has offered, once. A step that deletes or publishes
 //! files waits until the move's transfer has ended.
+//!
+//! A move's subject is a standalone container, or the volumes of a slot or group. A pass sends what has changed since
+//! the previous pass. The source fences the subject, which keeps it from running there, before the final pass. The
+//! target stages the data in a separate directory, and publishes it by turning it into the real container and volumes.
 
 mod lookup;
 mod messages;
@@ -69,7 +73,7 @@ struct Transfer {
     offer: OnceLock<Arc<MoveAssignment>>,
     /// On the source: the subject has stopped, so the final pass may begin.
     is_stopped: watch::Sender<bool>,
-    /// On the source: how the target's connection ended.
+    /// On the source: how the target's connection ended, or `None` until it has.
     served: watch::Sender<Option<Result<(), String>>>,
 }
 
@@ -103,7 +107,8 @@ impl Mover {
         inputs: &mpsc::Sender<Input>,
     ) -> Result<(), StepError> {
         let engine = &self.parts.engine;
-        if matches!(step, MoveStep::Release { .. } | MoveStep::DropOld | MoveStep::Discard) {
+        let ends_move = matches!(step, MoveStep::Release { .. } | MoveStep::DropOld | MoveStep::Discard);
+        if ends_move {
             transfer.close().await;
             self.transfers().remove(&id);
         }
@@ -122,7 +127,7 @@ impl Mover {
         }
     }
 
-    /// What the subject consists of on this node now.
+    /// Returns the containers and volumes that the subject consists of on this node now.
     fn content(&self, subject: &MoveSubject) -> MoveContent {
         match subject {
             MoveSubject::Container { id, .. } => MoveContent::Container(id.clone()),
@@ -144,7 +149,8 @@ impl Mover {
     }
 }
 
-/// Returns whether a name that is `SERVICE.SLOT`, or begins with that and a dot, is of a slot that moves.
+/// Returns whether a slot (`SERVICE.SLOT`) or a task (`SERVICE.SLOT.ID`) is part of the subject. If the subject is a
+/// group, that includes every slot of its services.
 fn has_slot_of(subject: &MoveSubject, name: &str) -> bool {
     let MoveSubject::Task { service_name, slot, .. } = subject else {
         return false;
@@ -187,18 +193,24 @@ impl Moves for Mover {
             }
             Input::Move(MoveInput::Done { id, result })
         }));
-        running.map(|done| done.into_iter().collect()).boxed()
+        running
+            .map(|joined| match joined {
+                Ok(result) => vec![result],
+                Err(_) => Vec::new(),
+            })
+            .boxed()
     }
 }
 
 impl Transfer {
+    /// Cancels the transfer, waits until no data is being copied, and drops the connection.
     async fn close(&self) {
         self.cancel.cancel();
         *self.download.lock().await = None;
     }
 }
 
-/// Ends the moves of a node that has left its swarm. It keeps every complete copy, and starts none.
+/// Ends the moves of a node that has left its swarm. It keeps every complete copy of the data, but starts no container.
 pub(crate) async fn abandon_moves(engine: &Engine) -> Result<(), ContainerError> {
     for (id, _, stage) in engine.moves().list() {
         match stage_of(&stage) {

@@ -74,6 +74,7 @@ impl PeerImages {
             .digest()
             .cloned()
             .ok_or_else(|| failed(format!("image {image} has no digest")))?;
+        // A local copy is enough only if this node could pass it on to others.
         if let Some(id) = self.store.find_by_digest(&digest)
             && self.store.can_send(&digest)
         {
@@ -136,7 +137,8 @@ impl Handler for ImageService {
 }
 
 impl ImageService {
-    /// A caller without a grant does not learn whether this node has the image.
+    /// Returns the digest in `text` if the leader has granted that image to the caller and this node can send it. The
+    /// grant is checked first, so a caller without one does not learn whether this node has the image.
     async fn authorize(&self, caller: NodeId, text: &str) -> Result<Digest, &'static str> {
         let malformed = "the digest is malformed";
         let grant = ImageGrant {

@@ -1,8 +1,8 @@
 //! Keeps an HTTP proxy running while this node has routes, and passes it their changes.
 //!
-//! A proxy from another program file, or for other ports or log limits, is replaced. Its successor accepts on the same
-//! sockets before it is told to stop, so no connection is refused. Nothing is touched until a manager has sent the
-//! routes.
+//! A proxy that runs another executable, as after an upgrade, or has other ports or log limits is replaced. Its
+//! successor accepts on the same sockets before the old proxy is told to stop, so no connection is refused. Nothing is
+//! touched until a manager has sent the routes.
 
 mod access_log;
 mod process;
@@ -30,18 +30,23 @@ type Query = (ProxyRequest, oneshot::Sender<Result<Reply, String>>);
 /// Sends routes and queries to the task that supervises the proxy.
 #[derive(Debug, Clone)]
 pub struct ProxyHandle {
+    /// The routes to serve, or `None` until a manager has sent them.
     wanted: watch::Sender<Option<Arc<RouteTable>>>,
     progress: watch::Receiver<Progress>,
+    /// The tasks that have left the routes and still have open requests.
     busy_tasks: watch::Receiver<BTreeSet<TaskId>>,
     queries: mpsc::Sender<Query>,
+    /// Notified when the proxy may have a load sample that the leader needs at once.
     urgent: Arc<Notify>,
     log: AccessLogFiles,
 }
 
+/// How far the supervisor has come with the wanted routes.
 #[derive(Debug, Default)]
 struct Progress {
     /// The last table that was applied, or that failed.
     handled: Option<Arc<RouteTable>>,
+    /// The proxy is giving the requests of removed tasks a short time to finish.
     is_draining: bool,
 }
 
@@ -85,7 +90,7 @@ impl ProxyHandle {
         self.wanted.borrow().as_ref().is_some_and(|routes| !routes.0.is_empty())
     }
 
-    /// Fails with the reason why no proxy runs.
+    /// Sends a request to the proxy. If no proxy runs, the error says why.
     pub async fn query(&self, request: ProxyRequest) -> Result<Reply, String> {
         let (reply, response) = oneshot::channel();
         drop(self.queries.send((request, reply)).await);
@@ -96,7 +101,7 @@ impl ProxyHandle {
 
     /// Visits the requests that follow the sequence number `after`, from the latest to the oldest.
     pub async fn walk_log(&self, after: u64, visit: LogVisitor<'_>) -> Result<LogWalk, String> {
-        // If the request at the cursor is still in memory, no file is read.
+        // Also ask for the request at the cursor. If it is still in memory, the walk ends there and reads no file.
         let recent = self.query(ProxyRequest::Log(after.saturating_sub(1))).await?.log;
         self.log
             .walk(recent, after, visit)
@@ -127,6 +132,7 @@ impl Default for ProxyHandle {
     }
 }
 
+/// The actor that starts, updates and replaces the proxy.
 #[derive(Debug)]
 pub(crate) struct ProxySupervisor {
     processes: Processes,
@@ -135,9 +141,11 @@ pub(crate) struct ProxySupervisor {
     busy_tasks: watch::Sender<BTreeSet<TaskId>>,
     queries: mpsc::Receiver<Query>,
     urgent: Arc<Notify>,
+    /// The control connection to the current proxy.
     channel: Option<Channel>,
-    /// What the proxy behind `channel` has.
+    /// The routes that the current proxy has. Only differences from them are sent.
     sent: Arc<RouteTable>,
+    /// Why the last attempt to apply the routes failed.
     error: Option<String>,
 }
 
@@ -173,6 +181,7 @@ impl ProxySupervisor {
         loop {
             let is_draining = self.reconcile().await;
             let is_busy = !self.busy_tasks.borrow().is_empty();
+            // The proxy is polled only while there is something to wait for or to retry.
             let is_unfinished = is_busy || self.error.is_some() || self.processes.has_others();
             let period = if is_draining {
                 HELPER_POLL
@@ -186,9 +195,10 @@ impl ProxySupervisor {
                 tokio::select! {
                     Ok(()) = self.wanted.changed() => break,
                     () = &mut pause, if is_unfinished => break,
+                    // Outside a call, the proxy only ever writes to ask for a sample.
                     tag = next_tag(&mut self.channel) => match tag {
                         Ok(_) => self.urgent.notify_one(),
-                        Err(_) => break self.lose("it has exited"),
+                        Err(_) => break self.abandon_proxy("it has exited"),
                     },
                     Some((request, reply)) = self.queries.recv() => {
                         let was_open = self.channel.is_some();
@@ -202,7 +212,8 @@ impl ProxySupervisor {
         }
     }
 
-    /// Returns whether the proxy is draining a task.
+    /// Applies the wanted routes, and publishes the outcome to the handles. Returns whether the proxy is draining a
+    /// task.
     async fn reconcile(&mut self) -> bool {
         let Some(routes) = self.wanted.borrow_and_update().clone() else {
             return false;
@@ -229,6 +240,7 @@ impl ProxySupervisor {
         is_draining
     }
 
+    /// Starts or replaces the proxy if necessary, and sends it the changes. A table without settings stops the proxy.
     async fn apply(&mut self, routes: &Arc<RouteTable>) -> io::Result<Reply> {
         let Some(settings) = routes.settings() else {
             self.channel = None;
@@ -245,7 +257,7 @@ impl ProxySupervisor {
                     self.channel = Some(channel);
                     self.sent = Arc::default();
                 }
-                // The proxy on the old ports goes on, and must not fall behind.
+                // The old proxy keeps serving, so it still gets the routes. The error is returned afterwards.
                 Err(error) if self.channel.is_some() => opened = Err(error),
                 Err(error) => return Err(error),
             }
@@ -256,6 +268,8 @@ impl ProxySupervisor {
         opened.map(|()| reply)
     }
 
+    /// Sends a request to the current proxy, and gives that proxy up if the call fails. While the routes cannot be
+    /// applied, a request for statistics fails with the reason.
     async fn call(&mut self, request: &ProxyRequest) -> io::Result<Reply> {
         if let (Some(error), ProxyRequest::Stats | ProxyRequest::RouteStats) = (&self.error, request) {
             return Err(io::Error::other(error.clone()));
@@ -270,16 +284,18 @@ impl ProxySupervisor {
         if outcome.as_ref().is_ok_and(|reply| reply.is_urgent) {
             self.urgent.notify_one();
         }
-        outcome.inspect_err(|error| self.lose(&error.to_string()))
+        outcome.inspect_err(|error| self.abandon_proxy(&error.to_string()))
     }
 
-    fn lose(&mut self, reason: &str) {
+    /// Gives up the current proxy, so that the next reconciliation replaces it.
+    fn abandon_proxy(&mut self, reason: &str) {
         tracing::warn!(reason, "replacing the HTTP proxy");
         self.channel = None;
         self.processes.forget_current();
     }
 }
 
+/// Reads the first byte of the proxy's next message. Without a proxy, it waits forever.
 async fn next_tag(channel: &mut Option<Channel>) -> io::Result<u8> {
     match channel {
         Some(channel) => channel.next_tag().await,

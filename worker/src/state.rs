@@ -5,6 +5,9 @@
 //! used.
 //!
 //! A file that cannot be parsed is left in place, and the daemon refuses to start.
+//!
+//! `assignments` has the last assignments, and `ended` the tasks that have ended. The code calls the unsynced copies
+//! volatile.
 
 use std::fs::{self, File};
 use std::io;
@@ -38,7 +41,8 @@ impl StateFiles {
         }
         let boot = fs::read(BOOT_ID).unwrap_or_default();
         let boot_path = files.volatile_directory.join(BOOT);
-        if fs::read(&boot_path).ok().as_ref() != Some(&boot) {
+        let is_same_boot = fs::read(&boot_path).is_ok_and(|recorded| recorded == boot);
+        if !is_same_boot {
             for name in [ASSIGNMENTS, ENDED] {
                 remove(&files.volatile_directory.join(name))?;
             }
@@ -98,6 +102,7 @@ impl StateFiles {
         self.directory.join(TUNNEL_KEYS)
     }
 
+    /// Reads one state file, and prefers its volatile copy, which is never older. Returns `None` if neither exists.
     fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, WorkerError> {
         let saved_path = self.directory.join(name);
         let volatile_path = self.volatile_directory.join(name);
@@ -108,7 +113,8 @@ impl StateFiles {
             return Ok(saved_value);
         };
         let value = decode(&volatile_path, &volatile)?;
-        // The daemon must start on a full disk. The copy stays until the next save or reboot.
+        // A failure is only logged, because the daemon must start on a full disk. The volatile copy stays until the
+        // next save or reboot.
         if let Err(error) = self.persist(name, &volatile) {
             tracing::error!(error = chain(&error), "failed to save the assignments");
         }
@@ -123,15 +129,16 @@ impl StateFiles {
 
 /// Encodes the files that changed, in the order in which they must be written.
 fn encoded(record: &StateUpdate) -> Result<Vec<(&'static str, Vec<u8>)>, WorkerError> {
-    let assignments = record
-        .assignments
-        .as_ref()
-        .map(|set| (ASSIGNMENTS, codec::encode(&**set)));
-    let ended = record.ended.as_ref().map(|ended| (ENDED, codec::encode(&**ended)));
-    let files = assignments.into_iter().chain(ended);
-    files
-        .map(|(name, bytes)| Ok((name, bytes.map_err(WorkerError::Encode)?)))
-        .collect()
+    let mut files = Vec::new();
+    if let Some(assignments) = &record.assignments {
+        let bytes = codec::encode(&**assignments).map_err(WorkerError::Encode)?;
+        files.push((ASSIGNMENTS, bytes));
+    }
+    if let Some(ended) = &record.ended {
+        let bytes = codec::encode(&**ended).map_err(WorkerError::Encode)?;
+        files.push((ENDED, bytes));
+    }
+    Ok(files)
 }
 
 fn read_file(path: &Path) -> Result<Option<Vec<u8>>, WorkerError> {

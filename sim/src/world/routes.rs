@@ -12,7 +12,8 @@ use crate::scenario::Scenario;
 use crate::stream::Up;
 
 impl<S: Scenario> World<S> {
-    /// Applies what an action means for routes. Returns its result if that depends on them.
+    /// Simulates the effect of a worker's action on routed traffic. Returns the action's result if it waits for ports
+    /// that the task has not opened yet, and `None` if the action has its usual result.
     pub(super) fn apply_to_routes(&mut self, host: HostId, action: &Action) -> Option<Input> {
         match action {
             Action::AwaitPorts { task, ports, .. } if self.hosts[host.0].is_opening_ports(*task, self.queue.now()) => {
@@ -36,10 +37,11 @@ impl<S: Scenario> World<S> {
             return;
         };
         let kernel = &mut self.hosts[host.0].kernel;
-        let (Some(before), Some(after)) = (kernel.services.as_deref().and_then(backends), backends(next)) else {
+        let (Some(old_backends), Some(new_backends)) = (kernel.services.as_deref().and_then(backends), backends(next))
+        else {
             return;
         };
-        for task in before.difference(&after) {
+        for task in old_backends.difference(&new_backends) {
             if self.rng.chance(per_mille) {
                 kernel
                     .open_requests
@@ -48,7 +50,8 @@ impl<S: Scenario> World<S> {
         }
     }
 
-    /// Tells the leader about a newly applied revision, or about a change of the open requests.
+    /// Tells the leader which revision the host has applied and which tasks still have open requests, if either has
+    /// changed. `revision` is `None` if no new revision has been applied.
     pub(super) fn report_applied(&mut self, host: HostId, revision: Option<Revision>) {
         let now = self.queue.now();
         let host_state = &mut self.hosts[host.0];
@@ -65,6 +68,7 @@ impl<S: Scenario> World<S> {
         }
     }
 
+    /// Records a violation for each task that is reported as running before it has opened its ports.
     pub(super) fn check_running_tasks_listen(&mut self, host: HostId, reports: &[TaskReport]) {
         for report in reports
             .iter()
@@ -92,6 +96,7 @@ impl SimHost {
     }
 }
 
+/// Returns the tasks that the routes send requests to, or `None` if the set has no route table.
 fn backends(services: &ServiceSet) -> Option<BTreeSet<TaskId>> {
     let routed = services.routes.as_ref()?.services();
     Some(routed.flat_map(|service| service.backends.keys().copied()).collect())

@@ -1,4 +1,6 @@
 //! Simulates the streams between workers and managers: opens them, carries frames in both directions, and breaks them.
+//!
+//! Frames go "up" from the worker to the manager, and "down" the other way. Each end of a stream is closed separately.
 
 use std::sync::Arc;
 
@@ -14,7 +16,9 @@ use crate::scenario::Scenario;
 use crate::stream::{Channel, Direction, Down, Stream, Up};
 
 impl<S: Scenario> World<S> {
-    /// Handles a worker's request to open a stream, which has arrived at a manager.
+    /// Handles a worker's request to open a stream, which has arrived at a manager. The request is dropped during a
+    /// partition, or if `generation` shows that it is from an earlier run of the worker's daemon. `attempt` identifies
+    /// the request in the worker's search for the leader.
     pub(crate) fn on_stream_requested(&mut self, agent: HostId, generation: u64, attempt: u64, manager: HostId) {
         if !self.network.connects(agent, manager) || self.hosts[agent.0].generation != generation {
             return;
@@ -64,12 +68,11 @@ impl<S: Scenario> World<S> {
             observed_address: from.ip(),
             data_path_address: None,
         };
-        let certificate = from
-            .certificate
-            .map(|role| Input::CertificateRole { node: from.node, role });
+        let node = from.node;
+        let certificate_role = from.certificate;
         self.feed_manager(manager, opened);
-        if let Some(input) = certificate {
-            self.feed_manager(manager, input);
+        if let Some(role) = certificate_role {
+            self.feed_manager(manager, Input::CertificateRole { node, role });
         }
         self.queue.schedule(SESSION_TIMEOUT, Event::KeepAlive { session });
     }
@@ -132,11 +135,11 @@ impl<S: Scenario> World<S> {
 
     /// Resumes the delivery of queued frames after a partition has healed.
     pub(crate) fn resume_streams(&mut self) {
-        let waiting = |stream: &Stream| !stream.up.is_empty() || !stream.down.is_empty();
+        let has_queued_frames = |stream: &Stream| !stream.up.is_empty() || !stream.down.is_empty();
         let sessions: Vec<SessionId> = self
             .streams
             .iter()
-            .filter(|(_, stream)| waiting(stream))
+            .filter(|(_, stream)| has_queued_frames(stream))
             .map(|(session, _)| *session)
             .collect();
         for session in sessions {
@@ -310,8 +313,8 @@ impl<S: Scenario> World<S> {
         }
     }
 
-    /// Closes a stopped daemon's ends of its streams. The peers are notified unless `silently` is set, as after a power
-    /// loss.
+    /// Closes the ends of the streams that a stopped manager had. With `agents_too`, the host's agent has stopped as
+    /// well, and its ends are closed too. The peers are notified unless `silently` is set, as after a power loss.
     pub(crate) fn break_streams(&mut self, host: HostId, agents_too: bool, silently: bool) {
         let is_affected = |stream: &Stream| stream.manager == host || (agents_too && stream.agent == host);
         let sessions: Vec<SessionId> = self
@@ -324,9 +327,15 @@ impl<S: Scenario> World<S> {
             let Some(stream) = self.streams.get_mut(&session) else {
                 continue;
             };
-            let manager = stream.manager == host && std::mem::take(&mut stream.manager_open);
-            let agent = stream.agent == host && agents_too && std::mem::take(&mut stream.agent_open);
-            if manager && !silently {
+            let closes_manager_end = stream.manager == host && stream.manager_open;
+            let closes_agent_end = agents_too && stream.agent == host && stream.agent_open;
+            if closes_manager_end {
+                stream.manager_open = false;
+            }
+            if closes_agent_end {
+                stream.agent_open = false;
+            }
+            if closes_manager_end && !silently {
                 self.send_down(
                     session,
                     Down::Closed {
@@ -335,7 +344,7 @@ impl<S: Scenario> World<S> {
                     },
                 );
             }
-            if agent && !silently {
+            if closes_agent_end && !silently {
                 self.send_up(session, Up::Closed);
             }
             self.remove_stream_if_closed(session);
@@ -385,10 +394,10 @@ fn describe_up(frame: &Up) -> String {
         Up::Renew(number) => format!("renew {number}"),
         Up::Departure(departure) => format!("announces {departure:?}"),
         Up::Reports(reports) => {
-            let each = reports
+            let descriptions = reports
                 .iter()
                 .map(|report| format!("{} {:?}", report.task, report.status.state));
-            format!("reports {}", each.collect::<Vec<_>>().join(", "))
+            format!("reports {}", descriptions.collect::<Vec<_>>().join(", "))
         }
         Up::PathFaults(faults) => format!("{} unreachable", faults.unreachable.len()),
         Up::Verified(verification) => format!("verified {}", verification.number),
@@ -408,16 +417,19 @@ fn describe_down(frame: &Down) -> String {
     match frame {
         Down::Welcome => "welcome".to_owned(),
         Down::Assign(diff) => {
-            let wanted = |task: &Option<Arc<shoal_proto::model::TaskAssignment>>| {
+            let desired_state = |task: &Option<Arc<shoal_proto::model::TaskAssignment>>| {
                 task.as_ref()
                     .map_or("removed".to_owned(), |assigned| format!("{:?}", assigned.task.desired))
             };
-            let each = diff.tasks.iter().map(|(id, task)| format!("{id} {}", wanted(task)));
+            let descriptions = diff
+                .tasks
+                .iter()
+                .map(|(id, task)| format!("{id} {}", desired_state(task)));
             format!(
                 "assign {}->{}: {}",
                 diff.base.0,
                 diff.result.0,
-                each.collect::<Vec<_>>().join(", ")
+                descriptions.collect::<Vec<_>>().join(", ")
             )
         }
         Down::SwarmInfo(swarm_info) => format!("swarm info {:?} {}", swarm_info.role, swarm_info.managers.join(" ")),

@@ -40,6 +40,8 @@ pub fn boxed_async(_: TokenStream, item: TokenStream) -> TokenStream {
     item.into_token_stream().into()
 }
 
+/// Rewrites an `async fn` as a function that returns a boxed future, and leaves other functions alone. `body` is `None`
+/// for a trait method without a default.
 fn box_future(signature: &mut Signature, body: Option<&mut Block>) {
     if signature.asyncness.take().is_none() {
         return;
@@ -74,6 +76,7 @@ fn move_arguments(signature: &mut Signature) -> Vec<Stmt> {
         let FnArg::Typed(argument) = argument else { continue };
         let name = format_ident!("argument_{index}");
         let pattern = mem::replace(&mut *argument.pat, parse_quote!(#name));
+        // The first statement moves the argument even if its pattern, such as `_`, binds nothing.
         statements.push(parse_quote!(let #name = #name;));
         statements.push(parse_quote!(let #pattern = #name;));
     }
@@ -102,5 +105,6 @@ impl VisitMut for OneLifetime {
         }
     }
 
+    /// Skips the arguments of `Fn(..)` types, whose elided lifetimes belong to each call of the closure.
     fn visit_parenthesized_generic_arguments_mut(&mut self, _: &mut syn::ParenthesizedGenericArguments) {}
 }

@@ -112,6 +112,7 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     sync_directory(parent_of(path)?)
 }
 
+/// Returns the directory that contains `path`, which is `.` for a bare file name.
 pub(crate) fn parent_of(path: &Path) -> io::Result<&Path> {
     let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     Ok(if parent.as_os_str().is_empty() {

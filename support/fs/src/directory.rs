@@ -1,4 +1,4 @@
-//! Crash-safe removal of directories, and the paths of open ones.
+//! Removes and renames directories so that a crash leaves no partial state, and gives open descriptors a path.
 
 use std::fs;
 use std::io;
@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use crate::atomic::sync_parent;
 use crate::mount_table::check_unmounted;
 
-/// Returns a path to the file or directory behind a descriptor, wherever it is now. It is valid while that is open.
+/// Returns a path to the file or directory behind a descriptor, even if it has been renamed. The path is valid while
+/// the descriptor is open.
 pub fn descriptor_path(descriptor: impl AsFd) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", descriptor.as_fd().as_raw_fd()))
 }
@@ -37,22 +38,24 @@ pub fn finish_removal(path: &Path) -> io::Result<()> {
     crate::remove_tree(&removed_name(path))
 }
 
+/// Returns the name that a directory has while its content is being deleted.
 fn removed_name(path: &Path) -> PathBuf {
     path.with_added_extension("removed")
 }
 
-/// Durably renames `path` to `wanted` in the same directory, or to `wanted-2` and so on if that exists. Returns the new path.
+/// Durably renames `path` to `wanted` in the same directory. If that name is taken, it tries `wanted-2`, `wanted-3` and
+/// so on. Returns the new path.
 pub fn rename_aside(path: &Path, wanted: &Path) -> io::Result<PathBuf> {
-    let mut free = wanted.to_owned();
+    let mut candidate = wanted.to_owned();
     let mut number = 1;
-    while free.symlink_metadata().is_ok() {
+    while candidate.symlink_metadata().is_ok() {
         number += 1;
-        free = wanted.to_owned();
-        free.as_mut_os_string().push(format!("-{number}"));
+        candidate = wanted.to_owned();
+        candidate.as_mut_os_string().push(format!("-{number}"));
     }
-    fs::rename(path, &free)?;
-    sync_parent(&free)?;
-    Ok(free)
+    fs::rename(path, &candidate)?;
+    sync_parent(&candidate)?;
+    Ok(candidate)
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use std::path::Path;
 pub fn directory_size(directory: &Path) -> io::Result<u64> {
     let device = fs::symlink_metadata(directory)?.dev();
     let mut bytes = 0_u64;
-    let mut seen = BTreeSet::new();
+    let mut linked_inodes = BTreeSet::new();
     let mut directories = vec![directory.to_owned()];
     while let Some(directory) = directories.pop() {
         let entries = match fs::read_dir(&directory) {
@@ -23,20 +23,20 @@ pub fn directory_size(directory: &Path) -> io::Result<u64> {
         };
         for entry in entries {
             let entry = entry?;
-            let found = match entry.metadata() {
+            let metadata = match entry.metadata() {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                found => found?,
+                metadata => metadata?,
             };
-            if found.dev() != device {
+            if metadata.dev() != device {
                 continue;
             }
-            if found.is_dir() {
+            if metadata.is_dir() {
                 directories.push(entry.path());
                 continue;
             }
-            let is_first_link = found.nlink() == 1 || seen.insert(found.ino());
+            let is_first_link = metadata.nlink() == 1 || linked_inodes.insert(metadata.ino());
             if is_first_link {
-                bytes += found.len();
+                bytes += metadata.len();
             }
         }
     }

@@ -8,7 +8,7 @@ pub fn chain(error: &dyn Error) -> String {
     let mut source = error.source();
     while let Some(cause) = source {
         let cause_text = cause.to_string();
-        // A transparent variant shows its cause's own text.
+        // An `#[error(transparent)]` variant already ends with its cause's text, which must not appear twice.
         if !text.ends_with(&cause_text) {
             text.push_str(": ");
             text.push_str(&cause_text);

@@ -36,6 +36,7 @@ pub fn parse(mountinfo: impl AsRef<[u8]>) -> Vec<MountEntry> {
         .collect()
 }
 
+/// Parses a line of the form `ID PARENT DEVICE ROOT POINT OPTIONS [OPTIONAL...] - TYPE SOURCE SUPER_OPTIONS`.
 fn parse_line(line: &[u8]) -> Option<MountEntry> {
     let text = |field: &[u8]| String::from_utf8_lossy(field).into_owned();
     let mut fields = line.split(|byte| *byte == b' ');
@@ -55,7 +56,7 @@ fn parse_line(line: &[u8]) -> Option<MountEntry> {
     })
 }
 
-/// The kernel writes a space, tab, newline or backslash as a backslash and three octal digits.
+/// Decodes a path, in which the kernel writes a space, tab, newline or backslash as a backslash and three octal digits.
 fn unescape(field: &[u8]) -> Option<PathBuf> {
     let mut parts = field.split(|byte| *byte == b'\\');
     let mut path = parts.next()?.to_vec();

@@ -22,6 +22,7 @@ pub fn in_namespace<T: Send>(
     work: impl FnOnce() -> io::Result<T> + Send,
 ) -> io::Result<T> {
     on_thread(move || {
+        // A thread cannot change its mount namespace while it shares its root and working directory with others.
         unshare(UnshareFlags::FS)?;
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Mount))?;
         work()

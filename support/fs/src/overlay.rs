@@ -1,4 +1,4 @@
-//! Overlay mounts for the daemon's own use.
+//! Creates overlay mounts for the daemon's own use.
 //!
 //! They are detached: no path leads to one, and the kernel unmounts it when its last descriptor is closed. A crash
 //! therefore leaves nothing behind.
@@ -25,18 +25,19 @@ pub struct Upper<'a> {
     pub directory: &'a Path,
     /// An empty directory on the same file system.
     pub work: &'a Path,
-    /// The directory will become a layer, and is worthless after a crash. It then never refers to the lower layers, and
-    /// unmounting does not sync the disk. `work` cannot be used again.
+    /// Whether the directory will become an image layer, and is worthless after a crash. If so, overlayfs stores no
+    /// references to the lower layers in it, and unmounting does not sync the disk. `work` cannot be used again.
     pub is_scratch: bool,
 }
 
 /// Mounts the layers in `lower`, top first, and returns the root. Without `upper`, the caller must only read it.
 pub fn mount(lower: &[PathBuf], upper: Option<Upper<'_>>) -> io::Result<OwnedFd> {
-    // overlayfs needs at least two directories.
+    // overlayfs needs at least two directories, so a single read-only layer is opened directly.
     if let ([only], None) = (lower, upper) {
         return Ok(open_directory(only)?);
     }
-    // `lowerdir+` needs Linux 6.8. Older kernels log each attempt, so remember the result.
+    // `mount_detached` uses `lowerdir+`, which needs Linux 6.8. Older kernels fail with EINVAL and log each attempt, so
+    // remember once the fallback has worked.
     static NEEDS_MOUNT_POINT: AtomicBool = AtomicBool::new(false);
     if !NEEDS_MOUNT_POINT.load(Ordering::Relaxed) {
         match mount_detached(lower, upper) {
@@ -53,8 +54,9 @@ pub fn mount(lower: &[PathBuf], upper: Option<Upper<'_>>) -> io::Result<OwnedFd>
 #[derive(Default)]
 struct Options {
     lower: Vec<String>,
-    /// A flag has an empty value.
+    /// All options except the lower layers, as keys and values. A flag has an empty value.
     others: Vec<(&'static str, String)>,
+    /// Keeps the descriptors open that the options name.
     directories: Vec<OwnedFd>,
 }
 
@@ -85,6 +87,7 @@ impl Options {
         Ok(options)
     }
 
+    /// Opens a directory, keeps it open, and returns its path under /proc/self/fd.
     fn hold(&mut self, path: &Path) -> Result<String, Errno> {
         let directory = open_directory(path)?;
         let name = descriptor_path(&directory).display().to_string();
@@ -93,6 +96,7 @@ impl Options {
     }
 }
 
+/// Mounts with fsopen(2) and fsmount(2), which need no mount point.
 fn mount_detached(lower: &[PathBuf], upper: Option<Upper<'_>>) -> Result<OwnedFd, Errno> {
     let options = Options::new(lower, upper)?;
     let context = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?;
@@ -110,18 +114,19 @@ fn mount_detached(lower: &[PathBuf], upper: Option<Upper<'_>>) -> Result<OwnedFd
     fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())
 }
 
-/// mount(2) needs a mount point, so this covers the top layer for a moment. It must run in a private namespace.
+/// The fallback for older kernels. mount(2) needs a mount point, so this mounts over the top layer's directory, clones
+/// the mount and unmounts the original. It must run in a private mount namespace.
 fn mount_and_detach(lower: &[PathBuf], upper: Option<Upper<'_>>) -> io::Result<OwnedFd> {
     let options = Options::new(lower, upper)?;
     let target = lower.first().ok_or(Errno::INVAL)?;
     // The options must fit in one page, which holds 500 layers only if they have relative names.
     rustix::process::chdir("/proc/self/fd")?;
-    let numbers: Vec<&str> = options
+    let descriptor_numbers: Vec<&str> = options
         .lower
         .iter()
         .filter_map(|path| path.rsplit('/').next())
         .collect();
-    let mut text = format!("lowerdir={}", numbers.join(":"));
+    let mut text = format!("lowerdir={}", descriptor_numbers.join(":"));
     for (key, value) in &options.others {
         let separator = if value.is_empty() { "" } else { "=" };
         text.extend([",", key, separator, value]);
@@ -138,7 +143,7 @@ fn mount_and_detach(lower: &[PathBuf], upper: Option<Upper<'_>>) -> io::Result<O
         target,
         OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC,
     );
-    // The kernel destroys the namespace only some time after the thread has ended.
+    // Unmount now, because the kernel destroys the namespace only some time after the thread has ended.
     unmount(target, UnmountFlags::DETACH)?;
     Ok(detached?)
 }

@@ -24,36 +24,49 @@ use crate::mount_table::mount_point_error;
 /// are untouched. To delete nothing in that case, call [`check_unmounted`](crate::mount_table::check_unmounted) first.
 pub fn remove_tree(path: &Path) -> io::Result<()> {
     let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
-    let top = match rustix::fs::open(parent_of(path)?, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) {
+    let tree_parent = match rustix::fs::open(parent_of(path)?, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) {
         Err(Errno::NOENT) => return Ok(()),
         opened => opened?,
     };
+    let Some(root) = unlink_or_open(tree_parent.as_fd(), name)? else {
+        return Ok(());
+    };
     // The directories that are being emptied, outermost first. A container decides how deep a tree is, so this does not
     // recurse.
-    let mut open = Vec::from_iter(unlink_or_open(top.as_fd(), name)?);
-    while let Some((mut directory, name)) = open.pop() {
-        let Some(entry) = directory.read().transpose()? else {
-            let parent = match open.last() {
-                Some((parent, _)) => parent.fd()?,
-                None => top.as_fd(),
+    let mut stack = vec![root];
+    while let Some(mut directory) = stack.pop() {
+        let Some(entry) = directory.entries.read().transpose()? else {
+            // The directory is empty now, so remove it from its parent.
+            let parent = match stack.last() {
+                Some(parent) => parent.entries.fd()?,
+                None => tree_parent.as_fd(),
             };
-            match unlinkat(parent, &name, AtFlags::REMOVEDIR) {
+            match unlinkat(parent, &directory.name, AtFlags::REMOVEDIR) {
                 Ok(()) | Err(Errno::NOENT) => continue,
-                Err(error) => return Err(describe(error, parent, &name)),
+                Err(error) => return Err(describe(error, parent, &directory.name)),
             }
         };
-        let child = match entry.file_name().to_bytes() {
+        let subdirectory = match entry.file_name().to_bytes() {
             b"." | b".." => None,
-            child => unlink_or_open(directory.fd()?, OsStr::from_bytes(child))?,
+            child => unlink_or_open(directory.entries.fd()?, OsStr::from_bytes(child))?,
         };
-        open.push((directory, name));
-        open.extend(child);
+        stack.push(directory);
+        if let Some(subdirectory) = subdirectory {
+            stack.push(subdirectory);
+        }
     }
     Ok(())
 }
 
-/// Removes an entry. If it is a directory, opens it instead.
-fn unlink_or_open(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<Option<(Dir, OsString)>> {
+/// A directory that is being emptied.
+struct OpenDirectory {
+    entries: Dir,
+    /// The directory's name in its parent.
+    name: OsString,
+}
+
+/// Removes an entry and returns `None`. If the entry is a directory, opens and returns it instead.
+fn unlink_or_open(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<Option<OpenDirectory>> {
     let outcome = match unlinkat(parent, name, AtFlags::empty()) {
         Err(Errno::ISDIR) => {
             let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -65,13 +78,17 @@ fn unlink_or_open(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<Option<(Di
         unlinked => unlinked.map(|()| None),
     };
     match outcome {
-        Ok(Some(directory)) => Ok(Some((directory, name.to_owned()))),
+        Ok(Some(entries)) => Ok(Some(OpenDirectory {
+            entries,
+            name: name.to_owned(),
+        })),
         Ok(None) | Err(Errno::NOENT) => Ok(None),
         Err(error) => Err(describe(error, parent, name)),
     }
 }
 
-/// Opening a mount point fails with EXDEV, and removing one with EBUSY.
+/// Converts an error, and names the entry if it is a mount point. Opening a mount point fails with EXDEV, and removing
+/// one with EBUSY.
 fn describe(error: Errno, parent: BorrowedFd<'_>, name: &OsStr) -> io::Error {
     if error != Errno::XDEV && error != Errno::BUSY {
         return error.into();

@@ -39,13 +39,13 @@ pub fn replace_essential(path: &Path, bytes: &[u8]) -> io::Result<()> {
 pub fn replace_via(temporary: &Path, path: &Path, bytes: &[u8], durability: Durability) -> io::Result<()> {
     let is_synced = durability == Durability::Synced;
     // The directory is synced after the lock is released, so that other writers do not wait for it.
-    let of_file = if is_synced {
+    let file_durability = if is_synced {
         Durability::ContentSynced
     } else {
         durability
     };
     let directory = with_directory_lock(path, || {
-        let Err(error) = write_atomic(temporary, path, bytes, 0o600, of_file) else {
+        let Err(error) = write_atomic(temporary, path, bytes, 0o600, file_durability) else {
             reserve::refill();
             return Ok(());
         };
@@ -77,13 +77,14 @@ pub fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
     with_directory_lock(path, append).map(drop)
 }
 
-/// Runs `write` while the directory of `path` is locked, and returns the directory. A blocking write can outlive the task
-/// that started it, and would otherwise share the temporary file with the next write.
+/// Runs `write` while the directory of `path` is locked, and returns the open directory. The lock is needed because a
+/// blocking write can outlive the task that started it, and would otherwise share the temporary file with the next
+/// write.
 fn with_directory_lock(path: &Path, write: impl FnOnce() -> io::Result<()>) -> io::Result<File> {
     let directory = File::open(path.parent().ok_or(io::ErrorKind::InvalidInput)?)?;
     directory.lock()?;
     let written = write();
-    // Closing is not enough: a process forked by another thread shares the lock until it calls exec.
+    // Unlock explicitly. Closing is not enough: a process forked by another thread shares the lock until it calls exec.
     directory.unlock()?;
     written.map(|()| directory)
 }

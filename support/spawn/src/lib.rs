@@ -43,6 +43,7 @@ pub fn spawn_blocking_in<T: Send + 'static>(
 }
 
 fn start_blocking(tracker: Option<&TaskTracker>, work: BoxedWork) -> JoinHandle<Box<dyn Any + Send>> {
+    // The tracker waits until its token is dropped.
     let token = tracker.map(TaskTracker::token);
     tokio::task::spawn_blocking(move || {
         let output = work();

@@ -1,4 +1,4 @@
-//! The mount points of cluster volumes, and the records of which plugin has staged or published them.
+//! Owns the mount points of cluster volumes, and the records of which plugin has staged or published them.
 //!
 //! Mount points are in `<exec-root>/csi/ID`. A record is a symbolic link, `<data-root>/csi-records/ID`, to
 //! `PLUGIN=HANDLE`. It is synced before the first plugin call and removed after the last, so even after a reboot a
@@ -52,12 +52,12 @@ impl VolumeDirectories {
                 entries => entries?,
             };
             for entry in entries {
-                volumes.extend(
-                    entry?
-                        .file_name()
-                        .to_str()
-                        .and_then(|name| name.parse::<VolumeId>().ok()),
-                );
+                let file_name = entry?.file_name();
+                if let Some(name) = file_name.to_str()
+                    && let Ok(id) = name.parse::<VolumeId>()
+                {
+                    volumes.insert(id);
+                }
             }
         }
         Ok(volumes)
@@ -79,10 +79,10 @@ impl VolumeDirectory {
 
     /// Stages and publishes the volume, and returns the published path.
     pub(super) async fn mount(&self, plugins: &CsiPlugins, volume: &VolumeAssignment) -> Result<PathBuf, CsiError> {
-        let own = self.mount_paths();
+        let in_exec_root = self.mount_paths();
         let record = self.record.clone();
         let managed = plugins.managed(&volume.0.spec.driver)?;
-        let (at, on_host) = self.plugin_paths(managed.as_ref());
+        let (in_plugin, on_host) = self.plugin_paths(managed.as_ref());
         check_confined(managed.as_ref(), &on_host).await?;
         for directory in [
             self.path.as_path(),
@@ -95,8 +95,8 @@ impl VolumeDirectory {
         spawn_blocking(move || write_record(&record, &owner))
             .await
             .map_err(io::Error::from)??;
-        plugins.mount(volume, &at).await?;
-        // This blocks for as long as the server of a network file system does not answer.
+        plugins.mount(volume, &in_plugin).await?;
+        // The check runs on a thread, because it blocks while the server of a network file system does not answer.
         let target = on_host.published.clone();
         let is_visible = spawn_blocking(move || is_published(&target))
             .await
@@ -104,30 +104,41 @@ impl VolumeDirectory {
         if !is_visible {
             return Err(CsiError::Invisible(on_host.published));
         }
+        // The plugin may have changed its paths during the call, so check them again before linking to one.
         if managed.is_some() {
             check_confined(managed.as_ref(), &on_host).await?;
-            ignore_kind(ErrorKind::AlreadyExists, symlink(&on_host.published, &own.published))?;
+            ignore_kind(
+                ErrorKind::AlreadyExists,
+                symlink(&on_host.published, &in_exec_root.published),
+            )?;
         }
-        Ok(own.published)
+        Ok(in_exec_root.published)
     }
 
     /// Unpublishes and unstages the volume, then removes its mount points and its record.
     pub(super) async fn unmount(&self, plugins: &CsiPlugins) -> Result<(), CsiError> {
+        let in_exec_root = self.mount_paths();
         // Releases before format version 3 kept the record next to the mount points.
-        let own = self.mount_paths();
         let old_record = self.path.join("owner");
         let owner = read_record(&self.record)?
             .or(read_record(&old_record)?)
             .unwrap_or_default();
+        // Without a record, no plugin has anything to undo.
         if let Some((driver, handle)) = owner.to_string_lossy().split_once('=') {
-            let (at, on_host) = self.plugin_paths(plugins.managed(driver)?.as_ref());
-            plugins.unmount(driver, handle, &at).await?;
+            let (in_plugin, on_host) = self.plugin_paths(plugins.managed(driver)?.as_ref());
+            plugins.unmount(driver, handle, &in_plugin).await?;
             [&on_host.published, &on_host.staged]
                 .into_iter()
                 .try_for_each(|path| remove_entry(path))?;
         }
-        let rest = [&own.published, &own.staged, &old_record, &self.path, &self.record];
-        Ok(rest.into_iter().try_for_each(|path| remove_entry(path))?)
+        let remaining_paths = [
+            &in_exec_root.published,
+            &in_exec_root.staged,
+            &old_record,
+            &self.path,
+            &self.record,
+        ];
+        Ok(remaining_paths.into_iter().try_for_each(|path| remove_entry(path))?)
     }
 
     /// Returns the mount points as the plugin sees them, and as the host does.
@@ -144,6 +155,7 @@ impl VolumeDirectory {
         (MountPaths { staged, published }, on_host)
     }
 
+    /// Returns the mount points in the exec root.
     fn mount_paths(&self) -> MountPaths {
         MountPaths {
             staged: self.path.join("staged"),
@@ -159,9 +171,10 @@ async fn check_confined(managed: Option<&Registration>, on_host: &MountPaths) ->
     spawn_blocking(move || paths.iter().try_for_each(|path| managed.check_confined(path))).await?
 }
 
-/// Never removes recursively: anything left in a mount point would be the volume's data.
+/// Removes a file, a symlink or an empty directory, if it exists. It never recurses, because anything left in a mount
+/// point would be the volume's data.
 fn remove_entry(path: &Path) -> io::Result<()> {
-    let is_directory = fs::symlink_metadata(path).is_ok_and(|found| found.is_dir());
+    let is_directory = fs::symlink_metadata(path).is_ok_and(|metadata| metadata.is_dir());
     ignore_kind(
         ErrorKind::NotFound,
         if is_directory {
@@ -172,7 +185,8 @@ fn remove_entry(path: &Path) -> io::Result<()> {
     )
 }
 
-/// A record that cannot be read is an error: without its plugin's calls, a volume would be released while it is attached.
+/// Returns a record's `PLUGIN=HANDLE`, or `None` if there is no record. An unreadable record is an error: skipping its
+/// plugin's calls would release a volume that is still attached.
 fn read_record(record: &Path) -> io::Result<Option<PathBuf>> {
     match fs::read_link(record) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -180,22 +194,23 @@ fn read_record(record: &Path) -> io::Result<Option<PathBuf>> {
     }
 }
 
-/// Uses a symbolic link because it is created atomically.
+/// Durably records `owner`, which is `PLUGIN=HANDLE`. The record is a symbolic link because that is created atomically.
 fn write_record(record: &Path, owner: &str) -> io::Result<()> {
     let directory = record.parent().unwrap_or(record);
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     ignore_kind(ErrorKind::AlreadyExists, symlink(owner, record))?;
+    // The directory may be new, so its parent is synced too.
     directory.ancestors().take(2).try_for_each(sync_directory)
 }
 
 /// Returns whether the daemon sees a volume at a target path. If the plugin's mount did not propagate, the path is a
 /// plain directory or file, and a task would write its data to the exec root.
 fn is_published(target: &Path) -> io::Result<bool> {
-    let found = match fs::metadata(target) {
+    let metadata = match fs::metadata(target) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
-        found => found?,
+        metadata => metadata?,
     };
-    if found.file_type().is_block_device() || target.is_symlink() {
+    if metadata.file_type().is_block_device() || target.is_symlink() {
         return Ok(true);
     }
     let path = fs::canonicalize(target)?;

@@ -38,6 +38,7 @@ pub(crate) struct ClusterVolumes {
     assigned: watch::Sender<Option<Assignments>>,
     /// Each volume's mount, or the error from the last attempt.
     mounted: watch::Sender<BTreeMap<VolumeId, Result<Arc<MountedVolume>, String>>>,
+    /// The volumes that the managers want back, and that are no longer mounted here.
     released: watch::Sender<ReleasedVolumes>,
     node_info: watch::Sender<NodePlugins>,
     /// Whether any volume is mounted, or may be.
@@ -60,7 +61,9 @@ enum Shutdown {
 #[derive(Debug)]
 pub(crate) struct MountedVolume {
     pub(crate) path: PathBuf,
+    /// Identifies the publication, the assignment of the volume to this node, that the mount was made for.
     since: Version,
+    /// Marks the plugin as in use while the volume is mounted.
     _plugin: Reference,
 }
 
@@ -126,7 +129,7 @@ impl ClusterVolumes {
     }
 
     /// Waits, with a timeout, for a task's cluster volumes and rewrites their mounts as bind mounts of the published
-    /// paths.
+    /// paths. Returns the guards that keep the volumes mounted.
     pub(crate) async fn bind(&self, task: &mut Task) -> Result<Vec<Arc<MountedVolume>>, Failure> {
         let mut held = Vec::new();
         for mount in &mut Arc::make_mut(&mut task.spec).container.mounts {
@@ -146,6 +149,7 @@ impl ClusterVolumes {
         Ok(held)
     }
 
+    /// Waits, with a timeout, for the volume whose ID is `source`. A source that is not an ID names a removed volume.
     async fn await_mounted(&self, source: &str) -> Result<Arc<MountedVolume>, Failure> {
         let id: VolumeId = source.parse().map_err(|_| Failure {
             message: format!("{source} was removed"),
@@ -225,13 +229,14 @@ impl Mounter {
             self.adopt().await;
             loop {
                 if self.advance_shutdown(Shutdown::Requested, Shutdown::InProgress) {
-                    // Each volume gets one immediate attempt.
+                    // Cancel the backoffs, so that each volume gets one immediate attempt to unmount.
                     for state in self.present.values_mut() {
                         state.retry_at = None;
                     }
                 }
                 let is_settled = self.reconcile();
                 volumes.is_any_present.send_replace(!self.present.is_empty());
+                // A shutdown is done when no volume is left, or unmounting has failed for each one that is.
                 let have_all_failed = self
                     .present
                     .values()
@@ -254,9 +259,9 @@ impl Mounter {
     async fn adopt(&mut self) {
         loop {
             match self.directories.list() {
-                Ok(left) => {
+                Ok(leftovers) => {
                     self.present
-                        .extend(left.into_iter().map(|id| (id, MountState::default())));
+                        .extend(leftovers.into_iter().map(|id| (id, MountState::default())));
                     return;
                 }
                 Err(error) => tracing::error!(%error, "failed to list this node's cluster volumes; retrying"),
@@ -265,7 +270,7 @@ impl Mounter {
         }
     }
 
-    /// Moves the shutdown from one stage to the next. Returns whether it was in the first.
+    /// Moves the shutdown to the stage `to` if it is in the stage `from`. Returns whether it did.
     fn advance_shutdown(&self, from: Shutdown, to: Shutdown) -> bool {
         self.volumes.shutdown.send_if_modified(|stage| {
             let is_due = *stage == from;
@@ -283,6 +288,7 @@ impl Mounter {
         let assigned = match assigned {
             Some(assigned) => assigned,
             None if is_shutting_down => BTreeMap::new(),
+            // Nothing may change until the first assignment arrives.
             None => return true,
         };
         let (mut wanted, leaving): (Assignments, Assignments) = assigned
@@ -336,7 +342,8 @@ impl Mounter {
     fn start_operation(&mut self, id: VolumeId, wanted: Option<Arc<VolumeAssignment>>) {
         let state = self.present.entry(id).or_default();
         let directory = self.directories.of(id);
-        // Check in this order: the creator of a container drops its guard only after the container is listed.
+        // Check the guards before the containers: the creator of a container drops its guard only after the container
+        // is listed, so this order cannot miss both.
         let is_used = || {
             state.held.strong_count() > 0
                 || self.containers.uses_directory(directory.path())

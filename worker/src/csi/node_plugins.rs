@@ -21,18 +21,19 @@ pub(crate) struct NodePlugins {
     pub(crate) drivers: Vec<Plugin>,
 }
 
-/// Runs until the future is dropped.
+/// Keeps `reported` in step with the plugin registry, until the future is dropped.
 pub(super) async fn follow(reported: &watch::Sender<NodePlugins>, plugins: &CsiPlugins) {
     let mut drivers = plugins.registry().drivers();
     loop {
         let current = drivers.borrow_and_update().clone();
         let mut names = plugins.node_names(&current);
         reported.send_if_modified(|known| {
-            let before = known.clone();
+            let previous = known.clone();
             known.drivers = described(&current);
             known.csi.retain(|name, _| names.contains(name));
-            *known != before
+            *known != previous
         });
+        // Ask the CSI plugins that have not responded yet, and start over when the registry changes.
         names.retain(|name| !reported.borrow().csi.contains_key(name));
         let polls = async {
             join_all(names.iter().map(|name| poll_node_info(reported, plugins, name))).await;
@@ -46,6 +47,7 @@ pub(super) async fn follow(reported: &watch::Sender<NodePlugins>, plugins: &CsiP
     }
 }
 
+/// Returns the volume and log plugins, in the form that the node's description lists them.
 fn described(drivers: &Drivers) -> Vec<Plugin> {
     let describe = |(capability, name): &(Capability, String)| {
         let kind = match capability {

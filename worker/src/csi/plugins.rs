@@ -31,12 +31,15 @@ pub struct CsiPlugins {
     unimplemented: Arc<Mutex<UnimplementedCalls>>,
 }
 
-/// The calls that returned `UNIMPLEMENTED`, by socket, with its modification time. A restarted plugin has a new one.
+/// The calls that returned `UNIMPLEMENTED`, by socket path and call name. The value is the socket's modification time
+/// at that moment. A restarted plugin creates a new socket, so the entry then no longer matches.
 type UnimplementedCalls = BTreeMap<(PathBuf, &'static str), Option<SystemTime>>;
 
+/// One plugin, resolved for a series of calls.
 #[derive(Debug)]
 struct Plugin<'a> {
     socket: PathBuf,
+    /// `None` for a plugin that `--csi-plugin` names.
     managed: Option<Registration>,
     unimplemented: &'a Mutex<UnimplementedCalls>,
 }
@@ -105,8 +108,9 @@ impl CsiPlugins {
         let serves = |service| self.plugin(&volume.spec.driver, service).is_ok();
         let lacks_controller = matches!(error, CsiError::Unimplemented("ControllerGetCapabilities"))
             || (serves(Capability::CsiNode) && !serves(Capability::CsiController));
-        let has_no_own_handle = volume.info.handle.is_empty() || volume.info.handle == volume.spec.name;
-        lacks_controller && has_no_own_handle
+        // `without_controller` uses the volume's name as its handle. Any other handle came from a controller.
+        let lacks_controller_handle = volume.info.handle.is_empty() || volume.info.handle == volume.spec.name;
+        lacks_controller && lacks_controller_handle
     }
 
     async fn try_control(&self, volume: &CsiVolume, operation: VolumeOperation) -> Result<VolumeOutcome, CsiError> {
@@ -119,7 +123,7 @@ impl CsiPlugins {
                 client.controller_get_capabilities(Nothing {}),
             )
             .await?;
-        let attaches = has_capability(&capabilities, PUBLISH_UNPUBLISH_VOLUME);
+        let needs_controller_publish = has_capability(&capabilities, PUBLISH_UNPUBLISH_VOLUME);
         let volume_id = volume.info.handle.clone();
         let secrets = secrets(volume);
         Ok(match operation {
@@ -140,7 +144,7 @@ impl CsiPlugins {
                         .collect(),
                 })
             }
-            VolumeOperation::Publish { node, .. } if !attaches => VolumeOutcome::Published {
+            VolumeOperation::Publish { node, .. } if !needs_controller_publish => VolumeOutcome::Published {
                 node,
                 context: Labels::new(),
             },
@@ -161,7 +165,7 @@ impl CsiPlugins {
                 }
             }
             VolumeOperation::Unpublish { node, handle: node_id } => {
-                if attaches {
+                if needs_controller_publish {
                     let request = csi::ControllerUnpublishVolumeRequest {
                         volume_id,
                         node_id,
@@ -218,19 +222,24 @@ impl CsiPlugins {
         })
     }
 
-    pub(super) async fn mount(&self, assignment: &VolumeAssignment, at: &MountPaths) -> Result<(), CsiError> {
+    /// Stages the volume if the plugin supports staging, and then publishes it.
+    pub(super) async fn mount(&self, assignment: &VolumeAssignment, paths: &MountPaths) -> Result<(), CsiError> {
         let (volume, publication) = assignment;
         let plugin = self.plugin(&volume.spec.driver, Capability::CsiNode)?;
-        let (mut client, stages) = plugin.node_client().await?;
+        let (mut client, needs_staging) = plugin.node_client().await?;
         let staging = csi::NodeStageVolumeRequest {
             volume_id: volume.info.handle.clone(),
             publish_context: publication.context.clone(),
-            staging_target_path: if stages { path_string(&at.staged) } else { String::new() },
+            staging_target_path: if needs_staging {
+                path_string(&paths.staged)
+            } else {
+                String::new()
+            },
             volume_capability: Some(capability(&volume.spec.access)),
             secrets: secrets(volume),
             volume_context: volume.info.context.clone(),
         };
-        if stages {
+        if needs_staging {
             plugin
                 .call("NodeStageVolume", client.node_stage_volume(staging.clone()))
                 .await?;
@@ -239,7 +248,7 @@ impl CsiPlugins {
             volume_id: staging.volume_id,
             publish_context: staging.publish_context,
             staging_target_path: staging.staging_target_path,
-            target_path: path_string(&at.published),
+            target_path: path_string(&paths.published),
             volume_capability: staging.volume_capability,
             readonly: volume.spec.access.sharing == VolumeSharing::ReadOnly,
             secrets: staging.secrets,
@@ -251,9 +260,10 @@ impl CsiPlugins {
             .map(drop)
     }
 
-    pub(super) async fn unmount(&self, driver: &str, handle: &str, at: &MountPaths) -> Result<(), CsiError> {
+    /// Unpublishes the volume, and then unstages it if the plugin supports staging.
+    pub(super) async fn unmount(&self, driver: &str, handle: &str, paths: &MountPaths) -> Result<(), CsiError> {
         let plugin = self.plugin(driver, Capability::CsiNode)?;
-        let (mut client, stages) = plugin.node_client().await?;
+        let (mut client, needs_staging) = plugin.node_client().await?;
         let volume_at = |path| csi::VolumeAtPath {
             volume_id: handle.to_owned(),
             path: path_string(path),
@@ -263,15 +273,16 @@ impl CsiPlugins {
             Ok(_) | Err(CsiError::Rpc(Code::NotFound, _)) => Ok(()),
             Err(error) => Err(error),
         };
-        let unpublish = client.node_unpublish_volume(volume_at(&at.published));
+        let unpublish = client.node_unpublish_volume(volume_at(&paths.published));
         ignore_not_found(plugin.call("NodeUnpublishVolume", unpublish).await)?;
-        if stages {
-            let unstage = client.node_unstage_volume(volume_at(&at.staged));
+        if needs_staging {
+            let unstage = client.node_unstage_volume(volume_at(&paths.staged));
             ignore_not_found(plugin.call("NodeUnstageVolume", unstage).await)?;
         }
         Ok(())
     }
 
+    /// Finds a plugin by name. A socket from `--csi-plugin` takes precedence over a managed plugin.
     fn plugin(&self, driver: &str, service: Capability) -> Result<Plugin<'_>, CsiError> {
         let unimplemented = &*self.unimplemented;
         if let Some(socket) = self.sockets.get(driver).cloned() {
@@ -380,6 +391,7 @@ fn capability(access: &VolumeAccess) -> csi::VolumeCapability {
         fs_type: file_system.kind,
         mount_flags: file_system.flags,
     });
+    // A volume without a file system is used as a raw block device.
     let block = mount.is_none().then_some(Nothing {});
     csi::VolumeCapability {
         block,
@@ -396,7 +408,8 @@ fn secrets(volume: &CsiVolume) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// As in swarmkit, the volume is taken to exist, with its name as its ID.
+/// Returns the outcome of an operation for a plugin without a controller service. As in swarmkit, the volume is assumed
+/// to exist, with its name as its ID.
 fn without_controller(volume: &CsiVolume, operation: VolumeOperation) -> VolumeOutcome {
     match operation {
         VolumeOperation::Create => VolumeOutcome::Created(VolumeInfo {

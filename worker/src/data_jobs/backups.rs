@@ -1,10 +1,13 @@
 //! Creates, verifies and restores backups. restic sees only a snapshot or a new copy, never a live volume.
 //!
-//! A backup's series tags name the volumes that it was made from. Retention applies only to the scheduled backups of one
-//! series and one swarm, so the backups of a new, empty database or of a restore drill never displace others.
+//! A backup's subject is a slot (`SERVICE.SLOT`) or the swarm's state. A slot's trees are its volumes and bind-mounted
+//! directories. A series is the backups of the same data: each has a `series-ID` tag for the identity of each volume.
+//! Retention applies only to the scheduled backups of one series and one swarm, so the backups of a new, empty database
+//! or of a restore drill never displace others.
 
 use std::fs::{self, File};
 use std::io::{Seek, Write};
+use std::path::Path;
 
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::Deserialize;
@@ -38,7 +41,8 @@ fn list(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
     job.wait(restic.list(std::slice::from_ref(&job.assignment.subject)))?
 }
 
-/// Like `list`, but creates a new repository. restic refuses to create one over another.
+/// Lists the subject's backups, and creates the repository if it is missing and never had any. That is safe, because
+/// restic refuses to create a repository over another.
 fn open(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
     match list(job, restic) {
         Err(StepError(reason)) if says_repository_is_missing(&reason) && restic.repository.has_backups => {
@@ -83,15 +87,17 @@ pub(super) fn verify(job: &Job) -> Result<(), StepError> {
             job.assignment.subject
         )));
     }
-    // This fails for some damage, which the check then describes better.
+    // The size is only for progress. `stats` fails for some damage, which the check then describes better.
     job.progress
         .restart(stats(job, &restic, "--mode=raw-data").unwrap_or_default().bytes);
-    // The managers run no backup meanwhile, and the lock of a dead host must not pass for damage.
+    // No lock is needed, because the managers run no backup meanwhile. With one, a stale lock of a dead host would be
+    // reported as damage.
     let check = restic.command(&["check", "--read-data", "--no-lock"]);
     job.wait(restic.run(check, RESTIC_STALL, |bytes| job.progress.add_done(bytes.read)))??;
     Ok(())
 }
 
+/// Returns the size that `restic stats` reports. `selection` is a backup's ID or a `--mode` flag.
 fn stats(job: &Job, restic: &Restic, selection: &str) -> Result<Size, StepError> {
     #[derive(Deserialize)]
     struct Stats {
@@ -111,6 +117,7 @@ fn stats(job: &Job, restic: &Restic, selection: &str) -> Result<Size, StepError>
     })
 }
 
+/// Backs up the job's subject. Unless `may_begin_series` is set, it fails if all earlier backups are of other data.
 pub(super) fn create(job: &Job, may_begin_series: bool, is_scheduled: bool) -> Result<DataJobSuccess, StepError> {
     let restic = restic(job)?;
     let backup = Backup {
@@ -129,9 +136,11 @@ pub(super) fn create(job: &Job, may_begin_series: bool, is_scheduled: bool) -> R
     }
 }
 
+/// A backup that is being created.
 struct Backup<'a> {
     job: &'a Job,
     restic: Restic,
+    /// The subject's existing backups, oldest first.
     earlier: Vec<BackupEntry>,
     may_begin_series: bool,
     is_scheduled: bool,
@@ -159,6 +168,7 @@ impl Destination for Vec<Receiver> {
 }
 
 impl Backup<'_> {
+    /// Backs up the state of the manager in this daemon.
     fn of_swarm(&self) -> Result<DataJobSuccess, StepError> {
         let export = self
             .job
@@ -171,7 +181,8 @@ impl Backup<'_> {
         let (cluster, state) = self.job.wait(export())?.map_err(StepError)?;
         let mut success = DataJobSuccess::default();
         let series = self.series([cluster], &mut success)?;
-        // The keys must not reach the disk, and a pipe would make a truncated backup if the daemon died.
+        // restic reads the state from a file in memory. The keys must not reach the disk, and a pipe would make a
+        // truncated backup if the daemon died.
         let mut file = File::from(memfd_create("swarm", MemfdFlags::CLOEXEC)?);
         file.write_all(&state)?;
         file.rewind()?;
@@ -188,18 +199,12 @@ impl Backup<'_> {
         self.store(upload, success)
     }
 
+    /// Takes a snapshot of the slot's trees in `workspace`, and backs it up.
     fn of_slot(&self, workspace: &LockedDirectory) -> Result<DataJobSuccess, StepError> {
         let job = self.job;
         let source = Source::find(job)?;
-        let origin = |tree: &Tree| format!("{:x}", source.manifest.identities[tree.name()].0);
-        // A directory gets a new origin in a restore or a failover, so only volumes identify the data, if there are any.
-        let (identifying, others): (Vec<_>, Vec<_>) = job
-            .trees()
-            .iter()
-            .partition(|tree| matches!(tree, Tree::Volume(_)) || source.manifest.volumes.is_empty());
         let mut success = DataJobSuccess::default();
-        let mut series = self.series(identifying.into_iter().map(origin), &mut success)?;
-        series.extend(others.into_iter().map(|tree| format!("directory-{}", origin(tree))));
+        let series = self.slot_series(&source, &mut success)?;
         let commands = run_commands(job)?;
         if let CommandsRun::Skipped = commands {
             success.warn("the command before the last snapshot was skipped, because no task was running");
@@ -229,7 +234,8 @@ impl Backup<'_> {
         job.progress.restart(bytes);
         // Every file of a snapshot is new, so restic has nothing to gain from comparing times.
         let mut command = self.restic.command(&["backup", "--force", "."]);
-        // With the lock, restic keeps the next daemon from deleting the snapshot while it reads it.
+        // restic inherits the workspace's lock as its stdin. If this daemon dies, the next one therefore cannot delete
+        // the snapshot while restic reads it.
         command.current_dir(&directory).stdin(workspace.lock.try_clone()?);
         success.warn(&taken.warning);
         success.frozen = taken.frozen;
@@ -243,13 +249,31 @@ impl Backup<'_> {
         self.store(upload, success)
     }
 
-    /// Returns the series tags. Fails if they would begin a series without the user's request.
+    /// Returns the tags that name the identities of a slot's trees.
+    fn slot_series(&self, source: &Source, success: &mut DataJobSuccess) -> Result<Vec<String>, StepError> {
+        let identity_of = |tree: &Tree| format!("{:x}", source.manifest.identities[tree.name()].0);
+        // A directory gets a new identity in a restore or a failover, so directories define the series only if the slot
+        // has no volume.
+        let defines_series = |tree: &Tree| matches!(tree, Tree::Volume(_)) || source.manifest.volumes.is_empty();
+        let (defining, directories): (Vec<&Tree>, Vec<&Tree>) =
+            self.job.trees().iter().partition(|tree| defines_series(tree));
+        let mut tags = self.series(defining.into_iter().map(identity_of), success)?;
+        for directory in directories {
+            tags.push(format!("directory-{}", identity_of(directory)));
+        }
+        Ok(tags)
+    }
+
+    /// Returns the series tags for these identities. Fails if they would begin a new series without the user's request.
     fn series(
         &self,
-        origins: impl IntoIterator<Item = String>,
+        identities: impl IntoIterator<Item = String>,
         success: &mut DataJobSuccess,
     ) -> Result<Vec<String>, StepError> {
-        let tags: Vec<String> = origins.into_iter().map(|origin| format!("series-{origin}")).collect();
+        let tags: Vec<String> = identities
+            .into_iter()
+            .map(|identity| format!("series-{identity}"))
+            .collect();
         let subject = &self.job.assignment.subject;
         if self.earlier.is_empty() || self.earlier.iter().any(|earlier| history::continues(&tags, earlier)) {
             return Ok(tags);
@@ -276,17 +300,18 @@ impl Backup<'_> {
             tags.push(if self.is_scheduled { SCHEDULED } else { MANUAL }.to_owned());
         }
         let has_retention = self.is_scheduled && !keep.is_empty();
-        // This comes first, so that a crash cannot leave the smaller backup beside one that is not kept.
-        if has_retention && let Some(last) = history::before_shrink(&self.earlier, &tags, upload.bytes) {
+        // If the data has shrunk, exempt the previous backup from retention. This comes before the upload, so that a
+        // crash in between cannot leave the larger backup unprotected.
+        if has_retention && let Some(larger_backup) = history::before_shrink(&self.earlier, &tags, upload.bytes) {
             self.job.wait(
                 self.restic
-                    .query(&["tag", "--remove", SCHEDULED, "--add", KEPT, &last.id]),
+                    .query(&["tag", "--remove", SCHEDULED, "--add", KEPT, &larger_backup.id]),
             )??;
             success.warn("the data has shrunk to half or less, so retention keeps the backup before this one for good");
         }
         let time = upload.time;
         let uploaded = self.upload(upload, &tags);
-        // Also after a failure, because the repository may be full.
+        // Apply retention even if the upload has failed, because the cause may be a full repository.
         if has_retention && let Err(StepError(reason)) = self.apply_retention(&tags) {
             success.warn(&format!("old backups were not removed: {reason}"));
         }
@@ -301,6 +326,7 @@ impl Backup<'_> {
         })
     }
 
+    /// Runs `restic backup` with these tags.
     fn upload(&self, upload: Upload, tags: &[String]) -> Result<Summary, StepError> {
         let Self { job, restic, .. } = self;
         let Upload {
@@ -310,7 +336,7 @@ impl Backup<'_> {
             ..
         } = upload;
         let utc = OffsetDateTime::from_unix_timestamp_nanos(time.0.into())?;
-        let text = format!(
+        let time_text = format!(
             "{} {:02}:{:02}:{:02}",
             utc.date(),
             utc.hour(),
@@ -323,13 +349,13 @@ impl Backup<'_> {
             "--host",
             &job.assignment.subject,
             "--time",
-            &text,
+            &time_text,
         ]);
         command.args(["--tag", &tags.join(","), "--tag", &history::bytes_tag(bytes)]);
         match job.wait(restic.run(command, RESTIC_STALL, |bytes| job.progress.add_done(bytes.read)))? {
             Ok(output) => Ok(serde_json::from_str(&output)?),
             Err(failure) => {
-                // restic saves a backup even if it could not read some files.
+                // restic saves a backup even if it could not read some files. Remove that incomplete backup.
                 if let Ok(partial) = serde_json::from_str::<Summary>(&failure.output) {
                     job.wait(restic.query(&["forget", &partial.snapshot_id]))??;
                 }
@@ -356,6 +382,30 @@ impl Backup<'_> {
     }
 }
 
+/// Checks a downloaded backup, and turns it into a complete copy. Returns its manifest, which lists only those of the
+/// job's trees that the backup has.
+fn accept_download(job: &Job, copy: &LockedDirectory, download: &Path, backup_id: &str) -> Result<Manifest, StepError> {
+    let data_path = download.join(Replica::DATA);
+    let manifest_path = download.join(Replica::MANIFEST);
+    // Whoever has the password can put anything into a backup, so neither path may be a symlink.
+    let is_data_valid = data_path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
+    let is_manifest_valid = manifest_path
+        .symlink_metadata()
+        .is_ok_and(|metadata| metadata.is_file() && metadata.len() <= MANIFEST_BYTES_MAX);
+    if !is_data_valid || !is_manifest_valid {
+        return Err(StepError(format!("backup {backup_id} was not made by Shoal")));
+    }
+    let mut manifest: Manifest = serde_json::from_slice(&fs::read(manifest_path)?)?;
+    manifest
+        .trees
+        .retain(|tree| job.trees().iter().any(|wanted| wanted.name() == tree.name()));
+    fs::rename(data_path, copy.path.join(Replica::DATA))?;
+    // The manifest marks the copy as complete, so the data must reach the disk first.
+    rustix::fs::syncfs(&copy.lock)?;
+    Replica::open(copy.path.clone())?.set_manifest(&serde_json::to_vec(&manifest)?)?;
+    Ok(manifest)
+}
+
 /// Downloads the last backup up to `at` into the directory `copy`, and prepares that for publishing.
 pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Result<DataJobSuccess, StepError> {
     publish::check_replaceable(job.trees())?;
@@ -372,6 +422,7 @@ pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Resu
     copy.clear()?;
     let mut size = stats(job, &restic, &backup.id)?;
     let is_sparse = job.wait(restic.can_restore_sparse())??;
+    // restic counts the holes of sparse files, which a sparse restore does not allocate.
     if is_sparse && let Some(allocated) = backup.bytes() {
         size.bytes = size.bytes.min(allocated);
     }
@@ -384,24 +435,10 @@ pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Resu
         command.arg("--sparse");
     }
     job.wait(restic.run(command, RESTIC_STALL, |bytes| job.progress.add_done(bytes.written)))??;
-    // Whoever has the password can put anything into a backup, such as symlinks in these two places.
-    let [data, manifest] = [Replica::DATA, Replica::MANIFEST].map(|name| download.join(name));
-    let is_data_valid = data.symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
-    let is_manifest_valid = manifest
-        .symlink_metadata()
-        .is_ok_and(|metadata| metadata.is_file() && metadata.len() <= MANIFEST_BYTES_MAX);
-    if !is_data_valid || !is_manifest_valid {
-        return Err(StepError(format!("backup {} was not made by Shoal", backup.id)));
-    }
-    let mut described: Manifest = serde_json::from_slice(&fs::read(manifest)?)?;
-    described
-        .trees
-        .retain(|tree| job.trees().iter().any(|wanted| wanted.name() == tree.name()));
-    fs::rename(data, copy.path.join(Replica::DATA))?;
-    rustix::fs::syncfs(&copy.lock)?;
-    Replica::open(copy.path.clone())?.set_manifest(&serde_json::to_vec(&described)?)?;
-    let is_partial = job.assignment.allows_missing && !described.trees.is_empty();
-    let is_missing = |tree: &Tree| is_partial && !described.trees.iter().any(|held| held.name() == tree.name());
+    let manifest = accept_download(job, &copy, &download, &backup.id)?;
+    // A backup from before the slot joined its group lacks the other members' trees. They are reported, not restored.
+    let is_partial = job.assignment.allows_missing && !manifest.trees.is_empty();
+    let is_missing = |tree: &Tree| is_partial && !manifest.trees.iter().any(|held| held.name() == tree.name());
     let (missing, restored): (Vec<Tree>, Vec<Tree>) = job.trees().iter().cloned().partition(is_missing);
     publish::prepare(job, &copy, &restored)?;
     let missing = missing.iter().map(|tree| tree.name().to_owned()).collect();

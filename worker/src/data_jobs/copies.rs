@@ -1,4 +1,7 @@
-//! The directories of this node's standby copies, restored copies and snapshots, and their manifests.
+//! Owns the directories of this node's standby copies, restored copies and snapshots, and their manifests.
+//!
+//! A copy holds the trees of one slot, which are its volumes and bind-mounted directories. It is complete once it has a
+//! manifest. A workspace is a directory that only lasts for one job.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
@@ -57,7 +60,7 @@ pub(super) struct LockedDirectory {
 }
 
 impl Copies {
-    /// The prefix of the directories that are of no use after their job.
+    /// The prefix of the names of workspaces.
     pub(super) const WORKSPACE: &str = "work-";
 
     pub(crate) fn restic_cache(&self) -> PathBuf {
@@ -71,7 +74,7 @@ impl Copies {
             DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
             let lock = File::open(&path)?;
             match lock.try_lock() {
-                // The previous holder may have deleted it.
+                // The previous holder may have deleted the directory, so the path must still lead to the locked inode.
                 Ok(()) if path.metadata().ok().map(|metadata| metadata.ino()) == Some(lock.metadata()?.ino()) => {
                     return Ok(LockedDirectory { path, lock });
                 }
@@ -82,12 +85,13 @@ impl Copies {
         Err(io::Error::other("it was cancelled"))
     }
 
+    /// Returns the names of all copies and workspaces. Whatever cannot be read is left out.
     fn names(&self) -> Vec<String> {
-        let entries = fs::read_dir(self.volumes.copies_directory())
-            .into_iter()
-            .flatten()
-            .flatten();
+        let Ok(entries) = fs::read_dir(self.volumes.copies_directory()) else {
+            return Vec::new();
+        };
         entries
+            .flatten()
             .filter_map(|entry| entry.file_name().into_string().ok())
             .collect()
     }
@@ -111,7 +115,10 @@ impl Copies {
         }
     }
 
-    /// Copies these volumes to their paths from the standby copy of a slot that moves. Returns false if this node has none.
+    /// Gives a move a head start: fills its volumes from this node's standby copy of the slot that moves. Returns false
+    /// if this node has no such copy.
+    ///
+    /// `is_moved` says whether a `SERVICE.SLOT` is part of the move. `volumes` has each volume's name and destination.
     pub(crate) fn seed(
         &self,
         is_moved: &dyn Fn(&str) -> bool,
@@ -148,6 +155,7 @@ impl Copies {
         results.into_iter().collect()
     }
 
+    /// Turns each tree of a complete copy into a volume named `TREE.standby-COPY`, and deletes the copy's directory.
     pub(super) fn release_copy(&self, name: &str, cancel: &CancellationToken) -> Result<(), StepError> {
         let directory = self.lock(name, cancel)?;
         let replica = Replica::open(directory.path.clone())?;
@@ -155,6 +163,7 @@ impl Copies {
             .map(|manifest| manifest.trees)
             .unwrap_or_default();
         for tree in trees.iter().map(Tree::name).filter(|tree| replica.tree(tree).exists()) {
+            // A directory's name may have characters that a volume's name cannot.
             let stem = tree.replace(
                 |letter: char| !letter.is_ascii_alphanumeric() && !"_.".contains(letter),
                 "-",
@@ -177,12 +186,15 @@ impl LockedDirectory {
         self.path.join("staged")
     }
 
+    /// Deletes the directory's content, and the trees that it has staged on other file systems.
     pub(super) fn clear(&self) -> io::Result<()> {
         // The manifest goes first, so that a crash cannot leave a partial copy that counts as complete.
         remove_tree(&self.path.join(Replica::MANIFEST))?;
         self.lock.sync_all()?;
-        for link in fs::read_dir(self.staged()).into_iter().flatten() {
-            remove_tree(&link?.path().read_link()?)?;
+        if let Ok(links) = fs::read_dir(self.staged()) {
+            for link in links {
+                remove_tree(&link?.path().read_link()?)?;
+            }
         }
 
         fs::read_dir(&self.path)?.try_for_each(|entry| remove_tree(&entry?.path()))

@@ -3,10 +3,12 @@
 //! | Tag | Meaning |
 //! |---|---|
 //! | `shoal` | Shoal made it. Others in the repository are never touched. |
-//! | `swarm-ID` | The swarm that made it. Earlier releases set neither this tag nor the next two. |
-//! | `scheduled`, `manual` or `kept` | Retention removes only the first kind. A scheduled one becomes `kept` before a shrink. |
+//! | `swarm-ID` | The swarm that made it. Earlier releases set neither this tag, nor the kind, nor the size. |
+//! | `scheduled`, `manual` or `kept` | Its kind. Retention removes only `scheduled` backups. |
 //! | `bytes-N` | The disk space of its snapshot. |
-//! | `series-ID`, `directory-ID` | The identities of its trees. |
+//! | `series-ID`, `directory-ID` | The identities of the volumes and directories that it was made from. |
+//!
+//! A scheduled backup becomes `kept` if the next one is much smaller, because the data may have been wiped.
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::Timestamp;
@@ -34,7 +36,7 @@ pub struct BackupEntry {
 }
 
 impl BackupEntry {
-    /// Returns `scheduled`, `manual` or `kept`, or nothing for a backup of an earlier release.
+    /// Returns `scheduled`, `manual` or `kept`, or an empty string for a backup of an earlier release.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         [SCHEDULED, MANUAL, KEPT]
@@ -54,7 +56,7 @@ impl BackupEntry {
     }
 
     pub(super) fn has(&self, tag: &str) -> bool {
-        self.tags.iter().any(|own| own == tag)
+        self.tags.iter().any(|candidate| candidate == tag)
     }
 
     fn value(&self, prefix: &str) -> Option<&str> {
@@ -79,7 +81,7 @@ pub(super) fn continues(series: &[String], earlier: &BackupEntry) -> bool {
     none_was_added || none_was_removed
 }
 
-/// Returns the latest backup that has all of these tags, if a new one of this size is suddenly much smaller.
+/// Returns the latest backup that has all of these tags, if a new backup of `bytes` would be much smaller than it.
 pub(super) fn before_shrink<'a>(backups: &'a [BackupEntry], tags: &[String], bytes: u64) -> Option<&'a BackupEntry> {
     let last = backups.iter().rfind(|backup| tags.iter().all(|tag| backup.has(tag)))?;
     let last_bytes = last.bytes()?;
@@ -87,8 +89,10 @@ pub(super) fn before_shrink<'a>(backups: &'a [BackupEntry], tags: &[String], byt
     has_shrunk.then_some(last)
 }
 
-/// Returns the last backup up to a time. Once this swarm has made backups, that of another is chosen only by its exact
-/// time, or if this swarm has none that is old enough.
+/// Chooses the backup to restore: the latest one up to the time `at`. `backups` is sorted oldest first.
+///
+/// Once this swarm has made backups, it prefers its own. Another swarm's backup is then chosen only if `at` is its
+/// exact time, or if this swarm has none that is old enough.
 pub(super) fn choose<'a>(backups: &'a [BackupEntry], swarm: &str, at: Option<Timestamp>) -> Option<&'a BackupEntry> {
     let candidates = || backups.iter().filter(|backup| at.is_none_or(|at| backup.time <= at));
     let last = candidates().next_back()?;

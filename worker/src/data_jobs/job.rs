@@ -22,7 +22,8 @@ use crate::connection::{StepError, unless_cancelled};
 /// Returns the swarm's ID and a backup file of its state.
 type ExportState = dyn Fn() -> BoxFuture<'static, Result<(String, Vec<u8>), String>> + Send + Sync;
 
-/// The worker's access to the state of the manager in the same daemon.
+/// Lets the worker export the state of the manager in the same daemon, for a backup of the swarm. It is empty until the
+/// node has set the function.
 #[derive(Clone, Default)]
 pub struct SwarmState(pub Arc<OnceLock<Box<ExportState>>>);
 
@@ -49,7 +50,8 @@ pub(super) struct Job {
     pub(super) assignment: Arc<DataJobAssignment>,
     pub(super) cancel: CancellationToken,
     pub(super) progress: Progress,
-    /// On a standby's node: how the sender's connection ended. Locked while it lasts.
+    /// On a standby's node: how the sender's connection ended, or `None` until it has. The mutex is locked during the
+    /// transfer.
     pub(super) received: Mutex<Option<String>>,
 }
 
@@ -77,8 +79,11 @@ impl Job {
         &self.assignment.job.trees
     }
 
-    /// Checks the owners of the volumes, and that the expanded names can be file names. The managers know neither.
+    /// Checks that a deployer's job may use its trees, and that the names of the trees and the subject are safe as file
+    /// names. The managers can check neither: they see neither this node's volumes nor the names after template
+    /// expansion.
     pub(super) fn check_names(&self) -> Result<(), StepError> {
+        // Work without an activity only carries out an earlier decision, so it is not checked again.
         if let Some(confinement) = &self.assignment.confinement
             && self.assignment.job.work.activity().is_some()
         {
@@ -110,7 +115,8 @@ impl Job {
         self.resources.copies.lock(&copy.to_string(), &self.cancel)
     }
 
-    /// Runs `work` in an empty directory, and then deletes that. Its path depends only on the slot and the purpose.
+    /// Runs `work` in an empty, locked directory, and then deletes the directory. Its path depends only on the slot and
+    /// the purpose.
     pub(super) fn with_workspace<T>(
         &self,
         purpose: &str,

@@ -1,6 +1,8 @@
 //! Turns a copy into a slot's current data, and sets the old data aside.
 //!
 //! `prepare` does all that can take long or fail, before the managers commit. `publish` then only renames.
+//!
+//! A tree is one of the slot's volumes or bind-mounted directories. The copy is a standby copy or a restored backup.
 
 use std::fs;
 use std::io;
@@ -16,24 +18,19 @@ use super::job::Job;
 use super::snapshot::{is_inside, resolve};
 use crate::connection::StepError;
 
-/// Fails for a directory that cannot be renamed, or that a symlink in the copy of another could redirect.
+/// Checks that each directory among the trees can be replaced by a rename. It must have no mount point in it, and must
+/// not lie in another of the directories, whose copy could redirect it with a symlink.
 pub(super) fn check_replaceable(trees: &[Tree]) -> Result<(), StepError> {
-    let paths = || {
-        trees.iter().filter_map(|tree| {
-            if let Tree::Directory { path, .. } = tree {
-                Some(path)
-            } else {
-                None
-            }
-        })
-    };
-    for path in paths() {
-        let contains = |outer: &&String| {
-            Path::new(path)
-                .ancestors()
-                .any(|above| resolve(above).starts_with(resolve(Path::new(outer))))
-        };
-        if paths().filter(contains).count() > 1 {
+    let mut directories = Vec::new();
+    for tree in trees {
+        if let Tree::Directory { path, .. } = tree {
+            directories.push(path);
+        }
+    }
+    for &path in &directories {
+        // Each directory contains itself, so one match is expected.
+        let containing = directories.iter().filter(|directory| leads_through(path, directory));
+        if containing.count() > 1 {
             return Err(StepError(format!(
                 "{path} is part of another directory of the snapshot: include only that one"
             )));
@@ -48,12 +45,19 @@ pub(super) fn check_replaceable(trees: &[Tree]) -> Result<(), StepError> {
     Ok(())
 }
 
+/// Returns whether `path` or one of its ancestors lies in `directory`, after symlinks are resolved.
+fn leads_through(path: &str, directory: &str) -> bool {
+    Path::new(path)
+        .ancestors()
+        .any(|ancestor| resolve(ancestor).starts_with(resolve(Path::new(directory))))
+}
+
 /// Checks that the copy has these trees, and that a rename can publish each.
 pub(super) fn prepare(job: &Job, copy: &LockedDirectory, trees: &[Tree]) -> Result<(), StepError> {
     let replica = Replica::open(copy.path.clone())?;
     let manifest = Manifest::of(&replica)?.ok_or_else(|| StepError("the copy is missing or incomplete".to_owned()))?;
     check_replaceable(trees)?;
-    // The managers stop the tasks.
+    // Only standalone containers matter here, because the managers stop the tasks before the copy is published.
     check_unused(job, |view| {
         view.record.owner != Owner::Client && view.state.is_running()
     })?;
@@ -83,7 +87,8 @@ pub(super) fn prepare(job: &Job, copy: &LockedDirectory, trees: &[Tree]) -> Resu
     Ok(())
 }
 
-/// Copies a tree next to its destination, unless it can be renamed there.
+/// Ensures that a tree can be renamed to its destination. If an empty probe directory cannot be renamed there, the
+/// destination is on another file system. The tree is then copied next to it, and a symlink in the copy records where.
 fn stage(job: &Job, copy: &LockedDirectory, data: &Path, destination: &Path) -> Result<(), StepError> {
     let staging =
         destination.with_added_extension(format!("shoal-{}", copy.path.file_name().unwrap_or_default().display()));
@@ -110,17 +115,20 @@ pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result
     let replica = Replica::open(copy.path.clone())?;
     let manifest = Manifest::of(&replica)?;
     for tree in job.trees() {
-        let data = copy
-            .staged()
-            .join(tree.name())
-            .read_link()
-            .unwrap_or_else(|_| replica.tree(tree.name()));
-        let (Some(manifest), true) = (&manifest, data.try_exists()?) else {
-            // An earlier attempt has published it.
-            if !root_of(job, tree).is_some_and(|root| root.exists()) {
-                return Err(StepError(format!("the copy of {} is missing", tree.name())));
+        // A tree that was staged on another file system is published from there.
+        let staged_link = copy.staged().join(tree.name());
+        let data = staged_link.read_link().unwrap_or_else(|_| replica.tree(tree.name()));
+        let has_data = data.try_exists()?;
+        let manifest = match &manifest {
+            Some(manifest) if has_data => manifest,
+            _ => {
+                // The copy no longer has the tree, so an earlier attempt must have published it.
+                let is_published = root_of(job, tree).is_some_and(|root| root.exists());
+                if !is_published {
+                    return Err(StepError(format!("the copy of {} is missing", tree.name())));
+                }
+                continue;
             }
-            continue;
         };
         check_unused(job, holds_mounts)?;
         match tree {
@@ -131,10 +139,12 @@ pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result
             }
             Tree::Directory { path, .. } => {
                 let path = resolve(Path::new(path));
-                // After a crash between the two renames, a symlink to the directory dangles.
-                let path = path
-                    .read_link()
-                    .map_or(path.clone(), |target| path.with_file_name("").join(target));
+                // If the path is a symlink, a crash between the two renames below leaves it dangling. `resolve` cannot
+                // follow it then, so follow it here.
+                let path = match path.read_link() {
+                    Ok(target) => path.with_file_name("").join(target),
+                    Err(_) => path,
+                };
                 if path.exists() {
                     rename_aside(&path, &path.with_added_extension(suffix)).map_err(at(&path))?;
                 }
@@ -147,6 +157,7 @@ pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result
     Ok(())
 }
 
+/// Keeps the job's volumes under names with `suffix`, so that no task uses their outdated data.
 pub(super) fn set_aside(job: &Job, suffix: &str) -> Result<(), StepError> {
     check_unused(job, holds_mounts)?;
     for tree in job.trees() {
@@ -155,7 +166,8 @@ pub(super) fn set_aside(job: &Job, suffix: &str) -> Result<(), StepError> {
     Ok(())
 }
 
-/// A task's container has its mounts from its creation.
+/// Returns whether a container has its volumes mounted. A task's container (`Owner::Client`) has them from its
+/// creation, and a standalone container only while it runs.
 fn holds_mounts(view: &ContainerView) -> bool {
     view.state.is_running() || (view.record.owner == Owner::Client && !view.state.is_finished())
 }
@@ -182,6 +194,7 @@ fn check_unused(job: &Job, is_relevant: impl Fn(&ContainerView) -> bool) -> Resu
     Ok(())
 }
 
+/// Returns the resolved path of a tree's current data on this host, or `None` if the volume cannot be found.
 fn root_of(job: &Job, tree: &Tree) -> Option<PathBuf> {
     match tree {
         Tree::Volume(name) => Some(resolve(&job.volumes().inspect(name).ok()?.mountpoint)),

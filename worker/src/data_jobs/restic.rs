@@ -20,6 +20,7 @@ use crate::connection::StepError;
 use crate::limits::{DATA_JOB_PROGRESS_INTERVAL, RESTIC_ACTIVITY_BYTES, RESTIC_LINE_BYTES_MAX, RESTIC_OPEN_STALL};
 
 const PROGRAM: &str = "restic";
+/// The variables that restic inherits from the daemon, in upper or lower case.
 const INHERITED: [&str; 6] = [
     "PATH",
     "SSL_CERT_FILE",
@@ -29,8 +30,8 @@ const INHERITED: [&str; 6] = [
     "NO_PROXY",
 ];
 
-/// How many of the first lines of its output are kept, and how many of the last. A check names the damage first, and the
-/// repair last.
+/// How many lines are kept from the start of restic's output, and how many from the end. Both matter, because `restic
+/// check` names the damage first and the repair last.
 const LINES_KEPT: usize = 4;
 
 /// Shorter secrets are not hidden in errors. Replacing them would garble the message, and so reveal them.
@@ -42,6 +43,7 @@ pub(crate) struct Restic {
     pub(crate) cache: PathBuf,
 }
 
+/// A run of restic that has failed.
 #[derive(Debug)]
 pub(super) struct Failure {
     pub(super) reason: String,
@@ -69,6 +71,7 @@ pub fn has_restic() -> bool {
 }
 
 impl Restic {
+    /// Returns a restic command for this repository, with piped output.
     pub(super) fn command(&self, args: &[&str]) -> Command {
         let is_inherited =
             |name: &std::ffi::OsStr| INHERITED.iter().any(|inherited| name.eq_ignore_ascii_case(inherited));
@@ -82,7 +85,7 @@ impl Restic {
             .env("RESTIC_REPOSITORY", self.location())
             .env("RESTIC_CACHE_DIR", &self.cache)
             .env("TZ", "UTC");
-        // Its next status line then ends it with SIGPIPE if the daemon has died.
+        // This makes restic print a status line every five seconds, so SIGPIPE soon ends it if the daemon has died.
         command.env("RESTIC_PROGRESS_FPS", "0.2");
         command
             .stdin(Stdio::null())
@@ -92,7 +95,8 @@ impl Restic {
         command
     }
 
-    /// Before version 0.16.1, restic takes the user of a REST server only from the URL.
+    /// Returns the repository's location, with the credentials of a REST server in the URL. Before version 0.16.1,
+    /// restic takes them only from there.
     fn location(&self) -> String {
         let Repository {
             location, environment, ..
@@ -108,6 +112,7 @@ impl Restic {
     }
 
     /// Runs a command until it exits or has transferred nothing for `stall`. Returns the last line of its output.
+    /// `report` periodically gets the bytes transferred since its previous call; pass `drop` to ignore them.
     pub(super) async fn run(
         &self,
         mut command: Command,
@@ -164,6 +169,7 @@ impl Restic {
             None if text.is_empty() => summary,
             None => format!("{summary}: {text}"),
         };
+        // Hide the credentials that `location` has put into the URL.
         text = text.replace(&self.location(), &self.repository.location);
         let is_secret = |name: &str| {
             ["PASSWORD", "KEY", "SECRET", "TOKEN", "SAS"]
@@ -233,7 +239,8 @@ fn error_message(line: String) -> String {
     }
 }
 
-/// Keeps the first and the last lines, without those of a Go stack trace.
+/// Reads a stream to its end, and keeps its first and last [`LINES_KEPT`] lines in `lines`. Progress reports, empty
+/// lines and Go stack traces are left out.
 async fn read_lines(stream: Option<impl AsyncRead + Unpin>, lines: &mut VecDeque<String>) -> io::Result<()> {
     let Some(mut stream) = stream.map(BufReader::new) else {
         return Ok(());
@@ -247,6 +254,7 @@ async fn read_lines(stream: Option<impl AsyncRead + Unpin>, lines: &mut VecDeque
         if length == 0 {
             return Ok(());
         }
+        // Only the list of backups is a line that can grow this long.
         if length as u64 == RESTIC_LINE_BYTES_MAX {
             return Err(io::Error::other(
                 "it lists too many backups: remove some with restic forget",
@@ -254,7 +262,8 @@ async fn read_lines(stream: Option<impl AsyncRead + Unpin>, lines: &mut VecDeque
         }
         let is_progress = line.starts_with(br#"{"message_type":"status""#);
         if line.starts_with(b"\t") {
-            // A frame of a stack trace is a line with the function, and an indented one with its location.
+            // A frame of a stack trace is a line with the function, and an indented one with its location. This is the
+            // second, so drop the first too.
             lines.pop_back();
         } else if !is_progress && !line.trim_ascii().is_empty() {
             lines.push_back(String::from_utf8_lossy(line.trim_ascii()).into_owned());
@@ -267,7 +276,7 @@ async fn read_lines(stream: Option<impl AsyncRead + Unpin>, lines: &mut VecDeque
 
 /// Reports what a process has transferred since the last report, and returns when it has stalled.
 async fn watch_transfers(pid: u32, stall: Duration, report: impl Fn(Transferred)) {
-    let mut last = Transferred::default();
+    let mut reported = Transferred::default();
     let mut active_at = Instant::now();
     let mut active_bytes = 0;
     while active_at.elapsed() < stall {
@@ -278,13 +287,14 @@ async fn watch_transfers(pid: u32, stall: Duration, report: impl Fn(Transferred)
                 .find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok())
         };
         let (Some(read), Some(written)) = (field("rchar: "), field("wchar: ")) else {
+            // The counters cannot be read, as after the process has exited. Never report a stall then.
             return std::future::pending().await;
         };
         report(Transferred {
-            read: read.saturating_sub(last.read),
-            written: written.saturating_sub(last.written),
+            read: read.saturating_sub(reported.read),
+            written: written.saturating_sub(reported.written),
         });
-        last = Transferred { read, written };
+        reported = Transferred { read, written };
         if read + written >= active_bytes + RESTIC_ACTIVITY_BYTES {
             active_bytes = read + written;
             active_at = Instant::now();

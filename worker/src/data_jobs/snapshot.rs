@@ -1,4 +1,8 @@
 //! Takes a snapshot of a slot's trees at one instant: runs its commands, and freezes the containers that write to them.
+//!
+//! A slot's trees are its volumes and bind-mounted directories. Its commands are those that the service wants run
+//! before a snapshot, such as a database dump. Live passes copy the trees while the containers run. The containers are
+//! then frozen only while the remaining changes are captured.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,6 +30,7 @@ pub(super) struct Source {
 
 /// Where the passes of each tree go.
 pub(super) trait Destination {
+    /// Returns the destination of the tree with this index.
     fn sink(&mut self, tree: usize) -> Sink<'_>;
 
     /// Describes a failure of a pass.
@@ -35,6 +40,7 @@ pub(super) trait Destination {
 }
 
 impl Source {
+    /// Locates the job's trees on this host. Fails if one is missing, has been replaced, or is not local data.
     pub(super) fn find(job: &Job) -> Result<Self, StepError> {
         check_identities(job)?;
         let store = job.volumes();
@@ -62,7 +68,9 @@ impl Source {
                     root.display()
                 )));
             }
-            identities.extend(identify(job, tree)?.map(|identity| (tree.name().to_owned(), identity)));
+            if let Some(identity) = identify(job, tree)? {
+                identities.insert(tree.name().to_owned(), identity);
+            }
             roots.push(root);
         }
         let subject = job.assignment.subject.clone();
@@ -78,6 +86,7 @@ impl Source {
         })
     }
 
+    /// Creates a snapshotter for each tree, with its own directory in `workspace`.
     pub(super) fn snapshotters(&self, workspace: &Path) -> Result<Vec<Snapshotter>, StepError> {
         check_space(workspace, Size::default())?;
         let create =
@@ -85,14 +94,14 @@ impl Source {
         self.roots.iter().enumerate().map(create).collect()
     }
 
-    /// Sends a snapshot, and also returns its time.
+    /// Takes a snapshot and sends it to `to`. Returns the job's result, and the instant that the snapshot shows.
     pub(super) fn take(
         &self,
         job: &Job,
         trees: &mut [Snapshotter],
         to: &mut impl Destination,
     ) -> Result<(DataJobSuccess, Timestamp), StepError> {
-        let limit = job.assignment.snapshot.max_freeze;
+        let max_freeze = job.assignment.snapshot.max_freeze;
         let _permit = job.wait(job.resources.snapshots.acquire())?;
         check_space(&job.volumes().copies_directory(), Size::default())?;
         for _ in 0..LIVE_PASSES_MAX {
@@ -101,26 +110,28 @@ impl Source {
                 tree.live_pass(&mut to.sink(index), &job.progress)
                     .map_err(|error| to.explain(error))?;
             }
-            // After a long pass, too much may have changed for the freeze.
-            if began.elapsed() < limit {
+            // After a long pass, too much may have changed to capture during the freeze, so make another pass.
+            if began.elapsed() < max_freeze {
                 break;
             }
         }
         trees.iter().try_for_each(Snapshotter::flush)?;
         let roots = self.roots.clone();
         let volumes = job.volumes().clone();
-        let writes =
+        let writes_to_trees =
             move |mount: &MountPoint| mount.writable && roots.iter().any(|root| overlaps(&volumes, mount, root));
-        // This is not cancelled, because the containers would then stay frozen until the limit.
+        // Unlike `job.wait`, this wait cannot be cancelled. The containers would then stay frozen for all of
+        // `max_freeze`.
         let runtime = tokio::runtime::Handle::current();
         let frozen = runtime.block_on(
             job.resources
                 .engine
-                .freeze(move |record| record.mounts.iter().any(&writes), limit),
+                .freeze(move |record| record.mounts.iter().any(&writes_to_trees), max_freeze),
         )?;
         let time = shoal_engine::events::now();
         let captured = trees.iter_mut().try_for_each(|tree| tree.capture(&job.progress));
-        let frozen = job.wait(frozen.thaw())??;
+        // Thaw the containers even if the capture has failed.
+        let frozen_for = job.wait(frozen.thaw())??;
         captured?;
         if Self::find(job)? != *self {
             return Err(StepError("a volume was replaced during the snapshot".to_owned()));
@@ -132,7 +143,7 @@ impl Source {
         let identities = self.manifest.identities.clone();
         let warning = self.left_out(job).unwrap_or_default();
         let success = DataJobSuccess {
-            frozen,
+            frozen: frozen_for,
             sent: job.progress.sent(),
             identities,
             warning,
@@ -191,12 +202,13 @@ fn identify(job: &Job, tree: &Tree) -> Result<Option<DataIdentity>, StepError> {
     }
 }
 
-/// Keeps the commands of the slot's other snapshots from running. They would overwrite a dump before it is captured.
+/// Keeps the slot's other snapshots from running their commands, which would overwrite a dump before it is captured.
 #[derive(Debug)]
 pub(super) struct CommandLock(LockedDirectory);
 
 impl Drop for CommandLock {
     fn drop(&mut self) {
+        // If this fails, the next job reuses the directory.
         let _reused_otherwise = std::fs::remove_dir(&self.0.path);
     }
 }
@@ -222,7 +234,8 @@ pub(super) fn run_commands(job: &Job) -> Result<CommandsRun, StepError> {
     let lock = Arc::new(CommandLock(job.resources.copies.lock(&name, &job.cancel)?));
     let prefix = format!("{}.", job.assignment.subject);
     for command in &job.assignment.snapshot.commands {
-        // The oldest, because a one-off task has the same name.
+        // Take the slot's oldest running task, because a newer one with the same prefix may be a one-off task. The
+        // engine lists the newest container first.
         let mut tasks = job
             .resources
             .engine
@@ -232,7 +245,7 @@ pub(super) fn run_commands(job: &Job) -> Result<CommandsRun, StepError> {
         let Some(task) = tasks.rfind(|view| view.state.is_running() && view.record.name.starts_with(&prefix)) else {
             return Ok(CommandsRun::Skipped);
         };
-        check_entry(job, &task.record)?;
+        check_command_allowed(job, &task.record)?;
         let args = ["/bin/sh", "-c", command].map(str::to_owned).into();
         let engine = job.resources.engine.clone();
         let id = task.record.id.clone();
@@ -246,6 +259,7 @@ pub(super) fn run_commands(job: &Job) -> Result<CommandsRun, StepError> {
             };
             engine.run_command(&id, request, SNAPSHOT_COMMAND_TIMEOUT).await
         });
+        // The errors are the job's cancellation, a panic of the spawned task, and the engine's.
         let (code, output) = job.wait(running)???;
         if code != 0 {
             return Err(StepError(format!(
@@ -257,8 +271,9 @@ pub(super) fn run_commands(job: &Job) -> Result<CommandsRun, StepError> {
     Ok(CommandsRun::Done { _lock: lock })
 }
 
-/// Checks a deployer's command as one from `exec`. The task may have been replaced since the managers chose it.
-fn check_entry(job: &Job, container: &ContainerRecord) -> Result<(), StepError> {
+/// Checks that a deployer's command may run in this container, by the same rules as `docker exec`. The node checks
+/// again because the task may have been replaced since the managers admitted the command.
+fn check_command_allowed(job: &Job, container: &ContainerRecord) -> Result<(), StepError> {
     if let Some(allowed) = &job.assignment.snapshot.allowed_tasks
         && !allowed.contains(&task_of(container.key))
     {
@@ -273,6 +288,7 @@ fn check_entry(job: &Job, container: &ContainerRecord) -> Result<(), StepError> 
     }
 }
 
+/// Resolves the symlinks in a path. Returns the path unchanged if that fails, as when it does not exist.
 pub(super) fn resolve(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
@@ -289,6 +305,7 @@ fn overlaps(volumes: &Volumes, mount: &MountPoint, root: &Path) -> bool {
         return false;
     };
     let copies = resolve(&volumes.copies_directory());
+    // The directory of the copies lies in that of the volumes.
     let is_root_a_volume = root.starts_with(copies.with_file_name(""));
     let contains_all_volumes = copies.starts_with(&source);
     let is_for_monitoring = source == Path::new("/") || (is_root_a_volume && contains_all_volumes);

@@ -1,8 +1,11 @@
 //! Sends snapshots to a standby copy, and receives them as the peer service `standby`.
 //!
-//! The sender opens with an [`Offer`]. The receiver replies whether its index follows, reads the passes, and replies again
-//! once they are on disk. It accepts one connection for each job, from the job's node. A second one learns why the first
-//! ended.
+//! The sender opens with an [`Offer`]. The receiver replies whether it will send its index: the listing and block
+//! hashes of its copy, which the sender needs unless it remembers the snapshot that the copy holds. The receiver then
+//! reads the passes, and replies again once they are on disk.
+//!
+//! The receiver accepts one connection for each job, from the job's node. A second connection is only told why the
+//! first one ended, which is how the sender learns the cause of a broken transfer.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, BufWriter, Write};
@@ -36,10 +39,12 @@ struct Offer {
     entries: u64,
 }
 
-/// What this node has sent to each copy. Without it, both nodes read all of their data once.
+/// The last snapshot that this node has sent to each standby copy, by the copy's ID. If an entry is missing, both nodes
+/// must read all of their data to find the changes.
 #[derive(Debug, Default)]
 pub(super) struct Senders(Mutex<BTreeMap<DataJobId, Sent>>);
 
+/// A snapshot that has been sent. Its snapshotters remember the content, so that the next one sends only changes.
 #[derive(Debug)]
 struct Sent {
     manifest: Manifest,
@@ -53,20 +58,23 @@ impl Senders {
     }
 }
 
+/// Sends a snapshot to the standby copy `to`, and remembers it for the next job.
 pub(super) fn send(job: &Job, senders: &Arc<Senders>, to: StagedCopy) -> Result<DataJobSuccess, StepError> {
     let earlier = senders.all().remove(&to.id);
     let (sent, success) = job.with_workspace("standby", |workspace| upload(job, &workspace.path, earlier, to))?;
     let id = sent.manifest.job;
     senders.all().insert(to.id, sent);
     let senders = Arc::clone(senders);
-    let kept = job.assignment.snapshot.interval * 2 + DATA_JOB_ARRIVAL;
+    // Forget the snapshot if no newer one has replaced it within two intervals, because the copy may be gone.
+    let remembered_for = job.assignment.snapshot.interval * 2 + DATA_JOB_ARRIVAL;
     shoal_spawn::spawn(async move {
-        tokio::time::sleep(kept).await;
+        tokio::time::sleep(remembered_for).await;
         senders.all().retain(|_, sent| sent.manifest.job != id);
     });
     Ok(success)
 }
 
+/// Takes a snapshot and sends it. `earlier` is the last snapshot that was sent to this copy, if it is remembered.
 fn upload(
     job: &Job,
     workspace: &Path,
@@ -117,7 +125,7 @@ fn upload(
     Ok((sent, success))
 }
 
-/// Sends the offer. Also returns whether the receiver's index follows.
+/// Connects to the standby's node and sends the offer. Returns the stream, and whether the receiver's index follows.
 fn connect(job: &Job, to: StagedCopy, offer: &Offer) -> Result<(BlockingStream, bool), StepError> {
     let stream = job.wait(job.resources.peers.connect(to.node, &job.assignment.address, SERVICE))??;
     let mut stream = BlockingStream::new(Connection {
@@ -146,6 +154,7 @@ impl Destination for Upload<'_> {
         Sink::Stream(&mut self.stream)
     }
 
+    /// If the connection has broken, connects again, because the receiver then replies with the reason.
     fn explain(&mut self, error: TransferError) -> StepError {
         if matches!(error, TransferError::Connection(_))
             && let Err(reason) = connect(self.job, self.to, &self.offer)
@@ -166,6 +175,7 @@ impl Handler for Receiver {
         let Ok(Ok(offer)) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive::<Offer>()).await else {
             return;
         };
+        // The sender may have received the job before this node, so wait for it.
         let mut jobs = self.0.clone();
         let _has_arrived = timeout(
             DATA_JOB_ARRIVAL,
@@ -202,6 +212,7 @@ impl Handler for Receiver {
     }
 }
 
+/// Checks an offer against the job and the existing copy, and then receives the snapshot into that copy.
 fn receive(job: &Job, offer: &Offer, stream: &mut BlockingStream) -> Result<(), StepError> {
     let to = match &job.assignment.job.work {
         DataWork::Sync { to } if offer.manifest.trees == job.trees() => to,
@@ -211,10 +222,12 @@ fn receive(job: &Job, offer: &Offer, stream: &mut BlockingStream) -> Result<(), 
     check_replaceable(job.trees())?;
     let directory = job.lock_copy(to.id)?;
     let replica = Replica::open(directory.path.clone())?;
-    let own = Manifest::of(&replica)?;
+    let stored_manifest = Manifest::of(&replica)?;
     for (name, identity) in &offer.manifest.identities {
-        let own_identity = own.as_ref().and_then(|own| own.identities.get(name));
-        if own_identity.is_some_and(|own_identity| own_identity != identity) {
+        let stored_identity = stored_manifest
+            .as_ref()
+            .and_then(|manifest| manifest.identities.get(name));
+        if stored_identity.is_some_and(|stored_identity| stored_identity != identity) {
             return Err(StepError(format!(
                 "{name} was created again, and the standby copy keeps its earlier data: return to that with shoal service failover \
                  --force, or set it aside by removing and adding the label shoal.standby"
@@ -227,7 +240,8 @@ fn receive(job: &Job, offer: &Offer, stream: &mut BlockingStream) -> Result<(), 
     })?;
     check_space(&directory.path, growth)?;
     let names: Vec<String> = job.trees().iter().map(Tree::name).map(str::to_owned).collect();
-    let has_index = own.is_none_or(|own| Some(own.job) != offer.base);
+    // The sender needs the index unless the copy holds exactly the snapshot that the sender remembers.
+    let has_index = stored_manifest.is_none_or(|manifest| Some(manifest.job) != offer.base);
     stream.send(&Reply::Ok(has_index))?;
     if has_index {
         for name in &names {

@@ -83,6 +83,7 @@ impl ActionRunner {
         let floating = self.endpoints.existing_floating()?;
         let networks = self.endpoints.existing_networks().await?;
         let found = self.containers.existing().await?;
+        // Only containers that have a process keep their endpoints.
         let alive = found
             .iter()
             .filter(|found| matches!(found.state, AdoptedState::Running { .. } | AdoptedState::Created));
@@ -227,6 +228,7 @@ impl ActionRunner {
         }
     }
 
+    /// Performs an action on a task's endpoint or container, and returns its result. Returns `None` for other actions.
     async fn perform_on_task(&self, action: Action) -> Option<Input> {
         let (task, operation, outcome) = match action {
             Action::CreateEndpoint(plan) => (plan.task, Operation::CreateEndpoint, self.create_endpoint(plan).await),
@@ -297,7 +299,8 @@ impl ActionRunner {
             _ => return None,
         };
         Some(outcome.unwrap_or_else(|failure| {
-            // An early attempt is repeated every second, and the task's status has the reason.
+            // An early failure means that a prerequisite is still in progress. It is not logged, because the attempt is
+            // repeated every second and the task's status has the reason.
             if failure.kind != FailureKind::Early {
                 tracing::warn!(%task, reason = %failure.message, "failed to {}", describe(operation));
             }
@@ -356,6 +359,7 @@ impl ActionRunner {
             })
     }
 
+    /// Returns the path of each task's network namespace.
     fn namespaces(&self) -> BTreeMap<TaskId, PathBuf> {
         let known = self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner);
         known
@@ -372,6 +376,8 @@ impl ActionRunner {
             .cloned()
     }
 
+    /// Returns the endpoint that a task's container joins, or `None` if it uses the network of the host or of another
+    /// task.
     fn endpoint_for(&self, task: TaskId, namespace: NetworkNamespace) -> Result<Option<TaskEndpoint>, Failure> {
         match namespace {
             NetworkNamespace::Host | NetworkNamespace::Joined => Ok(None),
@@ -386,6 +392,7 @@ impl ActionRunner {
     }
 }
 
+/// Returns `done` if the operation on a network has succeeded, and otherwise the input for its failure.
 fn network_result(outcome: Result<(), Failure>, network: NetworkId, done: Input) -> Input {
     match outcome {
         Ok(()) => done,

@@ -1,4 +1,5 @@
-//! Implements the executor's trait for the networks.
+//! Implements [`Endpoints`], the executor's interface to swarm networks, with `shoal-network`. It converts between the
+//! types of the core and those of that crate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -108,7 +109,7 @@ impl Endpoints for SwarmEndpoints {
         announced: BTreeSet<IpAddr>,
         inputs: mpsc::Sender<Input>,
     ) {
-        // It fails only if the driver has stopped.
+        // The callback ignores a failed send, which only means that the driver has stopped.
         self.floating.set(
             roles,
             announced,
@@ -129,6 +130,8 @@ impl Endpoints for SwarmEndpoints {
                 options: interface_options(plan, attachment.network)?,
             });
         }
+        // Each node creates its own instance of a per-host network when a task needs it. The first of these networks
+        // that names a host address supplies the default address for the task's host ports.
         let mut on_demand_networks = Vec::new();
         let mut default_ip = None;
         for attachment in &plan.per_host {
@@ -145,6 +148,8 @@ impl Endpoints for SwarmEndpoints {
                 options: interface_options(plan, attachment.network)?,
             });
         }
+        // For egress, a task with other networks also joins the gateway bridge. A task without any joins the default
+        // bridge.
         if plan.bridge && !attachments.is_empty() {
             attachments.push(Attachment::gateway_bridge());
         } else if plan.bridge && self.networks.host().settings().has_default_network {
@@ -227,7 +232,8 @@ fn interface_options(plan: &EndpointPlan, network: NetworkId) -> Result<Interfac
     })
 }
 
-/// Returns a task's host-mode ports, with one entry for each address that a port is bound to.
+/// Returns a task's host-mode ports, with one entry for each address that a port is bound to. A port that names no
+/// address is bound to `default_ip`.
 fn host_ports(plan: &EndpointPlan, default_ip: Option<IpAddr>) -> Result<Vec<HostPort>, Failure> {
     let mut ports = Vec::new();
     for port in &plan.host_ports {
@@ -264,7 +270,10 @@ fn task_endpoint(endpoint: Endpoint, name_of: impl Fn(NetworkId) -> Option<Strin
             .iter()
             .find(|(ipv6_network, _)| ipv6_network == network)
             .map(|(_, address)| *address);
-        let id = network.id().map_or_else(|| "bridge".to_owned(), |id| id.to_string());
+        let id = match network.id() {
+            Some(id) => id.to_string(),
+            None => "bridge".to_owned(),
+        };
         let name = network.id().and_then(&name_of).unwrap_or_else(|| id.clone());
 
         ContainerInterface {

@@ -9,24 +9,24 @@ use shoal_runtime::clock::boot_time;
 
 #[derive(Debug)]
 pub(super) struct Clock {
-    wall: Timestamp,
-    since: Duration,
+    wall_time_at_start: Timestamp,
+    boot_time_at_start: Duration,
 }
 
 impl Clock {
     pub(super) fn start() -> Self {
         Self {
-            wall: shoal_engine::events::now(),
-            since: boot_time(),
+            wall_time_at_start: shoal_engine::events::now(),
+            boot_time_at_start: boot_time(),
         }
     }
 
     pub(super) fn now(&self) -> Timestamp {
-        self.wall + boot_time().saturating_sub(self.since)
+        self.wall_time_at_start + boot_time().saturating_sub(self.boot_time_at_start)
     }
 
     /// Converts a time of this clock to `CLOCK_BOOTTIME`, which the keeper uses.
     pub(super) fn boot_time(&self, at: Timestamp) -> Duration {
-        self.since + at.since(self.wall)
+        self.boot_time_at_start + at.since(self.wall_time_at_start)
     }
 }

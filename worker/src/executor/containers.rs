@@ -28,6 +28,7 @@ use crate::confinement::{confine, mount_socket};
 use crate::log_archive::LogArchive;
 use crate::session::{Lines, LogSource};
 
+/// Implements [`Containers`] and [`LogSource`] with the engine, which marks a task's container as `Owner::Client`.
 #[derive(Debug)]
 pub(crate) struct TaskContainers {
     pub(crate) engine: Engine,
@@ -40,6 +41,7 @@ pub(crate) struct TaskContainers {
 }
 
 impl TaskContainers {
+    /// Compares these local volumes with the managers' records, on a thread that may block.
     async fn check_volumes(&self, names: &[String], assignments: &Arc<AssignmentSet>) -> Result<(), Failure> {
         if names.is_empty() {
             return Ok(());
@@ -51,10 +53,12 @@ impl TaskContainers {
         checked.await.map_err(|error| temporary(&error))?
     }
 
-    /// A kept layer is needed while a task that may continue its container is assigned, even one that has ended.
+    /// Deletes the kept layers that are no longer needed. A kept layer is the writable layer that successive tasks of
+    /// one Compose container share. It is needed while such a task is assigned, even one that has ended.
     async fn remove_unused_layers(&self) -> Result<(), Failure> {
         let assignments = self.assignments.clone();
-        // The engine asks only about layers without a container, and must get the latest answer for each.
+        // The engine asks only about layers without a container. The assignments may change meanwhile, so each answer
+        // reads them anew.
         let is_needed = move |name: &str| {
             let assignments = Arc::clone(&assignments.borrow());
             let mut tasks = assignments.tasks.values();
@@ -148,13 +152,14 @@ impl Containers for TaskContainers {
         };
         content.prepare(&mut spec).await?;
         self.engine.create(spec).await.map_err(failure)?;
-        // This reports the identities of the volumes that the engine has just created.
+        // Check again only for the side effect: it reports the identities of the volumes that the engine has just
+        // created.
         let _checked_before = self.check_volumes(&recorded, &assignments).await;
         Ok(())
     }
 
     async fn start(&self, container: &str) -> Result<Started, Failure> {
-        // Read before the start, because the process may exit at once.
+        // Read the PID before the start, because the process may exit at once.
         let (RunState::Created { pid } | RunState::Running { pid, .. }) =
             self.engine.inspect(container).map_err(failure)?.state
         else {
@@ -193,7 +198,7 @@ impl Containers for TaskContainers {
             self.archive.add(record.name.clone(), stack_of(record), log).await;
         }
         match self.engine.remove(container, true, last).await {
-            // Only the user may delete an unreadable container.
+            // Only the user may delete an unreadable container, so the agent treats it as removed.
             Ok(()) | Err(ContainerError::NotFound(_) | ContainerError::Unreadable(_)) => {}
             Err(error) => return Err(failure(error)),
         }
@@ -219,7 +224,8 @@ impl LogSource for TaskContainers {
     }
 
     async fn all_tasks(&self) -> Vec<String> {
-        // A log enters the archive before its container goes, so this order misses none.
+        // List the containers before the archive. A log enters the archive before its container is removed, so this
+        // order misses none.
         let containers = self
             .engine
             .list()
@@ -231,9 +237,10 @@ impl LogSource for TaskContainers {
     }
 
     fn stack(&self, name: &str) -> String {
-        self.engine
-            .inspect(name)
-            .map_or_else(|_| self.archive.stack(name), |view| stack_of(&view.record))
+        match self.engine.inspect(name) {
+            Ok(view) => stack_of(&view.record),
+            Err(_) => self.archive.stack(name),
+        }
     }
 
     fn container_creations(&self) -> BoxStream<'static, ()> {
@@ -260,9 +267,11 @@ impl LogSource for TaskContainers {
     }
 }
 
+/// Returns the writable layer that the task shares with the other tasks of its Compose container, if it has one.
 fn kept_layer(task: &Task, assignments: &AssignmentSet) -> Option<KeptLayer> {
     let name = task.compose_container_id()?;
-    // A task that has just been withdrawn will not run, and must not discard the files that its successor inherits.
+    // A task that is no longer assigned will not run. It inherits, so as not to discard the files that its successor
+    // needs.
     let inherits = assignments
         .tasks
         .get(&task.id)

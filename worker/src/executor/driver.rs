@@ -50,18 +50,26 @@ pub(crate) struct Driver {
     assignments: watch::Sender<Arc<AssignmentSet>>,
     events: mpsc::Sender<WorkerEvent>,
     commands: mpsc::Receiver<Command>,
+    /// The sending end of `inbox`, for the session, the engine and running operations.
     inputs: mpsc::Sender<Input>,
     inbox: mpsc::Receiver<Input>,
+    /// The reports that the session has yet to send.
     outgoing: Arc<Outgoing>,
+    /// The operations in progress. Each yields its results as inputs for the core.
     performing: JoinSet<Vec<Input>>,
+    /// The image pulls among those operations, so that the core can cancel them.
     pulls: BTreeMap<PullId, AbortHandle>,
+    /// The session with the leader, and its log publisher.
     session: JoinSet<()>,
+    /// Orders the saves of the state, and holds back the reports that must wait for a save.
     write_queue: WriteQueue,
+    /// The synced save in progress, if any.
     saving: JoinSet<Result<(), WorkerError>>,
     /// The last save failed, so the next one waits until this time.
     save_retry: Option<tokio::time::Instant>,
     /// A revision that is acknowledged once the proxy has drained the tasks that it removes.
-    applied: Option<Revision>,
+    draining_revision: Option<Revision>,
+    /// When the core wants its next `Tick`.
     timer: Option<Timestamp>,
     leaving: Option<Leaving>,
     /// Becomes true in a host shutdown, when all tasks have stopped and that is on disk.
@@ -118,6 +126,7 @@ pub(crate) struct TaskShutdown {
     limit: Duration,
 }
 
+/// A request to leave the swarm, which waits for the tasks to stop.
 #[derive(Debug)]
 struct Leaving {
     reply: oneshot::Sender<Result<(), WorkerError>>,
@@ -164,7 +173,7 @@ impl Driver {
             saving: JoinSet::new(),
             save_retry: None,
             timer: None,
-            applied: None,
+            draining_revision: None,
             leaving: None,
             is_shut_down: watch::Sender::new(false),
         };
@@ -184,8 +193,8 @@ impl Driver {
                     Some(command) => self.handle_command(command).await,
                 },
                 Some(input) = self.inbox.recv() => vec![input],
-                () = self.runner.proxy.drained(), if self.applied.is_some() => {
-                    if let Some(revision) = self.applied.take() {
+                () = self.runner.proxy.drained(), if self.draining_revision.is_some() => {
+                    if let Some(revision) = self.draining_revision.take() {
                         self.outgoing.applied(revision);
                     }
                     Vec::new()
@@ -195,8 +204,8 @@ impl Driver {
                     vec![Input::HostRenamed { hostname: self.hostname.borrow_and_update().clone() }]
                 }
                 Ok(()) = self.image_changes.changed() => self.held_images(),
-                Some(done) = self.performing.join_next() => self.after_inbox(results(done)),
-                () = until(self.timer, self.clock.now()) => {
+                Some(done) = self.performing.join_next() => self.after_inbox(operation_results(done)),
+                () = sleep_until_timestamp(self.timer, self.clock.now()) => {
                     self.timer = None;
                     vec![Input::Tick]
                 }
@@ -204,11 +213,11 @@ impl Driver {
                     self.on_save_finished(saved);
                     Vec::new()
                 }
-                () = until_deadline(self.save_retry) => {
+                () = sleep_until_instant(self.save_retry) => {
                     self.save_retry = None;
                     Vec::new()
                 }
-                () = until_deadline(self.leaving.as_ref().map(|leaving| leaving.deadline)) => Vec::new(),
+                () = sleep_until_instant(self.leaving.as_ref().map(|leaving| leaving.deadline)) => Vec::new(),
             };
             self.handle_inputs(inputs).await;
             if self.finish_leaving().await {
@@ -334,27 +343,31 @@ impl Driver {
             if let Ok(input) = self.inbox.try_recv() {
                 inputs.push(input);
             } else if let Some(done) = self.performing.try_join_next() {
-                inputs.extend(self.after_inbox(results(done)));
+                inputs.extend(self.after_inbox(operation_results(done)));
             } else {
                 break;
             }
         }
         if self.image_changes.has_changed().unwrap_or(false) {
-            // A new image is reported before the result of its pull.
+            // The core must learn of a new image before the result of its pull, so the current lists go first and
+            // replace any older ones.
             inputs.retain(|input| !matches!(input, Input::ImagesHeld(_) | Input::ImagesUnservable(_)));
             inputs.splice(..0, self.held_images());
         }
-        if inputs
+        // A revision is only meaningful in the session that sent it.
+        let has_session_changed = inputs
             .iter()
-            .any(|input| matches!(input, Input::SessionDown | Input::SessionUp))
-        {
-            self.applied = None;
+            .any(|input| matches!(input, Input::SessionDown | Input::SessionUp));
+        if has_session_changed {
+            self.draining_revision = None;
         }
         let actions = self.core.handle_all(self.clock.now(), inputs);
         let (update, mut ready) = self.write_queue.submit(actions);
         if let Some(set) = &update.assignments {
             self.assignments.send_replace(Arc::clone(set));
         }
+        // Most actions wait until the update is in the exec root, where it survives a crash of the daemon. The synced
+        // save follows in the background.
         if !update.is_empty() {
             for action in ready.extract_if(.., |action| action.can_precede_record()) {
                 self.dispatch(action);
@@ -378,7 +391,8 @@ impl Driver {
         self.save();
     }
 
-    /// Puts the queued inputs before an operation's results, so that an exit precedes the result of its stop.
+    /// Returns the queued inputs followed by an operation's results. The core thus sees a container's exit before the
+    /// result of its stop.
     fn after_inbox(&mut self, results: Vec<Input>) -> Vec<Input> {
         let mut inputs = Vec::new();
         while let Ok(input) = self.inbox.try_recv() {
@@ -388,6 +402,7 @@ impl Driver {
         inputs
     }
 
+    /// Starts the next synced save in the background, if one is due.
     fn save(&mut self) {
         if self.save_retry.is_none()
             && let Some(record) = self.write_queue.begin()
@@ -397,6 +412,7 @@ impl Driver {
         }
     }
 
+    /// Tells the write queue how a save has ended, and dispatches the reports that it releases.
     fn on_save_finished(&mut self, outcome: Result<Result<(), WorkerError>, tokio::task::JoinError>) {
         let reports = match outcome {
             Ok(Ok(())) => self.write_queue.saved(),
@@ -418,6 +434,7 @@ impl Driver {
         }
     }
 
+    /// Starts an action without waiting for it. Those that are not handled here go to the action runner.
     fn dispatch(&mut self, mut action: Action) {
         if self.leaving.is_some()
             && let Action::StopContainer { grace, .. } = &mut action
@@ -425,11 +442,12 @@ impl Driver {
             *grace = LEAVE_GRACE.min(*grace);
         }
         match action {
+            // The write queue has already turned these into a state update.
             Action::PersistAssignments(_) | Action::PersistEnded(_) => {}
             Action::Report { sequence, reports } => self.outgoing.report(sequence, reports),
-            Action::Applied { revision } if self.runner.proxy.is_wanted() => self.applied = Some(revision),
+            Action::Applied { revision } if self.runner.proxy.is_wanted() => self.draining_revision = Some(revision),
             Action::Applied { revision } => {
-                self.applied = None;
+                self.draining_revision = None;
                 self.outgoing.applied(revision);
             }
             Action::ReportPathFaults(faults) => self.outgoing.path_faults(faults),
@@ -505,7 +523,7 @@ impl Driver {
     /// Completes a leave request once all tasks are gone or it has timed out. Returns true if the node has left.
     async fn finish_leaving(&mut self) -> bool {
         let Some(leaving) = &self.leaving else { return false };
-        // A save in progress would recreate the files after they are deleted.
+        // Wait for a save in progress too, because it would recreate the files after they are deleted.
         let outcome = if self.core.is_empty() && self.saving.is_empty() {
             if let Err(failure) = self.runner.endpoints.teardown().await {
                 tracing::error!(reason = %failure.message, "failed to remove the swarm networks");
@@ -518,12 +536,12 @@ impl Driver {
         } else {
             return false;
         };
-        let left = outcome.is_ok();
+        let has_left = outcome.is_ok();
         if let Some(leaving) = self.leaving.take() {
             // The caller may have stopped waiting.
             let _gone = leaving.reply.send(outcome);
         }
-        left
+        has_left
     }
 }
 
@@ -576,7 +594,7 @@ fn batch_pause(operations: usize) -> Option<Duration> {
 }
 
 /// Returns the inputs that an operation produced, or none if it was cancelled.
-fn results(done: Result<Vec<Input>, tokio::task::JoinError>) -> Vec<Input> {
+fn operation_results(done: Result<Vec<Input>, tokio::task::JoinError>) -> Vec<Input> {
     match done {
         Ok(inputs) => inputs,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -584,14 +602,16 @@ fn results(done: Result<Vec<Input>, tokio::task::JoinError>) -> Vec<Input> {
     }
 }
 
-async fn until(at: Option<Timestamp>, now: Timestamp) {
+/// Sleeps until a time of the core's clock, or forever if there is none.
+async fn sleep_until_timestamp(at: Option<Timestamp>, now: Timestamp) {
     match at {
         Some(at) => tokio::time::sleep(at.since(now)).await,
         None => std::future::pending().await,
     }
 }
 
-async fn until_deadline(deadline: Option<tokio::time::Instant>) {
+/// Sleeps until the deadline, or forever if there is none.
+async fn sleep_until_instant(deadline: Option<tokio::time::Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,

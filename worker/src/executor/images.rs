@@ -38,12 +38,13 @@ impl Images for StoreImages {
         report: &(dyn Fn(String) + Send + Sync),
     ) -> Result<String, Failure> {
         let reference = Reference::parse(image).map_err(|error| fatal(&error))?;
-        let local = || find_local(&self.store, &reference).map(|id| id.to_string());
+        let local_copy = || find_local(&self.store, &reference).map(|id| id.to_string());
         // A digest is immutable, so a local copy is always current.
         let is_local_copy_enough = self.prefer_offline || reference.digest().is_some();
-        if is_local_copy_enough && let Some(id) = local() {
+        if is_local_copy_enough && let Some(id) = local_copy() {
             return Ok(id);
         }
+        // No registry has an image of project files. It can only arrive from a client or another node.
         if project_files::is_reference(image) {
             return Err(temporary(&ImageError::NoSuchImage(image.to_owned())));
         }
@@ -66,7 +67,7 @@ impl Images for StoreImages {
                 }
                 Ok(pulled.id.to_string())
             }
-            Err(error) => match local() {
+            Err(error) => match local_copy() {
                 Some(id) => {
                     let reason = super::chain(&error);
                     tracing::warn!(image, %reason, "failed to pull the image; using the local copy");
@@ -116,11 +117,12 @@ impl Images for StoreImages {
 
 /// Finds an image by its name, or by its digest under any name.
 pub(super) fn find_local(store: &ImageStore, reference: &Reference) -> Option<ImageId> {
-    let named = store.resolve_local(reference).map(|record| record.id);
-    named.or_else(|| store.find_by_digest(reference.digest()?))
+    let by_name = store.resolve_local(reference).map(|record| record.id);
+    by_name.or_else(|| store.find_by_digest(reference.digest()?))
 }
 
-/// A name that does not resolve is usually a mistake, and retrying would only delay the report.
+/// Classifies a failed pull. Only an unreachable registry is retried. A host name that does not resolve is usually a
+/// mistake, and retrying would only delay the report.
 fn pull_failure(error: &ImageError) -> Failure {
     if error.is_unreachable() && !error.is_unresolvable() {
         temporary(error)
@@ -144,7 +146,7 @@ async fn report_progress(mut updates: mpsc::Receiver<Progress>, report: &(dyn Fn
     }
 }
 
-/// Merges the images of one index into one entry, and keeps the order.
+/// Groups the images by digest, so that the platforms of one multi-platform index become one entry. Keeps the order.
 fn by_digest(images: Vec<shoal_image::HeldImage>) -> Vec<(ImageDigest, HeldImage)> {
     let mut merged: Vec<(ImageDigest, HeldImage)> = Vec::new();
     let mut positions = BTreeMap::new();
@@ -153,19 +155,21 @@ fn by_digest(images: Vec<shoal_image::HeldImage>) -> Vec<(ImageDigest, HeldImage
             continue;
         };
         let position = *positions.entry(digest).or_insert(merged.len());
-        if position == merged.len() {
+        let is_new_digest = position == merged.len();
+        if is_new_digest {
             let held = HeldImage {
                 platforms: Vec::new(),
                 in_registry: image.in_registry,
             };
             merged.push((digest, held));
         }
-        let platform = image.platform.map(|platform| Platform {
-            architecture: platform.architecture,
-            os: platform.os,
-        });
-        let (_, held) = &mut merged[position];
-        held.platforms.extend(platform);
+        if let Some(platform) = image.platform {
+            let (_, held) = &mut merged[position];
+            held.platforms.push(Platform {
+                architecture: platform.architecture,
+                os: platform.os,
+            });
+        }
     }
     merged
 }

@@ -18,8 +18,9 @@ pub(super) fn recorded_names(task: &Task, assignments: &AssignmentSet) -> Vec<St
         .collect()
 }
 
-/// Fails with an early failure, so that the task waits, if one of these volumes differs from the managers' record. It
-/// examines all of them, so that the managers learn of each fault. It blocks on the file system.
+/// Compares these volumes with the managers' records. A difference is a [`FailureKind::Early`] failure, so the task
+/// waits instead of failing. It examines every volume even after a difference, because `identify` also updates what the
+/// node reports to the managers. It blocks on the file system.
 pub(super) fn check(volumes: &Volumes, names: &[String], assignments: &AssignmentSet) -> Result<(), Failure> {
     let mut result = Ok(());
     for name in names {
@@ -28,7 +29,8 @@ pub(super) fn check(volumes: &Volumes, names: &[String], assignments: &Assignmen
             Ok(found) => found,
             Err(VolumeError::NotFound(_)) => None,
             Err(error) if recorded.identity.is_some() => return Err(temporary(&error)),
-            // The engine reports this error when it creates the container.
+            // No identity is recorded, so there is nothing to compare. The engine reports this error when it creates
+            // the container.
             Err(_) => continue,
         };
         if let Some(fault) = recorded.fault(found) {

@@ -1,8 +1,9 @@
-//! Gives a task's mounts their content before its container is created: finds the mounted images, and creates the volumes
-//! that are filled from an image or take over an anonymous volume.
+//! Gives a task's mounts their content before its container is created: finds the mounted images, and creates the
+//! volumes that are filled from an image or take over an anonymous volume.
 //!
-//! A takeover renames the data directory, so an earlier task that still runs keeps its files. From then on the two share the
-//! data as they would a named volume, and the update order decides whether they overlap.
+//! In a takeover, a new named volume gets the data of the anonymous volume that the slot's previous task had at the
+//! same path. It renames the data directory, so an earlier task that still runs keeps its files. From then on the two
+//! tasks share the data as they would a named volume, and the update order decides whether they overlap.
 
 use std::path::Path;
 
@@ -41,7 +42,8 @@ impl MountContent<'_> {
                 continue;
             }
             self.create_volume(mount, &spec.name).await?;
-            // A project may come to mount a new directory below one that has filled the volume.
+            // An image fills the volume only once. A project may later mount a subdirectory that the volume lacks, so
+            // create it.
             if let MountKind::Volume { source, options } = &mount.kind
                 && let Some(subpath) = options.subpath.as_ref().filter(|subpath| !subpath.is_empty())
                 && mount.image().is_some()
@@ -62,7 +64,7 @@ impl MountContent<'_> {
         Ok(id)
     }
 
-    /// A deployer may use any image that the node has, except for the project files of another stack.
+    /// Fails if a deployer's task uses an image with the project files of another stack. Any other image is allowed.
     fn check_owner(&self, id: &str) -> Result<(), Failure> {
         let Some(Confinement { stack, .. }) = &self.confinement else {
             return Ok(());
@@ -75,7 +77,8 @@ impl MountContent<'_> {
         Ok(())
     }
 
-    /// Does nothing if the volume exists, or if there is nothing to take over.
+    /// Creates a mount's volume, and fills it from the mount's image or by a takeover. Does nothing if the volume
+    /// exists, or if there is nothing to take over. `task` is the name of the new task.
     async fn create_volume(&self, mount: &Mount, task: &str) -> Result<(), Failure> {
         let MountKind::Volume { source: name, options } = mount.kind.clone() else {
             return Ok(());
@@ -86,7 +89,7 @@ impl MountContent<'_> {
         let volumes = self.volumes.clone();
         let create = move |data: FirstData<'_>| volumes.create_with(&name, &options.labels, data);
         let created = if let Some(image) = mount.image() {
-            // The chain keeps the layers during the copy.
+            // `chain` keeps the image's layers from being deleted during the copy.
             let opened = self.images.open_image(&self.find_image(image)?).await;
             let (chain, _) = opened.map_err(|error| temporary(&error))?;
             spawn_blocking(move || create(FirstData::Image(&chain.lower_dirs()))).await
@@ -100,7 +103,8 @@ impl MountContent<'_> {
             .map_err(|error| temporary(&error))
     }
 
-    /// Returns the anonymous volume at `target` of the task that ran last in the slot of the task with this name.
+    /// Finds the task that ran last in the same slot as `task`, and returns the name of its anonymous volume at
+    /// `target`.
     fn previous_volume(&self, task: &str, target: &str) -> Option<String> {
         let slot = slot_of(task);
         let is_in_slot =
@@ -112,16 +116,16 @@ impl MountContent<'_> {
             .list()
             .into_iter()
             .filter(|view| is_in_slot(view) && !is_one_off(view));
-        let (_, last) = earlier
+        let (_, previous_task) = earlier
             .filter_map(|view| Some((ran_until(&view)?, view)))
             .max_by_key(|(until, _)| *until)?;
-        let mount = last
+        let mount = previous_task
             .record
             .mounts
             .iter()
             .find(|mount| Path::new(&mount.target) == Path::new(target))?;
         let volume = self.volumes.inspect(mount.volume()?).ok()?;
-        let can_take_over = mount.is_anonymous_volume_of(last.record.key) && volume.options.is_empty();
+        let can_take_over = mount.is_anonymous_volume_of(previous_task.record.key) && volume.options.is_empty();
         can_take_over.then_some(volume.name)
     }
 }
@@ -134,6 +138,7 @@ fn slot_of(task: &str) -> Option<&str> {
 /// Returns the last time at which the container is known to have used its volumes, or `None` if it never ran.
 fn ran_until(view: &ContainerView) -> Option<Timestamp> {
     match &view.state {
+        // A running container ranks after every one that has ended.
         RunState::Running { .. } => Some(Timestamp(i64::MAX)),
         RunState::Exited(exit) => Some(exit.finished_at),
         RunState::Lost => Some(view.record.created_at),

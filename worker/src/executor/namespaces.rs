@@ -6,10 +6,11 @@ use shoal_syntax::label::{self, JOINED_TASKS, LabelError, NAMESPACES};
 use shoal_syntax::namespaces::{Namespaces, Owner};
 use shoal_worker_core::JoinedTasks;
 
-/// Makes the spec join the namespaces in its label. `joined` has the task that the core has chosen for each service
-/// there.
+/// Makes the spec join the namespaces that its label names. For each service in the label, `joined` has the task that
+/// the core has chosen. The choice is recorded in another label, so that a restarted daemon finds it.
 pub(super) fn join(spec: &mut ContainerSpec, joined: &JoinedTasks) -> Result<(), LabelError> {
     let Namespaces { network, pid, ipc } = Namespaces::from_labels(&spec.labels)?;
+    // Returns the ID of the container that owns a namespace, or `None` for the host's namespace or a new one.
     let container_of = |owner| match owner {
         Some(Owner::Service(name)) => match joined.get(name) {
             Some(task) => Ok(Some(container_id(*task))),

@@ -16,16 +16,18 @@ use super::traits::CreateRequest;
 /// The label that names a container's service.
 pub(crate) const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
 
-/// The owner key of a task's container has the same bits as the task's ID.
+/// Returns the key by which the engine identifies a task's container. It has the same bits as the task's ID.
 pub(crate) fn key_of(task: TaskId) -> ContainerKey {
     ContainerKey::from_random(task.bits())
 }
 
+/// The inverse of [`key_of`].
 pub(crate) fn task_of(key: ContainerKey) -> TaskId {
     TaskId::from_random(key.bits())
 }
 
-/// Fails if a container label is malformed, which an earlier release may have accepted.
+/// Builds the spec of a task's container. Fails if a container label is malformed, which an earlier release may have
+/// accepted.
 pub(super) fn container_spec(request: CreateRequest) -> Result<ContainerSpec, LabelError> {
     let CreateRequest {
         task,
@@ -36,6 +38,7 @@ pub(super) fn container_spec(request: CreateRequest) -> Result<ContainerSpec, La
         cluster_volumes,
     } = request;
     let network_mode = match endpoint {
+        // `join` replaces this mode below if the task uses another task's network.
         None => "host",
         Some(_) if task.spec.networks.iter().any(|network| network.target == "none") => "none",
         Some(_) => "default",
@@ -71,6 +74,7 @@ pub(super) fn container_spec(request: CreateRequest) -> Result<ContainerSpec, La
     };
     grant_host_access(&mut spec)?;
     join(&mut spec, &joined)?;
+    // The hooks are only validated here. They run later, when the core asks for them.
     Hook::from_label(&spec.labels, POST_START)?;
     Hook::from_label(&spec.labels, PRE_STOP)?;
     spec.labels.extend(swarm_labels(&task));
@@ -107,7 +111,8 @@ fn add_compose_identity(spec: &mut ContainerSpec, task: &Task) {
     }
 }
 
-/// Applies the service's container labels. The engine adds the image's labels later, so those grant nothing.
+/// Grants the privileged mode, devices and shared memory that the service's container labels ask for. The engine adds
+/// the image's labels later, so an image cannot grant itself anything.
 fn grant_host_access(spec: &mut ContainerSpec) -> Result<(), LabelError> {
     let HostAccess {
         privileged,
@@ -146,7 +151,7 @@ fn grant_host_access(spec: &mut ContainerSpec) -> Result<(), LabelError> {
 #[must_use]
 pub fn process_problems(spec: &model::ContainerSpec) -> Vec<ContainerError> {
     let mut spec = common_fields(spec.clone());
-    // The managers report malformed labels.
+    // Ignore malformed labels, because the managers report those themselves.
     let _malformed = grant_host_access(&mut spec);
     shoal_engine::process_problems(&spec)
 }
@@ -169,6 +174,7 @@ pub(crate) fn host_requirements(task: &model::TaskSpec) -> Result<ContainerSpec,
 /// Converts the fields that both specs have.
 pub(crate) fn common_fields(mut spec: model::ContainerSpec) -> ContainerSpec {
     let mut image_mounts = Vec::new();
+    // The engine's spec lists image mounts separately. Their IDs are resolved just before the container is created.
     spec.mounts.retain(|mount| {
         let model::MountKind::Image { source, subpath } = mount.kind.clone() else {
             return true;
@@ -181,7 +187,8 @@ pub(crate) fn common_fields(mut spec: model::ContainerSpec) -> ContainerSpec {
         });
         false
     });
-    // A service cannot say `entrypoint: []` in any other way. As in Compose, the image's command then still applies.
+    // A command of one empty string is how a service says `entrypoint: []`. As in Compose, the image's command then
+    // still applies.
     let clear_entrypoint = spec.command == [""] && spec.args.is_empty();
     if clear_entrypoint {
         spec.command.clear();

@@ -1,4 +1,5 @@
-//! The executor's interfaces to images, networks and containers. Tests implement them with fakes.
+//! Defines the executor's interfaces to images, networks, containers, moves and data jobs. Tests implement them with
+//! fakes.
 //!
 //! Every method is idempotent: creating what exists and removing what does not both succeed.
 
@@ -53,7 +54,8 @@ pub(crate) trait Images: Debug + Send + Sync {
 pub(crate) trait Moves: Debug + Send + Sync {
     /// Lists the moves that an earlier daemon began.
     fn records(&self) -> Vec<MoveRecord>;
-    /// Begins a step, and returns its result. This is synchronous, so that a cancellation finds the step before it.
+    /// Starts a step of a move. It registers the step before it returns, so that a later cancellation finds it. The
+    /// future yields the step's result, and progress is sent to `inputs`.
     fn begin(&self, id: MoveId, step: MoveStep, inputs: mpsc::Sender<Input>) -> BoxFuture<'static, Vec<Input>>;
 }
 
@@ -71,11 +73,14 @@ pub(crate) trait Endpoints: Debug + Send + Sync {
     async fn set_services(&self, services: &ServiceSet) -> Result<(), Failure>;
     /// Sends probe results to the core from now on.
     fn watch(&self, inputs: mpsc::Sender<Input>);
-    /// Replaces the set of probed hosts. This is synchronous, so that calls take effect in order.
+    /// Replaces the set of hosts whose reachability and path MTU are probed, over the overlay network `network`. If
+    /// that is `None`, other hosts' probes are not answered either. This is synchronous, so that calls take effect in
+    /// order.
     fn probe(&self, network: Option<NetworkId>, hosts: BTreeMap<NodeId, ProbedHost>);
     /// Lists the floating addresses that an earlier daemon added.
     fn existing_floating(&self) -> Result<BTreeSet<IpAddr>, Failure>;
-    /// Replaces the floating addresses, and sends other hosts' announcements of them to the core.
+    /// Replaces this host's floating addresses. It announces those in `announced` to its neighbours on the local
+    /// network. If another host announces an address that this host has, the core is told through `inputs`.
     fn set_floating(
         &self,
         roles: BTreeMap<IpAddr, FloatingRole>,
@@ -93,7 +98,7 @@ pub(crate) trait Endpoints: Debug + Send + Sync {
         ports: &BTreeSet<u16>,
         limit: Duration,
     ) -> Result<PortReadiness, Failure>;
-    /// Keeps the endpoints of these containers and removes all others. Returns those that exist.
+    /// Keeps the endpoints of these containers and removes all others. Returns the kept endpoints, by container ID.
     async fn adopt(&self, containers: Vec<String>) -> Result<Vec<(String, TaskEndpoint)>, Failure>;
     /// Compares the kernel's network state with the desired state and repairs it. Returns one line per difference.
     async fn verify(&self) -> Result<Vec<String>, Failure>;
@@ -103,12 +108,13 @@ pub(crate) trait Endpoints: Debug + Send + Sync {
     async fn teardown(&self) -> Result<(), Failure>;
 }
 
+/// A task's network namespace and its interfaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TaskEndpoint {
     /// The part that the core needs.
     pub(crate) info: EndpointInfo,
     pub(crate) namespace: PathBuf,
-    /// In the order of the plan.
+    /// In the order of the networks in the [`EndpointPlan`].
     pub(crate) interfaces: Vec<ContainerInterface>,
     /// An address at which the container reaches its host.
     pub(crate) host: Option<IpAddr>,
@@ -131,9 +137,11 @@ pub(crate) trait Containers: Debug + Send + Sync {
     async fn run_hooks(&self, container: &str, run: HookRun) -> Result<(), String>;
     /// Sends the stop signal, and SIGKILL after `grace`. Returns after the exit has been sent to the core.
     async fn stop(&self, container: &str, signal: Option<String>, grace: Duration) -> Result<(), Failure>;
-    /// Kills all leased containers at `until` on `CLOCK_BOOTTIME`, unless this is called again first.
+    /// Extends the node's lease: the keeper kills the containers that need the lease at `until` on `CLOCK_BOOTTIME`,
+    /// unless this is called again first.
     async fn hold_lease(&self, until: Duration) -> Result<(), Failure>;
-    /// Removes a container, and its anonymous volumes if `last` is set.
+    /// Removes a container. `last` means that the task will get no other container, so its anonymous volumes are
+    /// removed too and its log is archived.
     async fn remove(&self, container: &str, last: bool) -> Result<(), Failure>;
 }
 
@@ -144,6 +152,7 @@ pub(crate) struct CreateRequest {
     pub(crate) image: String,
     /// `None` for the host's network or another task's.
     pub(crate) endpoint: Option<TaskEndpoint>,
+    /// The tasks whose namespaces the container joins, by service name.
     pub(crate) joined: JoinedTasks,
     /// The task's secrets and configs.
     pub(crate) files: Vec<ContainerFile>,
@@ -171,8 +180,10 @@ pub(crate) struct ExistingContainer {
 
 /// Takes snapshots, and maintains backups and standby copies.
 pub(crate) trait DataJobs: Debug + Send + Sync {
-    /// Like [`Moves::begin`].
+    /// Starts a job. It registers the job before it returns, so that a later [`Self::cancel`] finds it. The future
+    /// yields the job's result, and progress is sent to `inputs`.
     fn begin(&self, assignment: Arc<DataJobAssignment>, inputs: mpsc::Sender<Input>) -> BoxFuture<'static, Vec<Input>>;
 
+    /// Makes a job end soon. Its future still yields a result.
     fn cancel(&self, id: DataJobId);
 }

@@ -48,6 +48,7 @@ pub async fn find_container(
 /// Fails if the reference is ambiguous or names an unreadable container.
 pub fn find_local_container(engine: &Engine, reference: &str) -> Result<Option<FoundContainer>, ContainerError> {
     match engine.inspect(reference).map(|view| view.record) {
+        // The container belongs to a task, so it is not standalone.
         Ok(record) if record.owner == Owner::Client => Ok(None),
         Ok(record) => Ok(Some(FoundContainer {
             id: record.id.clone(),

@@ -1,8 +1,9 @@
 //! The messages of the peer service `move`.
 //!
-//! The caller sends a [`MoveServiceRequest`]. For a move, the source answers with an [`Offer`], and then with `()` to
-//! each [`Command`] before its data. It ends the final pass with the container's final state. Every answer is a
-//! `Reply`. Serialized names are part of the wire format.
+//! The caller sends a [`MoveServiceRequest`]. For a move, the source answers with an [`Offer`]. The target then sends
+//! [`Command`]s, and the source acknowledges each with `()` before it sends the data. After the final pass, it also
+//! sends the container's final state. Every answer is wrapped in a `Reply`. Serialized names are part of the wire
+//! format.
 
 use serde::{Deserialize, Serialize};
 use shoal_engine::MoveManifest;
@@ -18,12 +19,13 @@ pub(super) enum MoveServiceRequest {
     FindContainer(String),
 }
 
+/// The source's description of what it will send.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Offer {
     pub(super) manifest: MoveManifest,
     /// One for each directory tree, in the order in which a pass sends them.
     pub(super) sizes: Vec<TreeSize>,
-    /// The source knows [`Command::Resume`].
+    /// Whether the source understands [`Command::Resume`], which earlier releases do not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) can_resume: bool,
 }
@@ -38,10 +40,12 @@ pub(super) struct TreeSize {
 pub(super) enum Command {
     /// Send the image with this digest.
     Image(String),
-    /// The index of each tree follows, because the target has begun with a standby copy.
+    /// The target has filled its trees from a standby copy. It sends an index of each after this command, so that the
+    /// source sends only the differences.
     Resume,
+    /// Send the changes since the previous pass, while the subject still runs.
     LivePass,
-    /// Answered once the subject has stopped.
+    /// Send the remaining changes. The source answers once the subject has stopped.
     FinalPass,
 }
 

@@ -1,4 +1,5 @@
-//! The source's side of a transfer, and the handler of the peer service `move`.
+//! Implements the source's side of a move's transfer, and handles the requests of the peer service `move`. The parent
+//! module defines the terms.
 
 use std::sync::Arc;
 
@@ -51,6 +52,7 @@ impl Handler for Mover {
 }
 
 impl Mover {
+    /// Checks that the subject can be moved, and from then on lets the target connect.
     pub(super) async fn offer(&self, assignment: Arc<MoveAssignment>, transfer: &Transfer) -> Result<(), StepError> {
         if let Some(confinement) = &assignment.confinement {
             for name in assignment.subject.volumes() {
@@ -66,6 +68,7 @@ impl Mover {
         Ok(())
     }
 
+    /// Fences the subject, so that it can no longer run on this node.
     pub(super) async fn fence(&self, transfer: &Transfer) -> Result<(), StepError> {
         // Nothing is stopped for a transfer that has already failed.
         if let Some(Err(reason)) = transfer.served.borrow().clone() {
@@ -85,6 +88,7 @@ impl Mover {
             .await?)
     }
 
+    /// Serves the target's connection, and records how it ended. A second connection is only told that outcome.
     async fn accept_target(
         &self,
         assignment: &MoveAssignment,
@@ -128,14 +132,15 @@ impl Mover {
         let trees = engine.moves().move_sources(id, &manifest).await?;
         let mut senders: Vec<Sender> = trees.iter().cloned().map(Sender::new).collect();
         let sizes = blocking(move || {
-            let size = |size: shoal_transfer::Size| TreeSize {
-                bytes: size.bytes,
-                files: size.entries,
-            };
-            trees
-                .iter()
-                .map(|tree| measure(tree).map(size).map_err(StepError::from))
-                .collect()
+            let mut sizes = Vec::new();
+            for tree in &trees {
+                let size = measure(tree)?;
+                sizes.push(TreeSize {
+                    bytes: size.bytes,
+                    files: size.entries,
+                });
+            }
+            Ok(sizes)
         });
         let offer = Offer {
             manifest: manifest.clone(),
@@ -170,10 +175,12 @@ impl Mover {
                         .moves()
                         .wait_for_move_exits(&self.content(&assignment.subject))
                         .await;
+                    // Fail before the pass if something can still write to the data.
                     self.final_state(assignment, &manifest)?;
                     Pass::Final
                 }
             };
+            // The paths are already known. This call refreshes the snapshot of the container's log for the pass.
             engine.moves().move_sources(id, &manifest).await?;
             connection.send(&Reply::Ok(())).await?;
             let copy = connection.copy(move |stream| {
@@ -192,6 +199,8 @@ impl Mover {
         }
     }
 
+    /// Returns the subject's final state. Fails unless it is fenced, nothing can write to it, and it still matches
+    /// `sent`.
     fn final_state(&self, assignment: &MoveAssignment, sent: &MoveManifest) -> Result<FinalState, StepError> {
         Ok(self
             .parts
@@ -209,6 +218,7 @@ impl Mover {
         for view in users.iter().filter_map(|user| self.parts.engine.inspect(user).ok()) {
             used.push(view.record.image_id.clone());
             for mount in view.record.mounts.iter().filter(|mount| mount.kind == "image") {
+                // An image mount's name is the image's reference. Only one that is pinned by digest can be sent.
                 if let Some(reference) = &mount.name
                     && let Some((_, digest)) = reference.rsplit_once('@')
                     && let Ok(digest) = digest.parse()

@@ -9,10 +9,12 @@ use super::StepError;
 use super::messages::TreeSize;
 use crate::limits::MOVE_SPACE_MARGIN;
 
-/// Fails if the trees, which may be on different file systems, do not fit. Blocks.
+/// Fails if the trees, which may be on different file systems, do not fit. It blocks on the file system.
 pub(super) fn check_space(trees: &[(PathBuf, TreeSize)]) -> Result<(), StepError> {
+    // For each device: a path on it, and the total size of the trees that will be stored there.
     let mut needed: BTreeMap<u64, (&Path, TreeSize)> = BTreeMap::new();
     for (path, size) in trees {
+        // A tree's directory may not exist yet, so its nearest existing ancestor identifies the file system.
         let existing = path.ancestors().find(|path| path.exists()).unwrap_or(path);
         let (_, sum) = needed
             .entry(existing.metadata()?.dev())
@@ -37,6 +39,7 @@ pub(super) fn check_space(trees: &[(PathBuf, TreeSize)]) -> Result<(), StepError
     Ok(())
 }
 
+/// Describes what is lacking if `size` does not fit into `free` with a margin.
 fn shortage(size: TreeSize, free: TreeSize) -> Option<String> {
     let bytes = size.bytes.saturating_add(MOVE_SPACE_MARGIN);
     if bytes > free.bytes {

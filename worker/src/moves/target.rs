@@ -1,4 +1,5 @@
-//! The target's side of a transfer: checks that the subject fits, fetches its image, and receives the passes.
+//! Implements the target's side of a move's transfer: checks that the subject fits, fetches its images, and receives
+//! the passes. The parent module defines the terms.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -37,19 +38,20 @@ pub(super) struct Download {
 struct Reporter {
     assignment: Arc<MoveAssignment>,
     inputs: mpsc::Sender<Input>,
-    /// The size of the trees. The first pass learns it only one tree at a time.
+    /// The total bytes of the trees, from the offer. `progress` learns the total only one tree at a time.
     expected: u64,
     progress: Arc<Progress>,
 }
 
 impl Mover {
+    /// Connects to the source and receives the live passes. The connection stays in `transfer` for the final pass.
     pub(super) async fn receive(
         &self,
         assignment: Arc<MoveAssignment>,
         transfer: &Transfer,
         inputs: &mpsc::Sender<Input>,
     ) -> Result<(), StepError> {
-        let mut slot = transfer.download.lock().await;
+        let mut stored_download = transfer.download.lock().await;
         let reporter = Reporter {
             assignment,
             inputs: inputs.clone(),
@@ -58,22 +60,24 @@ impl Mover {
         };
         let mut download = self.begin_download(reporter, transfer).await?;
         // Each pass sends what changed during the one before, so they get shorter unless the container writes too fast.
-        let mut previous = u64::MAX;
+        let mut previously_sent = u64::MAX;
         for _ in 0..MOVE_LIVE_PASSES_MAX {
             let sent;
             (download, sent) = self.download_pass(download, Command::LivePass).await?;
-            if sent < MOVE_SMALL_PASS_BYTES || sent > previous / 2 {
+            let has_stopped_halving = sent > previously_sent / 2;
+            if sent < MOVE_SMALL_PASS_BYTES || has_stopped_halving {
                 break;
             }
-            previous = sent;
+            previously_sent = sent;
         }
-        *slot = Some(download);
+        *stored_download = Some(download);
         Ok(())
     }
 
+    /// Receives the final pass, and has the engine verify the move.
     pub(super) async fn receive_final(&self, transfer: &Transfer) -> Result<(), StepError> {
-        let mut slot = transfer.download.lock().await;
-        let download = slot
+        let mut stored_download = transfer.download.lock().await;
+        let download = stored_download
             .take()
             .ok_or_else(|| StepError("the copy has not begun".to_owned()))?;
         let (download, _) = self.download_pass(download, Command::FinalPass).await?;
@@ -120,19 +124,19 @@ impl Mover {
             .stage_move(assignment.id, assignment.subject.clone(), manifest)
             .await?;
         reporter.expected = sizes.iter().fold(0, |sum, size| size.bytes.saturating_add(sum));
-        let sized: Arc<[_]> = trees.iter().cloned().zip(sizes).collect();
-        let check = || {
-            let sized = Arc::clone(&sized);
-            blocking(move || check_space(&sized))
+        let sized_trees: Arc<[_]> = trees.iter().cloned().zip(sizes).collect();
+        let check_free_space = || {
+            let sized_trees = Arc::clone(&sized_trees);
+            blocking(move || check_space(&sized_trees))
         };
-        check().await?;
+        check_free_space().await?;
         connection = self
             .download_images(connection, Vec::from_iter(images), &reporter)
             .await?;
-        // The images have used some of the space.
-        check().await?;
+        // Check again, because the images have used some of the space.
+        check_free_space().await?;
         let is_seeded = can_resume && self.seed(&trees, &reporter, transfer).await?;
-        let open = move |tree: PathBuf| {
+        let open_receiver = move |tree: PathBuf| {
             if is_seeded {
                 Receiver::resume(&tree)
             } else {
@@ -140,7 +144,7 @@ impl Mover {
             }
         };
         let mut receivers: Vec<Receiver> =
-            blocking(move || trees.into_iter().map(|tree| Ok(open(tree)?)).collect()).await?;
+            blocking(move || trees.into_iter().map(|tree| Ok(open_receiver(tree)?)).collect()).await?;
         if is_seeded {
             connection.send(&Command::Resume).await?;
             let sent = connection.copy(move |stream| {
@@ -177,7 +181,7 @@ impl Mover {
         }
         for task in reporter.assignment.tasks() {
             let spec = &task.task.spec.container;
-            // The volumes arrive with their data, and are not filled again.
+            // Only image mounts need their image. A volume that an image has filled arrives with its data.
             let mounted = spec
                 .mounts
                 .iter()
@@ -190,7 +194,8 @@ impl Mover {
         Ok(connection)
     }
 
-    /// Fills the staged volumes from this node's standby copy, if it has one. That stays intact, in case the source is lost.
+    /// Fills the staged volumes from this node's standby copy, and returns whether it has one. The standby copy stays
+    /// intact, in case the source is lost during the move.
     async fn seed(&self, trees: &[PathBuf], reporter: &Reporter, transfer: &Transfer) -> Result<bool, StepError> {
         let subject = reporter.assignment.subject.clone();
         if subject.volumes().is_empty() {
@@ -204,7 +209,8 @@ impl Mover {
         reporter.follow_pass(blocking(seed)).await
     }
 
-    /// Checks what the scheduler cannot know about this node.
+    /// Checks what the scheduler cannot know: that this node has the config-only networks, bind sources, devices and
+    /// drivers that the task needs.
     async fn check_task(&self, task: &TaskAssignment) -> Result<(), StepError> {
         let configurations = task.per_host.iter().map(|network| &network.config.configuration);
         for name in configurations.filter(|name| !name.is_empty()) {
@@ -218,7 +224,8 @@ impl Mover {
             .await?)
     }
 
-    /// Fetches the image from the source if it is pinned, and otherwise as the task itself would.
+    /// Asks the source for an image that is pinned by digest. If the image is still missing or is not pinned, pulls it
+    /// as the task itself would.
     async fn download_task_image(
         &self,
         mut connection: Connection,
@@ -236,7 +243,8 @@ impl Mover {
             // If the source refuses, the registry may have it.
             (connection, _) = self.download_image(connection, wanted, reporter).await?;
         }
-        // No registry has these. If the source lacks them, the task fetches a spare copy.
+        // No registry has an image of project files. If the source lacks it, the task later fetches it from another
+        // node.
         if project_files::is_reference(image) {
             return Ok(connection);
         }
@@ -280,7 +288,7 @@ impl Mover {
         connection.send(&command).await?;
         self.reply::<()>(&reporter.assignment, &mut connection).await?;
         let progress = Arc::clone(&reporter.progress);
-        let before = reporter.progress.sent();
+        let sent_before = reporter.progress.sent();
         let cancel = connection.cancel.clone();
         let pass = if matches!(command, Command::FinalPass) {
             Pass::Final
@@ -289,7 +297,7 @@ impl Mover {
         };
         let copy = connection.copy(move |stream| {
             for receiver in &mut receivers {
-                // Only a final pass is verified.
+                // Only a final pass is verified, so the source must not send a live pass in its place.
                 if receiver.receive(stream, &progress)?.pass != pass {
                     return Err(TransferError::Protocol("expected another kind of pass"));
                 }
@@ -298,7 +306,7 @@ impl Mover {
         });
         match reporter.follow_pass(copy).await {
             Ok((connection, receivers)) => {
-                let sent = reporter.progress.sent() - before;
+                let sent = reporter.progress.sent() - sent_before;
                 let download = Download {
                     connection,
                     receivers,
@@ -323,6 +331,7 @@ impl Mover {
         Ok(stream)
     }
 
+    /// Receives the source's next reply. If the connection has broken, asks the source why.
     async fn reply<T: DeserializeOwned>(
         &self,
         assignment: &MoveAssignment,
@@ -354,6 +363,7 @@ fn source_failure(reason: String) -> StepError {
 }
 
 impl Reporter {
+    /// Awaits a pass, and reports its progress periodically and at its end.
     async fn follow_pass<T>(&self, pass: impl Future<Output = T>) -> T {
         let mut pass = std::pin::pin!(pass);
         let mut due = interval(MOVE_PROGRESS_INTERVAL);
@@ -376,6 +386,7 @@ impl Reporter {
         }
     }
 
+    /// Reports the progress of an image's download, summed over its layers, until the download ends.
     async fn follow_image(&self, mut updates: mpsc::Receiver<shoal_image::Progress>) {
         let mut layers = BTreeMap::new();
         let mut due = interval(MOVE_PROGRESS_INTERVAL);

@@ -22,7 +22,8 @@ use crate::limits::{ACCESS_LOG_FILE_BYTES, ACCESS_LOG_FILES};
 
 const FILE: &str = "access.log";
 
-/// Takes a request, and the number of requests right after it that were lost. Returns whether it wants more.
+/// Is called for each request of a walk. The second argument counts the lost requests that directly followed it.
+/// Returns whether the walk should continue.
 pub type LogVisitor<'a> = &'a mut (dyn FnMut(LogEntry, u64) -> bool + Send);
 
 /// The outcome of a walk.
@@ -30,7 +31,7 @@ pub type LogVisitor<'a> = &'a mut (dyn FnMut(LogEntry, u64) -> bool + Send);
 pub struct LogWalk {
     /// The sequence number after which the next walk finds new requests.
     pub cursor: u64,
-    /// The requests before the oldest that was visited which are no longer kept.
+    /// How many requests between the starting cursor and the oldest visited request are no longer kept.
     pub dropped: u64,
 }
 
@@ -59,7 +60,8 @@ impl AccessLogFiles {
             max_files: ACCESS_LOG_FILES,
             attributes: BTreeMap::new(),
         };
-        for driver in swarm_driver.into_iter().chain(&self.node_driver) {
+        for driver in [swarm_driver, self.node_driver.as_ref()] {
+            let Some(driver) = driver else { continue };
             if let Ok(Some(config)) = LogConfig::parse(driver)
                 && config.file_bytes.is_some()
             {
@@ -131,6 +133,8 @@ impl<'a> Walker<'a> {
             return ControlFlow::Break(());
         }
         self.latest.get_or_insert(sequence);
+        // For a proxy's first entry, start just above its sequence number, so that it is new and nothing counts as
+        // lost.
         let oldest = self
             .oldest_by_proxy
             .entry(entry.proxy)

@@ -1,4 +1,4 @@
-//! The proxy's container on the keeper, and its listening sockets.
+//! Starts, adopts and stops the proxy's containers on the keeper, and owns their listening sockets.
 //!
 //! The keeper holds the sockets for the next daemon, and the daemon holds them for the next proxy.
 
@@ -20,7 +20,7 @@ use tokio::net::TcpSocket;
 use super::AccessLogFiles;
 use crate::helper_container::Helper;
 
-/// Below the exec root.
+/// The name of the proxy's directory in the exec root.
 pub const PROXY_DIRECTORY: &str = "proxy";
 
 /// The current proxy, its predecessors that are still finishing connections, and the listening sockets by port.
@@ -32,6 +32,7 @@ pub(crate) struct Processes {
     current: Option<Current>,
     /// The containers that must not be used again.
     retired: BTreeMap<ContainerId, Retirement>,
+    /// Whether there may be containers besides the current one, including those of an earlier daemon.
     has_others: bool,
 }
 
@@ -75,6 +76,7 @@ impl Processes {
         self.has_others
     }
 
+    /// Retires the current proxy. It keeps running until [`Self::stop_others`].
     pub(super) fn forget_current(&mut self) {
         if let Some(Current { id, .. }) = self.current.take() {
             self.retired.insert(id, Retirement::Pending);
@@ -90,11 +92,13 @@ impl Processes {
         let mut running = self.running().await?;
         let missing = ports.into_iter().filter(|port| !self.listeners.contains_key(port));
         let bound = listen_on_all(missing.collect());
-        // A keeper that has crashed has lost the sockets, and only their proxies' exit frees the ports.
+        // If the keeper has crashed, it has lost the sockets, but old proxies may still hold the ports. Stop those
+        // proxies, so that the next attempt can bind.
         if bound.is_err() && self.listeners.is_empty() {
             self.stop_others().await?;
         }
         self.listeners.extend(bound?);
+        // The settings are part of the container's name, so only a proxy with the same settings is adopted.
         let bytes = log.max_size.unwrap_or_default();
         let kind = self
             .helper
@@ -110,6 +114,7 @@ impl Processes {
                 self.helper.start(&kind, created.is_ok().then(|| log.clone())).await?
             }
         };
+        // Give the keeper a copy of each socket for the next daemon, and then pass the sockets to the proxy.
         for port in ports {
             let listener = self.listeners[&port].try_clone()?;
             self.helper
@@ -142,7 +147,7 @@ impl Processes {
             }
         }
         let ports = self.current.as_ref().map(|current| current.ports).unwrap_or_default();
-        // Closing would not do, because the keeper has a copy.
+        // Shut the unused sockets down. Closing them would not free the ports, because the keeper has copies.
         for (_, listener) in self.listeners.extract_if(.., |port, _| !ports.contains(port)) {
             shutdown(listener, Shutdown::Both)?;
         }
@@ -154,9 +159,10 @@ impl Processes {
     async fn running(&mut self) -> io::Result<BTreeSet<ContainerId>> {
         let running = self.helper.running().await?;
         for id in &running {
-            // It may have just exited.
+            // An error is ignored, because the proxy may have just exited. The keeper names each socket by its port.
             for (name, listener) in self.helper.on_keeper(id, Keeper::held).await.unwrap_or_default() {
-                if let (Ok(port), Ok(true)) = (name.parse(), sockopt::socket_acceptconn(&listener)) {
+                let is_listening = sockopt::socket_acceptconn(&listener).unwrap_or(false);
+                if is_listening && let Ok(port) = name.parse() {
                     self.listeners.entry(port).or_insert(listener);
                 }
             }
@@ -195,6 +201,7 @@ fn bind(port: u16) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
+/// Replaces an "address in use" error with one that names what holds the port.
 fn name_holder(port: u16, error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::AddrInUse {
         return error;

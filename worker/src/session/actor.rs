@@ -77,7 +77,8 @@ impl Session {
         let mut redirects = 0;
         let mut removals = 0;
         loop {
-            // A new session clears the stored departure, and the daemon may exit before it has repeated that.
+            // Once the leader knows that the daemon exits, open no new session. That would clear the departure on the
+            // leader, and the daemon may exit before it has announced it again.
             if self.parts.announcer.has_left() {
                 return std::future::pending().await;
             }
@@ -95,8 +96,8 @@ impl Session {
                         removals = 0;
                     }
                     no_session = NoSessionTimer::begin(Instant::now());
-                    // After a heartbeat timeout the manager may be unreachable, so try another first. Otherwise it
-                    // knows the leader.
+                    // After a heartbeat timeout the manager may be unreachable, so try another first. Otherwise ask the
+                    // last manager from the list again, because it can redirect to the leader.
                     if matches!(end, SessionEnd::Timeout) {
                         self.manager_picker.continue_after(&address);
                     } else {
@@ -111,7 +112,7 @@ impl Session {
             }
             tracing::info!(manager = %address, reason = &end as &dyn std::error::Error, "no session with the manager");
             if end.is_removal() {
-                // This rejection came from the leader.
+                // Only the leader sends this rejection, so the chain of redirects has ended.
                 redirects = 0;
                 removals += 1;
                 if self.handle_removal(removals).await.is_err() {
@@ -189,13 +190,14 @@ impl SessionParts {
         }
     }
 
+    /// Tells the node about the swarm's CA, if it has changed.
     pub(super) async fn update_authority(&self, authority: Authority) -> Result<(), SessionEnd> {
-        let before = self
+        let previous = self
             .authority
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .replace(authority.clone());
-        if before.as_ref() == Some(&authority) {
+        if previous.as_ref() == Some(&authority) {
             Ok(())
         } else {
             self.event(WorkerEvent::Authority(authority)).await

@@ -33,7 +33,8 @@ pub(super) struct Announcement {
 pub(super) struct SessionAnnouncer(Announcer);
 
 impl Announcer {
-    /// Announces a departure without waiting. A restart never replaces a shutdown.
+    /// Announces a departure without waiting. Once a host shutdown has been announced, a daemon restart does not
+    /// replace it, because `Departure` orders the shutdown higher.
     pub(crate) fn announce(&self, departure: Departure) {
         self.latest.send_modify(|latest| {
             *latest = Announcement {
@@ -70,6 +71,7 @@ impl Announcer {
         self.has_left.load(Ordering::Relaxed)
     }
 
+    /// Marks that there is a session, in which nothing has been acknowledged yet.
     pub(super) fn open_session(&self) -> SessionAnnouncer {
         self.acknowledged.send_replace(Some(0));
         SessionAnnouncer(self.clone())
@@ -77,7 +79,7 @@ impl Announcer {
 }
 
 impl SessionAnnouncer {
-    /// Watches the announcements. One from before the session counts as a change.
+    /// Watches the announcements. An announcement from before the session counts as a change, so that it is repeated.
     pub(super) fn subscribe(&self) -> watch::Receiver<Announcement> {
         let mut latest = self.0.latest.subscribe();
         if latest.borrow().number > 0 {

@@ -43,19 +43,22 @@ impl ManagerPicker {
         if let Some(hint) = self.hint.take() {
             return Some(hint);
         }
+        // `max(1)` avoids a division by zero for an empty list.
         let candidate = self.managers.get(self.position % self.managers.len().max(1)).cloned();
         self.position = self.position.wrapping_add(1);
         candidate
     }
 
-    /// Makes this manager the last one to try. It may head the list, which was replaced during its session.
+    /// Continues the round after this manager, so that it is tried last. The position cannot be relied on for that,
+    /// because the list may have been replaced during the manager's session.
     pub(super) fn continue_after(&mut self, address: &str) {
         if let Some(index) = self.managers.iter().position(|manager| manager == address) {
             self.position = index + 1;
         }
     }
 
-    /// Makes the last manager the next one to try. Called after a session with it ends.
+    /// Steps the round back, so that the manager most recently taken from the list is tried again. Called after a
+    /// session ends.
     pub(super) fn retry_last(&mut self) {
         self.position = self.position.wrapping_sub(1);
     }

@@ -71,6 +71,8 @@ impl Outgoing {
     /// Reports the images that this node has and needs.
     pub(crate) fn images(&self, report: ImageReport) {
         self.put(|pending| {
+            // A report without a list of held images means that the list is unchanged, so keep one that is still
+            // unsent.
             let held = report.held.or_else(|| pending.images.take()?.held);
             pending.images = Some(ImageReport {
                 held,

@@ -45,6 +45,8 @@ impl StallLimit {
         std::fs::read_to_string(Path::new(PRESSURE).join(self.file)).unwrap_or_default()
     }
 
+    /// Returns whether the content of the PSI file shows pressure. The limit is halved while there is pressure, to
+    /// avoid flapping.
     fn is_exceeded(&self, text: &str, was_exceeded: bool) -> bool {
         let limit = if was_exceeded { self.percent / 2.0 } else { self.percent };
         stall_percent(text, self.average).is_some_and(|stalled| stalled >= limit)
@@ -76,26 +78,27 @@ impl PressureGauge {
         self.evaluate(stalls, &meminfo)
     }
 
+    /// Returns the pressure if it has changed. `stalls` has the content of the PSI files for CPU, memory and I/O.
     fn evaluate(&mut self, stalls: [String; 3], meminfo: &str) -> Option<NodePressure> {
         let [cpu_stalls, memory_stalls, disk_stalls] = stalls;
-        let before = self.last_reported.unwrap_or_default();
-        let available_min = if before.memory {
+        let previous = self.last_reported.unwrap_or_default();
+        let available_min = if previous.memory {
             2 * MEMORY_AVAILABLE_PERCENT_MIN
         } else {
             MEMORY_AVAILABLE_PERCENT_MIN
         };
         let is_memory_low = available_memory_percent(meminfo).is_some_and(|available| available < available_min);
-        let now = NodePressure {
-            cpu: CPU_LIMIT.is_exceeded(&cpu_stalls, before.cpu),
-            memory: MEMORY_LIMIT.is_exceeded(&memory_stalls, before.memory) || is_memory_low,
-            disk: DISK_LIMIT.is_exceeded(&disk_stalls, before.disk),
+        let current = NodePressure {
+            cpu: CPU_LIMIT.is_exceeded(&cpu_stalls, previous.cpu),
+            memory: MEMORY_LIMIT.is_exceeded(&memory_stalls, previous.memory) || is_memory_low,
+            disk: DISK_LIMIT.is_exceeded(&disk_stalls, previous.disk),
             disk_space: *self.is_disk_full.borrow(),
         };
-        if self.last_reported == Some(now) {
+        if self.last_reported == Some(current) {
             return None;
         }
-        self.last_reported = Some(now);
-        Some(now)
+        self.last_reported = Some(current);
+        Some(current)
     }
 }
 
@@ -128,9 +131,12 @@ fn available_memory_percent(text: &str) -> Option<u64> {
 }
 
 /// Returns the percentage of time that some task stalled, averaged over the window.
-fn stall_percent(text: &str, span: &str) -> Option<f64> {
+fn stall_percent(text: &str, average: &str) -> Option<f64> {
     let some = text.lines().find_map(|line| line.strip_prefix("some "))?;
-    some.split(' ').find_map(|word| word.strip_prefix(span))?.parse().ok()
+    some.split(' ')
+        .find_map(|word| word.strip_prefix(average))?
+        .parse()
+        .ok()
 }
 
 #[cfg(test)]

@@ -1,4 +1,8 @@
-//! One session stream, from `Register` until it ends.
+//! Runs one gRPC stream to the leader, from the `Register` frame until it ends. It sends heartbeats and reports, and
+//! turns the leader's frames into inputs for the core and events for the node.
+//!
+//! A leader ends the session if it gets a kind of frame that it does not know. Newer kinds are therefore sent only if
+//! the leader's format version has them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -94,17 +98,19 @@ pub(super) struct Stream {
     pub(super) leader_version: FormatVersion,
     /// `None` if the leader is too old to say.
     leader: Option<NodeId>,
-    /// When the session ends without another frame, because the leader's host has stopped answering probes.
+    /// An early deadline for the leader's next frame. It is set when the leader's host stops answering probes.
     reply_due: Option<Instant>,
+    /// The heartbeat interval.
     period: Duration,
     /// The heartbeats that have no reply yet, oldest first.
     heartbeats: VecDeque<SentHeartbeat>,
     /// The sequence number of the last task report that was sent.
     last_report: Option<u64>,
-    /// The last revision that was reported as applied.
+    /// The last revision that was reported as applied, or zero before the first.
     applied: u64,
     open_requests: watch::Receiver<BTreeSet<TaskId>>,
     announcer: SessionAnnouncer,
+    /// The departure that heartbeats carry, if one has been announced.
     announced: Announcement,
     /// Signals when the host is renamed after registration.
     hostname: watch::Receiver<String>,
@@ -196,6 +202,7 @@ impl Stream {
         match stream.next().await? {
             FromManager::Welcome(welcome) => {
                 parts.tunnel_keys.acknowledge(stream.registered_keys.clone());
+                // A leader that is too old to send its format version leaves the field at zero.
                 stream.leader_version = FormatVersion(welcome.format_version).max(FormatVersion::V1);
                 stream.leader = welcome.leader_id.parse().ok();
                 stream.set_period(welcome.heartbeat_ms);
@@ -209,6 +216,8 @@ impl Stream {
     pub(super) async fn serve(mut self, parts: &SessionParts, manager_picker: &mut ManagerPicker) -> SessionEnd {
         let mut next_heartbeat = Instant::now() + self.period;
         let mut last_received = Instant::now();
+        // `select!` borrows `self` for the next frame, so the other branches watch clones. Those that are marked as
+        // changed send their current value at the start of the session.
         let mut tunnel_keys = parts.tunnel_keys.clone();
         let registered_keys = self.registered_keys.clone();
         let routes = self.routes.clone();
@@ -376,10 +385,15 @@ impl Stream {
         send(&self.frames, ToManager::VolumesReleased(VolumesReleased { volumes })).await
     }
 
-    /// `None` means that reports were missed. The leader assumes that of every new session.
+    /// Sends a load report. `None` means that this session has fallen behind and missed reports. That ends the session,
+    /// because the leader assumes missed reports only at the start of a new one.
     async fn send_load(&mut self, report: Option<LoadReport>) -> Result<(), SessionEnd> {
-        let report = codec::encode(&report.ok_or(SessionEnd::Timeout)?)?.into();
-        // The assignments may be from before a restore by an older leader, which would end the session.
+        let Some(report) = report else {
+            return Err(SessionEnd::Timeout);
+        };
+        let report = codec::encode(&report)?.into();
+        // A leader before version 11 does not know this frame. It never asks for samples, but after a restore the node
+        // may still have assignments from a newer leader.
         if self.leader_version < FormatVersion::V11 {
             return Ok(());
         }
@@ -389,7 +403,7 @@ impl Stream {
     async fn send_health(&mut self, health: &mut watch::Receiver<Option<HealthReport>>) -> Result<(), SessionEnd> {
         let report = health.borrow_and_update().as_ref().map(codec::encode).transpose()?;
         match report {
-            // An older leader would end the session.
+            // A leader before version 14 does not know this frame.
             Some(report) if self.leader_version >= FormatVersion::V14 => {
                 send(&self.frames, ToManager::Health(HostHealth { report: report.into() })).await
             }
@@ -399,7 +413,7 @@ impl Stream {
 
     /// Sends the list of local volumes if it has changed.
     async fn send_local_volumes(&mut self) -> Result<(), SessionEnd> {
-        // An older leader would end the session.
+        // A leader before version 6 does not know this frame.
         if self.leader_version < FormatVersion::V6 || !self.local_volumes.has_changed().unwrap_or(false) {
             return Ok(());
         }
@@ -411,7 +425,8 @@ impl Stream {
         if pending.resync {
             return Err(SessionEnd::Resync);
         }
-        // The leader drops the record of a volume that is not listed once its task has ended, so this goes first.
+        // The volumes go before the task statuses. Once a task has ended, the leader drops the record of any of its
+        // volumes that the node has not listed.
         self.send_local_volumes().await?;
         if let Some(lease) = pending.renewal {
             self.send_heartbeat(lease).await?;
@@ -429,7 +444,8 @@ impl Stream {
             let specs = codec::encode(specs)?.into();
             send(&self.frames, ToManager::Attachments(Attachments { requests: specs })).await?;
         }
-        // A report that the core made for the previous leader would make an older one end the session.
+        // A leader before version 5 does not know this frame. The core may have made the report for the previous
+        // leader.
         if let Some(report) = &pending.images
             && self.leader_version >= FormatVersion::V5
         {
@@ -459,8 +475,8 @@ impl Stream {
     async fn send_path_faults(&mut self, faults: &model::PathFaults) -> Result<(), SessionEnd> {
         send(&self.frames, ToManager::PathFaults(path_faults_frame(faults))).await?;
         let is_leader_silent = self.leader.is_some_and(|leader| faults.unreachable.contains(&leader));
-        // Each new session repeats this report. Before it has applied assignments, the reply could queue behind them,
-        // and the short timeout would end every session.
+        // Use the short timeout only after this session has applied assignments. Each new session repeats this report,
+        // and the reply could queue behind the full assignment set, so every session would time out.
         if is_leader_silent && self.applied > 0 {
             self.reply_due.get_or_insert(Instant::now() + SILENT_LEADER_TIMEOUT);
             self.send_heartbeat(NO_RENEWAL).await?;
@@ -478,6 +494,7 @@ impl Stream {
         send(&self.frames, ToManager::Applied(applied)).await
     }
 
+    /// Adopts the leader's heartbeat interval. Zero means that the leader has not sent one.
     fn set_period(&mut self, milliseconds: u64) {
         if milliseconds > 0 {
             self.period = Duration::from_millis(milliseconds).clamp(HEARTBEAT_MIN, HEARTBEAT_MAX);

@@ -18,7 +18,7 @@ use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Response, Status, Streaming};
 
-/// Task number `n`.
+/// Returns the ID of the test's task number `n`.
 pub(crate) fn task_id(n: u128) -> TaskId {
     TaskId::from_random(n)
 }
@@ -52,6 +52,7 @@ pub(crate) struct LeaderSession {
     frames: mpsc::Receiver<FromWorker>,
     receiver_task: JoinHandle<()>,
     replies: mpsc::Sender<Result<ManagerFrame, Status>>,
+    /// The assignments that were last sent to the worker.
     known: AssignmentSet,
     revision: Revision,
     unresponsive: Arc<AtomicBool>,
@@ -222,6 +223,7 @@ impl LeaderSession {
         *self.departure.lock().unwrap()
     }
 
+    /// Makes the next diff start at a revision that the worker does not have, so that it must request the full set.
     pub(crate) fn skip_a_revision(&mut self) {
         self.revision = Revision(self.revision.0 + 1);
     }

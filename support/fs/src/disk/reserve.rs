@@ -1,9 +1,9 @@
-//! Disk space and inodes that the daemon sets aside, so that it can stop, remove and move things on a full disk.
+//! Sets disk space and inodes aside, so that the daemon can stop, remove and move things on a full disk.
 //!
-//! The reserve is a directory of preallocated files and empty directories. Freeing them would not help, because the
-//! container that filled the disk would take the space first. Instead a spare is overwritten and renamed into place.
-//! When it replaces a file, the two are exchanged and the old one becomes a spare, so files can be replaced any number
-//! of times.
+//! The reserve is a directory of preallocated files and empty directories, called spares. Freeing them would not help,
+//! because the container that filled the disk would take the space first. Instead a spare is overwritten and renamed
+//! into place. When it replaces a file, the two are exchanged and the old file becomes a spare, so files can be
+//! replaced any number of times.
 //!
 //! The reserve belongs to the process. Until [`open`] is called, and on a file system other than the reserve's, every
 //! function reports the full disk as usual.
@@ -20,10 +20,12 @@ use crate::atomic::{sync_directory, sync_parent};
 
 /// The size of a spare file, and so of the largest file that can be written. It holds the names of a thousand images.
 const FILE_BYTES: u64 = 256 << 10;
+/// The number of spare files in a complete reserve.
 const FILES: usize = 48;
-/// The files that [`take_file`] leaves. Each move off a full disk needs one for its fence.
+/// The number of spare files that [`take_file`] never takes. Each move of a container or volume off a full disk needs
+/// one for its fence, the file that keeps the data from being used on this node.
 const FILES_KEPT: usize = 32;
-/// Each move needs up to two.
+/// The number of spare directories. Each move needs up to two.
 const DIRECTORIES: usize = 2 * FILES_KEPT;
 /// The spare files that one call of [`retry`] deletes at most.
 const RETRIES: usize = 3;
@@ -44,7 +46,7 @@ pub fn open(directory: &Path) -> io::Result<()> {
         .fill()
 }
 
-/// Replaces the spares that have been used, if there is space. Without any, it makes no system call.
+/// Replaces the spares that have been used, if there is space. If none was used, it makes no system call.
 pub fn refill() {
     with_reserve(|reserve| if reserve.is_complete { Ok(()) } else { reserve.fill() });
 }
@@ -89,7 +91,8 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
-/// Returns whether `work` succeeded. Its error is dropped, because the full disk is what the user has to know about.
+/// Runs `work` on the reserve, and returns whether it succeeded. Returns false if no reserve is open. The error of
+/// `work` is dropped, because the full disk is what the user has to know about.
 fn with_reserve(work: impl FnOnce(&mut Reserve) -> io::Result<()>) -> bool {
     let mut reserve = RESERVE.lock().unwrap_or_else(PoisonError::into_inner);
     reserve.as_mut().is_some_and(|reserve| work(reserve).is_ok())
@@ -102,7 +105,16 @@ struct Reserve {
     is_complete: bool,
 }
 
+/// A file of the reserve. Files sort by capacity first.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct SpareFile {
+    /// The bytes that are allocated to the file.
+    capacity: u64,
+    path: PathBuf,
+}
+
 impl Reserve {
+    /// Creates the missing spares, and grows the spare files to their full size.
     fn fill(&mut self) -> io::Result<()> {
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700).create(&self.directory)?;
@@ -124,17 +136,18 @@ impl Reserve {
         Ok(())
     }
 
+    /// Writes `bytes` to the smallest spare file that can take them, and puts that file at `path`.
     fn write(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         self.begin_use(path)?;
         // After an exchange that was never synced, a power failure could turn a spare back into the file that it was.
         sync_directory(&self.directory)?;
         let length = bytes.len() as u64;
-        // A copy-on-write file system can overwrite only the spares that have never been written.
+        // A copy-on-write file system can overwrite only the spares that have never been written, so try each in turn.
         let mut fitting = self
             .files()
             .into_iter()
-            .filter(|(capacity, _)| *capacity >= length)
-            .map(|(_, spare)| spare);
+            .filter(|spare| spare.capacity >= length)
+            .map(|spare| spare.path);
         let spare = fitting
             .find(|spare| overwrite(spare, bytes).is_ok())
             .ok_or(ErrorKind::StorageFull)?;
@@ -145,7 +158,7 @@ impl Reserve {
         rustix::fs::renameat_with(CWD, &spare, CWD, path, RenameFlags::EXCHANGE)?;
         sync_parent(path)?;
         sync_directory(&self.directory)?;
-        // The old content may include keys.
+        // The spare now holds the replaced file's content, which may include keys. Erase it, or else delete the spare.
         let old_length = fs::metadata(&spare)?.len();
         if overwrite(&spare, &vec![0; old_length as usize]).is_err() {
             fs::remove_file(&spare)?;
@@ -164,24 +177,28 @@ impl Reserve {
 
     fn take_file(&mut self, path: &Path) -> io::Result<()> {
         self.begin_use(path)?;
-        let mut whole = self.files().into_iter().filter(|(capacity, _)| *capacity >= FILE_BYTES);
-        let (_, spare) = whole.nth(FILES_KEPT).ok_or(ErrorKind::StorageFull)?;
-        fs::rename(spare, path)
+        let mut full_sized = self.files().into_iter().filter(|spare| spare.capacity >= FILE_BYTES);
+        let spare = full_sized.nth(FILES_KEPT).ok_or(ErrorKind::StorageFull)?;
+        fs::rename(spare.path, path)
     }
 
+    /// Repeats `operation` while the disk is full, and deletes the largest spare file before each new attempt.
     fn retry(&mut self, operation: impl Fn() -> io::Result<()>) -> io::Result<()> {
         self.is_complete = false;
-        for (_, spare) in self.files().into_iter().rev().take(RETRIES) {
+        for spare in self.files().into_iter().rev().take(RETRIES) {
             match operation() {
-                // XFS frees the blocks of a deleted file only in the background.
-                Err(error) if is_full(&error) => File::create(&spare).and_then(|_| fs::remove_file(&spare))?,
+                Err(error) if is_full(&error) => {
+                    // Truncate the file first, because XFS frees the blocks of a deleted file only in the background.
+                    File::create(&spare.path).and_then(|_| fs::remove_file(&spare.path))?;
+                }
                 outcome => return outcome,
             }
         }
         operation()
     }
 
-    /// Fails unless a spare can be renamed to `path`.
+    /// Checks that `path` is on the reserve's file system, so that a spare can be renamed there, and marks the reserve
+    /// for a refill.
     fn begin_use(&mut self, path: &Path) -> io::Result<()> {
         let parent = path.parent().ok_or(ErrorKind::InvalidInput)?;
         if fs::metadata(parent)?.dev() != fs::metadata(&self.directory)?.dev() {
@@ -191,10 +208,16 @@ impl Reserve {
         Ok(())
     }
 
-    /// Returns the spare files with their allocated bytes, smallest first.
-    fn files(&self) -> Vec<(u64, PathBuf)> {
-        let with_capacity = |path: PathBuf| Some((fs::metadata(&path).ok()?.blocks() * 512, path));
-        let mut files: Vec<_> = self.names("file", FILES).filter_map(with_capacity).collect();
+    /// Returns the spare files that exist, smallest first.
+    fn files(&self) -> Vec<SpareFile> {
+        let mut files = Vec::new();
+        for path in self.names("file", FILES) {
+            if let Ok(metadata) = fs::metadata(&path) {
+                // `st_blocks` counts units of 512 bytes.
+                let capacity = metadata.blocks() * 512;
+                files.push(SpareFile { capacity, path });
+            }
+        }
         files.sort();
         files
     }
@@ -229,7 +252,7 @@ mod tests {
         reserve
             .files()
             .iter()
-            .filter(|(capacity, _)| *capacity >= FILE_BYTES)
+            .filter(|spare| spare.capacity >= FILE_BYTES)
             .count()
     }
 
@@ -243,7 +266,7 @@ mod tests {
         }
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
         assert_eq!((reserve.files().len(), whole_files(&reserve)), (FILES - 1, FILES - 2));
-        assert_eq!(fs::read(&reserve.files()[0].1).unwrap(), [0; 13]);
+        assert_eq!(fs::read(&reserve.files()[0].path).unwrap(), [0; 13]);
 
         reserve.write(&path, &vec![1; 2 * FILE_BYTES as usize]).unwrap_err();
         assert_eq!(fs::read_to_string(&path).unwrap(), "last");

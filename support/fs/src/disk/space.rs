@@ -33,14 +33,16 @@ pub struct Disk {
 impl Disk {
     /// Measures the file system that holds `path`.
     pub fn measure(path: &Path) -> io::Result<Self> {
-        let found = rustix::fs::statvfs(path)?;
-        let used = found.f_blocks.saturating_sub(found.f_bfree);
+        let statistics = rustix::fs::statvfs(path)?;
+        let used = statistics.f_blocks.saturating_sub(statistics.f_bfree);
         Ok(Self {
             path: path.to_owned(),
-            bytes: used.saturating_add(found.f_bavail).saturating_mul(found.f_frsize),
-            available_bytes: found.f_bavail.saturating_mul(found.f_frsize),
-            inodes: found.f_files,
-            available_inodes: found.f_favail,
+            bytes: used
+                .saturating_add(statistics.f_bavail)
+                .saturating_mul(statistics.f_frsize),
+            available_bytes: statistics.f_bavail.saturating_mul(statistics.f_frsize),
+            inodes: statistics.f_files,
+            available_inodes: statistics.f_favail,
         })
     }
 
@@ -62,10 +64,12 @@ impl Disk {
             && self.available_inodes >= with_margin(self.inodes_wanted())
     }
 
+    /// Returns the available bytes below which the disk is full.
     fn bytes_wanted(&self) -> u64 {
         (self.bytes / 100 * FULL_PERCENT).min(ENOUGH_BYTES)
     }
 
+    /// Returns the available inodes below which the disk is full.
     fn inodes_wanted(&self) -> u64 {
         (self.inodes / 100 * FULL_PERCENT).min(ENOUGH_INODES)
     }
@@ -87,6 +91,7 @@ pub fn disks_of(directory: &Path) -> io::Result<Vec<Disk>> {
     Ok(disks)
 }
 
+/// Returns the mount points of the writable local file systems at or below `directory`.
 fn local_disks(mounts: Vec<MountEntry>, directory: &Path) -> BTreeSet<PathBuf> {
     let is_wanted = |mount: &MountEntry| {
         mount.point.starts_with(directory)

@@ -20,6 +20,7 @@ pub(super) struct Batcher<'a> {
     pattern: Option<LogPattern>,
     /// Tasks whose logs have been opened.
     opened: BTreeSet<TaskId>,
+    /// The open logs whose lines are sent as they arrive, in no particular order between logs.
     items: SelectAll<BoxStream<'static, Item>>,
 }
 
@@ -51,7 +52,8 @@ enum Listing {
 struct MergingLog {
     next: Item,
     rest: BoxStream<'static, Item>,
-    /// If the log is followed: its last record when the merge began.
+    /// For a followed log: its last record when the merge began. The log leaves the merge there, because waiting for
+    /// its next line would stall the other logs.
     end: Option<LogRecord>,
 }
 
@@ -69,7 +71,7 @@ impl MergingLog {
 
 impl<'a> Batcher<'a> {
     pub(super) fn new(source: Arc<dyn LogSource>, request: &'a LogRequest) -> Self {
-        // The manager matches the lines again, so a pattern that only its version accepts is still applied.
+        // A pattern that this node cannot parse is ignored. The manager filters the lines again, so it still applies.
         let pattern = request
             .options
             .grep
@@ -144,6 +146,7 @@ impl<'a> Batcher<'a> {
         if listing == Listing::Initial
             && let Some(service) = &self.request.options.archive
         {
+            // A task's name is `SERVICE.SLOT.ID`.
             for name in self.source.all_tasks().await {
                 let Some(task) = name.rsplit('.').next().and_then(|id| id.parse().ok()) else {
                     continue;
@@ -158,11 +161,12 @@ impl<'a> Batcher<'a> {
             }
         }
         found.extend(self.source.containers(target));
+        // `insert` is false for a task that is already open, or that is listed twice.
         found.retain(|(_, task)| self.opened.insert(*task));
         found
     }
 
-    /// Merges the lines that exist now by their times. A log that is followed joins `items` after its last such line.
+    /// Sends the lines that exist now, merged by their times. A followed log then joins `items`, for its later lines.
     async fn send_in_order(&mut self, batches: &mpsc::Sender<LogBatch>) -> Result<(), CallEnded> {
         let mut logs = BTreeMap::new();
         for (container, task) in self.unread(Listing::Initial).await {
@@ -173,6 +177,7 @@ impl<'a> Batcher<'a> {
                 None
             };
             let mut rest = open(&*self.source, &container, task, query).await;
+            // A followed log without a line so far has nothing to merge.
             if end.is_none() && self.request.options.follow {
                 self.items.push(rest);
             } else if let Some(next) = rest.next().await {
@@ -200,6 +205,7 @@ impl<'a> Batcher<'a> {
         send_batch(batches, batch).await
     }
 
+    /// Returns the query for a task's log. A resumed log starts where it was interrupted, instead of at its tail.
     fn query(&self, task: TaskId, listing: Listing) -> LogQuery {
         let options = &self.request.options;
         let (from, tail) = match listing {
@@ -226,7 +232,7 @@ impl<'a> Batcher<'a> {
         let resume = self.request.resume.as_ref()?;
         match resume.after.get(&task) {
             Some(last) => Some(Timestamp(last.0.saturating_add(1))),
-            // The tail has moved since the request began.
+            // The tail has moved since the request began, and could skip lines, so start at the time of the request.
             None if options.follow && options.tail.is_some() => Some(resume.started_at),
             None => None,
         }
@@ -245,10 +251,13 @@ impl<'a> Batcher<'a> {
     }
 }
 
+/// Opens a log by container ID or task name. A failure becomes the stream's only item.
 async fn open(source: &dyn LogSource, container: &str, task: TaskId, query: LogQuery) -> BoxStream<'static, Item> {
-    // The managers may no longer know a task that was listed by name.
+    // The managers may no longer know a task that was listed by name, so its lines carry its name and stack. Unlike a
+    // container's ID, a task's name has dots.
+    let is_task_name = container.contains('.');
     let mut details = Vec::new();
-    if container.contains('.') {
+    if is_task_name {
         details.push(("com.docker.swarm.task.name".to_owned(), container.to_owned()));
         details.push((LogOptions::STACK_DETAIL.to_owned(), source.stack(container)));
     }
@@ -279,6 +288,7 @@ async fn open(source: &dyn LogSource, container: &str, task: TaskId, query: LogQ
 async fn last_record(source: &dyn LogSource, container: &str, task: TaskId, query: &LogQuery) -> Option<LogRecord> {
     let last = LogQuery {
         follow: false,
+        // One line, or none if the query asks for a tail of zero.
         tail: Some(query.tail.unwrap_or(1).min(1)),
         ..query.clone()
     };
