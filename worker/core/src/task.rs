@@ -1,7 +1,7 @@
 //! The known state of one task and its resources on this host, and the transitions that inputs cause.
 //!
-//! `step` decides what to do, and the shell does it. Invariants: at most one operation is in progress; the reported
-//! state only advances; a finished task never starts again.
+//! The `step` module decides what to do next, and the shell does it. Invariants: at most one operation is in progress;
+//! the reported state only advances; a finished task never starts again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,14 +31,15 @@ pub(crate) struct TaskMachine {
     pub(crate) withdrawn: bool,
     pub(crate) status: TaskStatus,
     pub(crate) image: ImageStatus,
-    /// The images of its mounts that are on this host. They are fetched one by one, before its own.
+    /// The images of the task's mounts that are already on this host. They are fetched one by one, before the image of
+    /// the container itself.
     pub(crate) mount_images: Vec<String>,
     pub(crate) endpoint: Option<EndpointInfo>,
     pub(crate) container: ContainerPhase,
     pub(crate) container_id: Option<String>,
     /// The tasks whose namespaces its container has joined.
     pub(crate) joined: JoinedTasks,
-    /// It is stopped because one of those tasks has stopped, which is not its own failure.
+    /// Whether the task is being stopped because a task in `joined` has stopped. That is not this task's own failure.
     pub(crate) has_lost_owner: bool,
     pub(crate) post_start: PostStart,
     /// The output of the health check, while a task with Compose's life cycle is unhealthy.
@@ -55,7 +56,8 @@ pub(crate) struct TaskMachine {
     pub(crate) was_cut_short: bool,
     /// Whether the managers have confirmed that no host sends it new connections.
     pub(crate) drained: bool,
-    /// Whether a proxy has had open requests to it since it left its routes. A new leader does not know that at first.
+    /// Whether a proxy has had open requests to the task since the task left its routes. The worker remembers this,
+    /// because a new leader does not know of those requests at first.
     pub(crate) had_open_requests: bool,
     pub(crate) operation: Option<Operation>,
     pub(crate) retry: Retry,
@@ -110,7 +112,8 @@ pub(crate) struct Stop {
 }
 
 impl TaskMachine {
-    /// Creates the state of an assigned task. `saved` is its persisted status, if it has one.
+    /// Creates the state of an assigned task. `saved` is its persisted status, if it has one. A saved status that is
+    /// not terminal means that a host shutdown interrupted the task, which then starts again.
     pub(crate) fn assigned(assigned: &Arc<TaskAssignment>, saved: Option<TaskStatus>, now: Timestamp) -> Self {
         let task = &assigned.task;
         let interrupted = saved.as_ref().is_some_and(|status| !status.state.is_terminal());
@@ -180,6 +183,7 @@ impl TaskMachine {
                 healthy,
             } => {
                 self.status.pid = Some(pid);
+                // If the task must wait for its routed ports, only a process that was already reported as ready counts.
                 let is_ready = healthy && self.route_check().is_none_or(|check| check.ready_pid == Some(pid));
                 let state = if is_ready {
                     TaskState::Running
@@ -204,8 +208,8 @@ impl TaskMachine {
         self.assigned.as_ref().map(|assigned| &assigned.task)
     }
 
-    /// Returns the next image to fetch. A volume that this host is known to have is never filled again, so it does not
-    /// need its image.
+    /// Returns the next image to fetch: first those of the mounts, then the container's own. A mount's image may only
+    /// serve to fill a new volume, so it is skipped if this host is known to have that volume already.
     pub(crate) fn next_image(&self, assignments: &AssignmentSet) -> Option<&String> {
         let container = &self.task()?.spec.container;
         let is_filled = |mount: &Mount| {
@@ -228,8 +232,10 @@ impl TaskMachine {
 
     /// Records that the image with this reference is on this host, and has this ID.
     pub(crate) fn image_arrived(&mut self, reference: &str, id: &str) {
-        if self.task().is_some_and(|task| task.spec.container.image != reference) {
+        let is_mount_image = self.task().is_some_and(|task| task.spec.container.image != reference);
+        if is_mount_image {
             self.mount_images.push(reference.to_owned());
+            // The task still needs its own image, and perhaps those of other mounts.
             self.image = ImageStatus::Unknown;
         } else {
             self.image = ImageStatus::Ready(id.to_owned());
@@ -251,7 +257,7 @@ impl TaskMachine {
             served,
             drained_at: None,
         });
-        // The managers do not know yet that the task is stopping.
+        // If the worker stops the task on its own, the managers do not know of it yet. The `draining` flag tells them.
         let fails_while_serving = self.fail_reason.is_some() && served;
         self.status.draining |= self.interrupted || fails_while_serving;
         self.status.draining
@@ -290,6 +296,7 @@ impl TaskMachine {
         });
     }
 
+    /// Makes the task stop, because a task whose namespaces it has joined has stopped.
     pub(crate) fn lose_owner(&mut self) {
         self.has_lost_owner = true;
         self.fail_reason = Some(OWNER_STOPPED.to_owned());
@@ -334,11 +341,12 @@ impl TaskMachine {
             ContainerPhase::Exited(Some(exit)) => Some(exit.clone()),
             _ => None,
         };
-        let at = exit
+        // A finish time of zero is unknown.
+        let finished_at = exit
             .as_ref()
             .map(|exit| exit.finished_at)
             .filter(|at| *at > Timestamp::default());
-        self.advance(ending.state, ending.message, at.unwrap_or(now));
+        self.advance(ending.state, ending.message, finished_at.unwrap_or(now));
         self.status.error = ending.error;
         self.status.exit = exit.map(|exit| exit.exit);
         self.status.pid = None;
@@ -361,7 +369,7 @@ impl TaskMachine {
         self.endpoint = Some(endpoint);
     }
 
-    /// Records the result of the listener check, unless it comes too late.
+    /// Records the result of the listener check, unless that check is no longer in progress or the task has ended.
     pub(crate) fn set_listeners(&mut self, closed: BTreeSet<u16>, listening: Listening) {
         let PortsCheck::InProgress { reported } = &self.ports else {
             return;
@@ -431,7 +439,7 @@ impl TaskMachine {
         }
         self.operation = None;
         if operation == Operation::CreateContainer {
-            // The image may have been removed.
+            // An image may have been removed, so all of them are looked up again before the next attempt.
             self.image = ImageStatus::Unknown;
             self.mount_images.clear();
         }
@@ -444,6 +452,7 @@ impl TaskMachine {
 
     /// Counts a failure. During startup, a fatal failure or one beyond the retry limit fails the task.
     pub(crate) fn record_failure(&mut self, failure: &Failure, now: Timestamp, limits: &CoreLimits) {
+        // Waiting for a prerequisite does not count against the retry limit, so reset the count.
         if failure.kind == FailureKind::Early {
             self.retry.succeeded();
         }
@@ -451,6 +460,7 @@ impl TaskMachine {
         let give_up = failure.kind == FailureKind::Fatal || self.retry.is_exhausted(limits);
         if self.is_wanted() && give_up {
             self.fail_reason = Some(failure.message.clone());
+            // Reset the backoff, so that the cleanup begins at once.
             self.retry.succeeded();
         } else if self.is_wanted() {
             // Show the error in the status while retrying.
@@ -501,6 +511,7 @@ impl TaskMachine {
         Ok(self.plain_action(operation, &config.limits))
     }
 
+    /// Builds the action for any operation except `CreateContainer`, which needs the secrets and can fail.
     fn plain_action(&self, operation: Operation, limits: &CoreLimits) -> Option<Action> {
         let task = self.id;
         let container = self.container_id.clone();
@@ -523,6 +534,7 @@ impl TaskMachine {
             Operation::RemoveContainer => Action::RemoveContainer {
                 task,
                 container: container?,
+                // No other container follows for a withdrawn task, so its anonymous volumes are removed too.
                 last: self.withdrawn,
             },
         })

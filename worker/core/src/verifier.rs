@@ -1,11 +1,12 @@
-//! Runs the verifications that the leader requests, one at a time and only when the data path is fully applied.
+//! Schedules the verifications that the leader requests. A verification compares the kernel's network state with the
+//! desired state, and repairs it. They run one at a time, and only when the desired state has been fully applied.
 
 use crate::Action;
 
 /// The requested verification and the one in progress.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Verifier {
-    /// The latest request in this session, until it is started.
+    /// The number of the latest request in this session, until it is started.
     requested: Option<u64>,
     in_progress: Option<u64>,
 }

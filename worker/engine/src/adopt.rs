@@ -1,6 +1,8 @@
 //! Adopts the containers and moves that an earlier daemon left, and removes leftovers. It runs once, before any request
-//! and before the keeper's events are handled. A container whose files cannot be parsed is left untouched,
-//! unless it was to be removed at its exit and a power failure tore them.
+//! and before the keeper's events are handled.
+//!
+//! A container whose files cannot be parsed is left untouched, and registered as unreadable. The exception is a new
+//! `--rm` container, whose files are not synced: if a power failure tore them, the container is removed.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs;
@@ -55,21 +57,23 @@ impl Adoption {
 
     /// Fills the container table from the container directories and the keeper's list.
     pub(crate) fn load(&self) -> Result<(), ContainerError> {
-        let mut live: HashMap<String, ContainerState> = self
+        let mut keeper_states: HashMap<String, ContainerState> = self
             .keeper
             .list()?
             .into_iter()
             .map(|state| (state.id.as_str().to_owned(), state))
             .collect();
-        live.retain(|_, state| state.id.plugin().is_none());
-        self.build_steps.remove_build_steps(&mut live)?;
+        // The keeper also runs managed plugins and build steps, which are not in the container table.
+        keeper_states.retain(|_, state| state.id.plugin().is_none());
+        self.build_steps.remove_build_steps(&mut keeper_states)?;
+        // The directories of moves are among those of the containers.
         let mut ids = names_in(&self.roots.parents())?;
         let moves: Vec<_> = ids.iter().filter_map(|name| move_of(name)).collect();
         ids.retain(|name| move_of(name).is_none());
-        ids.extend(live.keys().cloned());
+        ids.extend(keeper_states.keys().cloned());
         for id in ids {
             let dir = self.roots.dir(&id);
-            let live = live.remove(&id);
+            let live = keeper_states.remove(&id);
             let is_abandoned = || id.ends_with(ASIDE_SUFFIX) || dir.is_torn();
             if live.is_none() && is_abandoned() {
                 self.remove_leftover(&id);
@@ -91,6 +95,7 @@ impl Adoption {
                 Ok(Some((record, _))) => (RECORD_FILE, format!("it describes container {}", record.id)),
                 Err(error) => (RECORD_FILE, error.to_string()),
             };
+            // Only an unreadable container gets here. `file` could not be used, for `reason`.
             let state = state_of(live, None);
             if state.is_finished() {
                 self.mounts.release_mounts(&id);
@@ -110,6 +115,7 @@ impl Adoption {
         }
     }
 
+    /// Adds a readable container to the table. `live` is its state in the keeper, if the keeper knows it.
     fn adopt(
         &self,
         mut record: ContainerRecord,
@@ -120,9 +126,10 @@ impl Adoption {
         let id = record.id.clone();
         let paused = live.as_ref().is_some_and(|live| live.paused);
         let dir = self.roots.dir(&id);
-        // The record may be older than the start, which is synced only in the spec.
+        // A start syncs only the spec, so after a power failure the record may still say that it never happened.
         let was_started = stored.as_ref().is_some_and(|stored| stored.should_run);
         let state = match (state_of(live, saved_exit), record.owner) {
+            // The keeper does not know the container because it never had a process, which PID 0 stands for.
             (RunState::Lost, Owner::User { prepared: false }) if !was_started => RunState::Created { pid: 0 },
             (RunState::Lost, Owner::User { .. }) => RunState::Exited(ExitInfo::unobserved(
                 "the host restarted while the container was running",
@@ -138,7 +145,7 @@ impl Adoption {
         if let Some(stored) = &mut stored {
             // A rename writes the record first, so the spec has the old name if a crash interrupted it.
             stored.spec.name.clone_from(&record.name);
-            // An update writes the spec first.
+            // An update writes the spec first, so the record has the old limits if a crash interrupted it.
             record.resources.clone_from(&stored.spec.resources);
         }
         self.containers.insert(record, state, stored);

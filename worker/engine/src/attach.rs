@@ -42,6 +42,7 @@ impl Attachments {
         }
     }
 
+    /// Returns whether the container has a terminal, and its streams. See [`Engine::attach`](crate::Engine::attach).
     pub(crate) async fn attach(
         &self,
         reference: &str,
@@ -70,12 +71,14 @@ impl Attachments {
         if !self.containers.has_process(id) {
             self.gate.check_not_shutting_down()?;
         }
+        // Create the process if there is none, so that no output is missed when the container starts.
         let acquired = self.creator.acquire_remote_resources(id).await;
         let _lock = self.containers.lock(id).await;
         let prepared = match acquired {
             Ok(()) => self.creator.prepare(id).await,
             failed => failed,
         };
+        // The failure is not returned: the client starts the container next, and that reports the same error.
         if let Err(error) = prepared {
             self.volumes.release(id);
             tracing::debug!(
@@ -115,10 +118,12 @@ impl Attachments {
     async fn open_streams(&self, id: &str, stdin: bool) -> Result<ExecStreams, ContainerError> {
         let mut state = self.containers.watch(id)?;
         let container = runtime_id(id)?;
+        // Records before format version 7 have this setting only in the stored spec.
         let stdin_once = self.containers.find(id)?.record.options.stdin_once
             || self.containers.stored(id).is_some_and(|stored| stored.spec.stdin_once);
         let attached = self.threads.run(&self.keeper, move |keeper| {
             let attached = keeper.attach(&container, stdin)?;
+            // Close the keeper's end, so that the process sees the end of its input when this client closes it.
             if stdin && stdin_once && !attached.terminal {
                 keeper.close_stdin(&container)?;
             }
@@ -126,30 +131,26 @@ impl Attachments {
         });
         let attached = attached.await?;
         let failed = |error| ContainerError::file("use the streams of", id, error);
-        let input = |fd: OwnedFd| -> io::Result<ExecInput> {
-            Ok(if attached.terminal {
-                Box::pin(Terminal::new(fd)?)
-            } else {
-                Box::pin(pipe::Sender::from_owned_fd(fd)?)
-            })
+        let stdin = match attached.stdin {
+            Some(fd) => Some(open_input(fd, attached.terminal).map_err(failed)?),
+            None => None,
         };
-        let stdin = attached.stdin.map(input).transpose().map_err(failed)?;
-        let reader =
-            |fd| -> Result<Output, ContainerError> { Ok(Box::pin(pipe::Receiver::from_owned_fd(fd).map_err(failed)?)) };
-        let stdout = reader(attached.stdout)?;
+        let stdout = open_output(attached.stdout).map_err(failed)?;
         let output = match attached.stderr {
             None if attached.terminal => ExecOutput::Terminal(stdout),
             stderr => ExecOutput::Pipes {
                 stdout: Some(stdout),
-                stderr: stderr.map(reader).transpose()?,
+                stderr: stderr.map(open_output).transpose().map_err(failed)?,
             },
         };
         let threads = self.threads.clone();
         let source = attached.source;
         let pid = pid_of(&state.borrow());
         let finished = async move {
+            // Fail if the keeper that supplied the streams is gone, because the output may then be incomplete.
             threads.run_as(Work::Signal, &(), move |()| Ok(source.check()?)).await?;
-            // The container may run again by the time a slow client is done. An error means that it has been removed.
+            // Wait for the end of this run. The container may have a new process by the time a slow client is done, so
+            // another PID also counts. An error means that the container has been removed.
             drop(
                 state
                     .wait_for(|state| state.is_finished() || pid_of(state) != pid)
@@ -163,6 +164,18 @@ impl Attachments {
             finished: finished.boxed(),
         })
     }
+}
+
+fn open_input(fd: OwnedFd, is_terminal: bool) -> io::Result<ExecInput> {
+    if is_terminal {
+        Ok(Box::pin(Terminal::new(fd)?))
+    } else {
+        Ok(Box::pin(pipe::Sender::from_owned_fd(fd)?))
+    }
+}
+
+fn open_output(fd: OwnedFd) -> io::Result<Output> {
+    Ok(Box::pin(pipe::Receiver::from_owned_fd(fd)?))
 }
 
 fn pid_of(state: &RunState) -> Option<i32> {

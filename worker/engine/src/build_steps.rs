@@ -4,7 +4,8 @@
 //! A step goes straight to the keeper. It has no record and no log, is not listed and causes no container events, so
 //! nothing is synced for it. Its network namespace is created separately, to be reused by later steps.
 //!
-//! `<exec-root>/build/<id>/` holds a step's `/etc` files and secrets. A daemon that starts removes every step.
+//! `<exec-root>/build/<id>/` holds a step's `/etc` files and secrets. At startup, the daemon removes all steps that its
+//! predecessor left.
 
 use std::collections::HashMap;
 use std::fs;
@@ -91,7 +92,8 @@ impl BuildSteps {
 
     /// Creates a namespace for the spec's network mode and networks.
     pub async fn open_step_network(&self, spec: &ContainerSpec) -> Result<StepNetwork, ContainerError> {
-        // Restoring removes all unknown endpoints.
+        // At startup, the engine removes every network endpoint that belongs to no container. Wait until it is done, or
+        // it would remove this one.
         self.containers.await_restored().await;
         let id = container_id(ContainerKey::from_random(rand::random()));
         let spec = ContainerSpec {
@@ -186,10 +188,15 @@ impl BuildSteps {
 
     /// Removes the steps that an earlier daemon left behind, and takes them out of the keeper's list.
     pub(crate) fn remove_build_steps(&self, live: &mut HashMap<String, ContainerState>) -> Result<(), ContainerError> {
-        let directories = fs::read_dir(self.steps_directory()).into_iter().flatten().flatten();
-        let mut ids: Vec<String> = directories
-            .filter_map(|entry| entry.file_name().into_string().ok())
-            .collect();
+        let mut ids: Vec<String> = Vec::new();
+        // The directory does not exist before the first build.
+        if let Ok(entries) = fs::read_dir(self.steps_directory()) {
+            ids.extend(
+                entries
+                    .flatten()
+                    .filter_map(|entry| entry.file_name().into_string().ok()),
+            );
+        }
         ids.extend(live.extract_if(|id, _| id.starts_with(PREFIX)).map(|(id, _)| id));
         for id in &ids {
             self.remove_step(id)?;
@@ -224,7 +231,9 @@ impl BuildSteps {
             host_name: &host_name(),
             created_at: now(),
         })?;
+        // The overlay need not sync, because a step does not survive a crash.
         planned.spec.rootfs.volatile = true;
+        // The step's own mounts replace the planned ones that have the same target.
         planned
             .spec
             .mounts
@@ -303,7 +312,7 @@ fn no_image() -> ImageRecord {
     }
 }
 
-/// Begins the keeper's ID of a step. A container's ID has only hex digits.
+/// The prefix of a step's ID in the keeper. No container's ID begins with it, because those have only hex digits.
 const PREFIX: &str = "build-";
 /// The capacity of a pipe.
 const READ_BYTES: usize = 64 << 10;

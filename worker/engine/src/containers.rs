@@ -3,7 +3,10 @@
 //! networks.
 //!
 //! A name has at most one holder. A start, exit or pause changes the state and publishes its event atomically. No
-//! container's lock is granted before the network endpoints have been restored.
+//! container's lock is granted before the supervisor has restored the network endpoints at startup.
+//!
+//! A container "has an owner" if a client, such as the agent, supervises it: see [`ContainerSpec::owner`]. Only the
+//! other, standalone containers have a stored spec.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -160,7 +163,7 @@ impl Containers {
         self.with_entry(id, |entry| entry.removing = removing);
     }
 
-    /// Sets the flag of an adopted container, without an event.
+    /// Records whether an adopted container is paused, without publishing an event.
     pub(crate) fn adopt_pause(&self, id: &str, paused: bool) {
         self.with_entry(id, |entry| entry.paused = paused);
     }
@@ -174,7 +177,7 @@ impl Containers {
         self.with_entry(id, |entry| entry.freezes).unwrap_or(0)
     }
 
-    /// Returns false if the container does not exist.
+    /// Records a pause or an unpause, and publishes its event. Returns false if the container does not exist.
     pub(crate) fn record_pause(&self, id: &str, paused: bool) -> bool {
         let changed = self.with_entry(id, |entry| {
             entry.paused = paused && entry.state.borrow().is_running();
@@ -183,8 +186,10 @@ impl Containers {
         changed.is_some()
     }
 
-    /// Like `record_exit`, it publishes the event inside the change of state. A client that sees the event then finds the
-    /// new state, and a request that waits for the state publishes its own event later.
+    /// Moves a created container to the `running` state, and publishes the `start` event.
+    ///
+    /// Both happen under the table's mutex, as in `record_exit`. A client that sees the event therefore finds the new
+    /// state, and a request that waits for the state publishes its own event after this one.
     pub(crate) fn record_start(&self, id: &str, running: RunState) {
         self.with_entry(id, |entry| {
             if matches!(*entry.state.borrow(), RunState::Created { .. }) {
@@ -218,7 +223,7 @@ impl Containers {
         });
     }
 
-    /// Records an automatic restart that failed as a run that exited at once, and applies the restart policy to it.
+    /// Records a failed automatic restart. It counts as a run that exited at once, so the restart policy applies to it.
     pub(crate) fn record_failed_restart(&self, id: &str, exit: ExitInfo) {
         self.with_entry(id, |entry| {
             entry.restart.on_exit(entry.restart_policy(), &exit);
@@ -246,14 +251,12 @@ impl Containers {
 
     /// Sets the state if `is_allowed` accepts the current one.
     pub(crate) fn transition(&self, id: &str, is_allowed: impl FnOnce(&RunState) -> bool, next: RunState) {
-        let mut maps = self.maps();
-        if let Some(entry) = maps
-            .entries
-            .get_mut(id)
-            .filter(|entry| is_allowed(&entry.state.borrow()))
-        {
-            entry.set_state(next);
-        }
+        self.with_entry(id, |entry| {
+            let may_change = is_allowed(&entry.state.borrow());
+            if may_change {
+                entry.set_state(next);
+            }
+        });
     }
 
     /// Removes a container, frees its name and wakes its watchers.
@@ -300,7 +303,7 @@ impl Containers {
         drop(meters);
     }
 
-    /// Finds a container by ID, name or unique ID prefix.
+    /// Finds a container by ID, name or unique ID prefix, or else by its host name: see [`find_by_hostname`].
     pub(crate) fn find(&self, reference: &str) -> Result<ContainerView, ContainerError> {
         let text = reference.strip_prefix('/').unwrap_or(reference);
         let Maps { entries, names } = &*self.maps();
@@ -358,7 +361,8 @@ impl Containers {
         }
     }
 
-    /// The container's lock. An unknown container gets a new one, because there is nothing left to protect.
+    /// Returns the container's lock. For an unknown container it returns a new lock, because there is nothing to
+    /// protect.
     fn lock_of(&self, id: &str) -> Arc<tokio::sync::Mutex<()>> {
         self.maps()
             .entries
@@ -373,6 +377,7 @@ impl Containers {
         all
     }
 
+    /// Like [`Self::find`], but if the reference names an unreadable container, the error says so.
     pub(crate) fn inspect(&self, reference: &str) -> Result<ContainerView, ContainerError> {
         self.find(reference).map_err(|error| self.unreadable.explain(error))
     }
@@ -398,6 +403,7 @@ impl Containers {
         self.should_run(id) || self.has_process(id)
     }
 
+    /// The ID, key and state of each container that has an owner, including unreadable ones that an owner has claimed.
     pub(crate) fn owned(&self) -> Vec<(String, ContainerKey, RunState)> {
         let readable = self.all().into_iter().filter(|view| view.record.owner == Owner::Client);
         let readable = readable.map(|view| (view.record.id.clone(), view.record.key, view.state));
@@ -414,7 +420,8 @@ impl Containers {
         })
     }
 
-    /// Takes the container's lock. Waits until the endpoints are restored, because that removes all unknown endpoints.
+    /// Takes the container's lock. At startup it first waits until the network endpoints are restored, because the
+    /// restore would remove an endpoint that the caller creates in the meantime.
     pub(crate) async fn lock(&self, id: &str) -> OwnedMutexGuard<()> {
         self.await_restored().await;
         self.lock_of(id).lock_owned().await
@@ -475,7 +482,7 @@ impl Containers {
         }
     }
 
-    /// Changes and saves the stored spec, if the container has one. Requires the lock.
+    /// Changes and saves the stored spec, if the container has one. The caller must hold the container's lock.
     pub(crate) async fn update_stored(
         self: &Arc<Self>,
         id: &str,
@@ -562,17 +569,18 @@ impl NameReservation<'_> {
 impl Drop for NameReservation<'_> {
     fn drop(&mut self) {
         let Maps { entries, names } = &mut *self.containers.maps();
-        if names
-            .get(self.name)
-            .and_then(|id| entries.get(id))
-            .is_none_or(|entry| entry.record.name != self.name)
-        {
+        let holder = names.get(self.name).and_then(|id| entries.get(id));
+        let is_name_in_use = holder.is_some_and(|entry| entry.record.name == self.name);
+        if !is_name_in_use {
             names.remove(self.name);
         }
     }
 }
 
-/// Programs inspect their own container by their host name. With Compose's life cycle, that only looks like a short ID.
+/// Finds the newest container of a task with Compose's life cycle whose host name is `text`.
+///
+/// Programs inspect their own container by their host name, which is normally its short ID. With Compose's life cycle,
+/// the host name looks like a short ID but need not be the current container's, so a search by prefix fails.
 fn find_by_hostname<'a>(entries: impl Iterator<Item = &'a Entry>, text: &str) -> Option<ContainerView> {
     if text.len() != SHORT_ID || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;

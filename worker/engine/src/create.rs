@@ -3,6 +3,9 @@
 //!
 //! Creating the process is a step of its own, because it is repeated for every run. The process then waits in its
 //! namespaces until the container is started.
+//!
+//! A container with an owner (see [`ContainerSpec::owner`]) gets its process at once. A standalone container is only
+//! registered, and gets its process from [`Creator::prepare`]. Until then its state is `Created` with PID 0.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +44,8 @@ use crate::{ContainerDefaults, ContainerError, ContainerRecord, ContainerSpec, O
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
     Request,
-    /// It is about to get the only copy of another host's container.
+    /// A move from another host. The new container is about to receive the only copy of the data, so its files are
+    /// always synced.
     Move,
 }
 
@@ -109,6 +113,7 @@ impl Creator {
         created
     }
 
+    /// Registers a standalone container, or creates one that has an owner together with its process.
     async fn create_resolved(self: &Arc<Self>, id: String, stored: StoredSpec) -> Result<String, ContainerError> {
         if stored.spec.owner.is_none() {
             return self
@@ -120,7 +125,7 @@ impl Creator {
         }
         self.gate.check_not_shutting_down()?;
         let stored = Arc::new(stored);
-        // Before the permit is taken, so that an unreachable file server delays no other container.
+        // Mount the volumes before taking a start permit, so that an unreachable file server delays no other container.
         self.mounts.mount_volumes(&id, &stored).await?;
         let _lock = self.containers.lock(&id).await;
         self.files.close_files(&id).await?;
@@ -150,7 +155,8 @@ impl Creator {
         self.mounts.mount_volumes(id, &stored).await
     }
 
-    /// Creates the endpoint and the process from the stored spec, unless the process exists. Requires the lock.
+    /// Creates the endpoint and the process from the stored spec, unless the process exists. The caller must hold the
+    /// container's lock.
     pub(crate) async fn prepare(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
         let view = self.containers.inspect(id)?;
         if view.state.has_process() {
@@ -162,7 +168,7 @@ impl Creator {
             .stored(id)
             .ok_or_else(|| ContainerError::NotRunning(id.to_owned()))?;
         self.files.close_files(id).await?;
-        // The supervisor may not have handled the previous exit yet.
+        // The previous run still has its endpoint if the supervisor has not handled its exit yet.
         self.networking.release_endpoint(id).await?;
         let created = async {
             let sandbox = self.networking.open_sandbox(id, &stored.spec).await?;
@@ -173,6 +179,7 @@ impl Creator {
                     let id = &view.record.id;
                     let created = this.create_process(id, &stored, sandbox.as_ref(), &links);
                     if created.is_err() {
+                        // Undo the attempt: remove its process, and restore the previous record and exit status.
                         delete_process(&this.keeper, id)?;
                         this.containers.dir(id).save(&view)?;
                     }
@@ -193,6 +200,7 @@ impl Creator {
         let name = stored.spec.name.clone();
         self.containers.unreadable().check_name(&name)?;
         let _reservation = self.containers.reserve_name(&name, id)?;
+        // The network namespace is created only for a run, so an empty one stands in for it.
         let placeholder = stored.spec.has_endpoint().then(Sandbox::default);
         let planned = self
             .planner
@@ -200,7 +208,8 @@ impl Creator {
         let saved = planned.and_then(|ContainerPlan { mut record, .. }| {
             record.owner = Owner::User { prepared: false };
             record.network.namespace = None;
-            // Only the record says which anonymous volumes to remove with the container.
+            // The files of a new `--rm` container need no sync, because a power failure removes it anyway. That does
+            // not hold if it has anonymous volumes: only the record says which ones to remove with it.
             let has_anonymous_volume = record
                 .mounts
                 .iter()
@@ -226,6 +235,7 @@ impl Creator {
         Ok(())
     }
 
+    /// Creates a container that has an owner, with its process. Does nothing if it already waits for its start.
     fn create_owned(&self, id: &str, stored: &StoredSpec) -> Result<(), ContainerError> {
         if self
             .containers
@@ -288,6 +298,7 @@ impl Creator {
             &self.defaults,
         )?;
         for link in links {
+            // Append the link's entry, and remove none.
             self.networking.edit_hosts(id, |_, _| false, &link.hosts_entry())?;
             apply_defaults(
                 &mut planned.spec.process.env,
@@ -300,8 +311,8 @@ impl Creator {
             &stored.spec.files,
             planned.record.options.id_mappings.as_ref(),
         )?;
-        // If a power failure undoes this for the first run of a standalone container, the record from its creation is
-        // still there, and the stored spec says whether it was started.
+        // For the first run of a standalone container, the directory need not be synced. If a power failure undoes the
+        // write, the record from its creation is still there, and the stored spec says whether it was started.
         let is_first_run = self
             .containers
             .get(id)
@@ -327,8 +338,11 @@ impl Creator {
     }
 }
 
-/// Returns whether a run can write only to a new layer that is removed when the run ends, also after a power failure.
-/// Its overlay then need not sync, which at the unmount would flush the whole file system of the data root.
+/// Returns whether everything that a run writes is discarded when it ends, even after a power failure: the container is
+/// auto-removed, has no writable mount except tmpfs, and its writable layer is still empty.
+///
+/// The overlay of such a run is mounted as volatile. Otherwise its unmount would sync the data root's whole file
+/// system.
 fn is_disposable(spec: &ContainerSpec, record: &ContainerRecord, dir: &ContainerDir) -> bool {
     spec.auto_remove
         && record

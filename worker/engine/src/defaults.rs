@@ -24,9 +24,10 @@ pub struct ContainerDefaults {
     pub host_gateway_ips: Vec<IpAddr>,
     /// The size of `/dev/shm` in bytes.
     pub shm_size: Option<u64>,
-    /// Applies only to containers with an owner. Other specs state their IPC mode.
+    /// Makes the IPC namespace shareable. It applies only to containers with an owner (see [`ContainerSpec::owner`]),
+    /// because the spec of a standalone container always states its IPC mode.
     pub shareable_ipc: bool,
-    /// Applies only to containers with an owner. Other specs state their cgroup namespace.
+    /// Uses the host's cgroup namespace. Like `shareable_ipc`, it applies only to containers with an owner.
     pub host_cgroup_namespace: bool,
     /// The real-time period of the parent cgroups, in microseconds.
     pub cpu_realtime_period: Option<u64>,

@@ -44,6 +44,9 @@ use crate::{
 /// The containers of this host. Clones are handles to the same engine.
 ///
 /// Methods that take a `reference` accept a container's ID, its name or a unique prefix of its ID.
+///
+/// A container "has an owner" if a client, such as the agent, supervises it: see [`ContainerSpec::owner`]. A container
+/// is "unreadable" if its files could not be parsed at startup.
 #[derive(Debug, Clone)]
 pub struct Engine {
     base: Arc<Base>,
@@ -156,7 +159,7 @@ impl Engine {
         self.base.containers.inspect(reference)
     }
 
-    /// A container's stored spec. A container with an owner has none.
+    /// Returns a container's stored spec, or `None` if it has an owner, which keeps the spec itself.
     #[must_use]
     pub fn spec(&self, id: &str) -> Option<ContainerSpec> {
         self.base.containers.spec(id)
@@ -360,7 +363,8 @@ impl Engine {
         self.subsystems.statistics.usage(Detail::All, is_selected).await
     }
 
-    /// Samples the CPU time, throttling, memory, kills and block I/O of all containers, with few open files.
+    /// Samples the CPU time, throttling, memory, OOM kills and block I/O of all containers. It needs fewer open files
+    /// than [`Self::usage`].
     pub async fn main_usage(&self) -> Result<Vec<ContainerUsage>, ContainerError> {
         self.subsystems.statistics.usage(Detail::Main, |_| true).await
     }
@@ -403,7 +407,8 @@ impl Engine {
         self.base.containers.unreadable().live()
     }
 
-    /// Tells the engine which keys have an owner, because an unreadable record cannot say so.
+    /// Declares that the containers with these keys have an owner. For an unreadable container, the engine cannot learn
+    /// that from the record.
     pub fn claim_unreadable(&self, keys: impl IntoIterator<Item = ContainerKey>) {
         self.base.containers.unreadable().claim(keys);
     }

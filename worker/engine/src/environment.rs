@@ -2,7 +2,7 @@
 
 use shoal_runtime::defaults::PATH;
 
-/// Returns Docker's `Config.Env`: the spec's entries as they are, then those of the image that it does not name.
+/// Returns Docker's `Config.Env`: the spec's entries as they are, then the image's entries for all other variables.
 pub(crate) fn configured(image: &[String], spec: &[String]) -> Vec<String> {
     let is_inherited = |entry: &&String| !spec.iter().any(|own| name_of(own) == name_of(entry));
     spec.iter().chain(image.iter().filter(is_inherited)).cloned().collect()
@@ -18,7 +18,7 @@ pub(crate) fn environment(entries: &[String], hostname: &str, tty: bool) -> Vec<
     variables
 }
 
-/// Sets the variables that `entries`, the container's own, do not name.
+/// Applies `defaults` to `variables`, except for the names that occur in `entries`, the container's own settings.
 pub(crate) fn apply_defaults(variables: &mut Vec<String>, mut defaults: Vec<String>, entries: &[String]) {
     defaults.retain(|default| !entries.iter().any(|own| name_of(own) == name_of(default)));
     apply(variables, &defaults);

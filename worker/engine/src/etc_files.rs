@@ -27,9 +27,13 @@ pub(crate) fn check_values(hostname: &str, extra_hosts: &[String], dns: &DnsConf
     Ok(())
 }
 
-/// The container's names in `/etc/hosts`: the fully qualified one and, if that has a dot, its first label.
+/// The container's names in `/etc/hosts`, from the longest to the shortest. The host name `web.eu` in the domain
+/// `example.com` gives `web.eu.example.com web.eu web`.
 pub(crate) fn own_names(hostname: &str, domain: Option<&str>) -> String {
-    let full = domain.map_or_else(|| hostname.to_owned(), |domain| format!("{hostname}.{domain}"));
+    let full = match domain {
+        Some(domain) => format!("{hostname}.{domain}"),
+        None => hostname.to_owned(),
+    };
     match hostname.split_once('.') {
         Some((short, _)) if domain.is_some() => format!("{full} {hostname} {short}"),
         Some((short, _)) => format!("{full} {short}"),
@@ -38,8 +42,10 @@ pub(crate) fn own_names(hostname: &str, domain: Option<&str>) -> String {
     }
 }
 
-/// The addresses that the container's own name resolves to. If `bridge_is_gateway`, its address on the bridge is left
-/// out unless it has no other, because programs advertise these addresses to their peers (`hostname -i`).
+/// The addresses that the container's own name resolves to.
+///
+/// `bridge_is_gateway` means that the container uses the bridge only as its gateway. Its address there is then left
+/// out, unless it has no other interface, because programs advertise these addresses to their peers (`hostname -i`).
 pub(crate) fn own_addresses(interfaces: &[ContainerInterface], bridge_is_gateway: bool) -> Vec<IpAddr> {
     let hides_bridge = bridge_is_gateway && interfaces.len() > 1;
     let shown = interfaces
@@ -89,7 +95,8 @@ pub(crate) fn hosts_of_host(host: &str, extra: &[String]) -> String {
     text
 }
 
-/// Replaces `host-gateway` with each of the host's addresses. If the host is unreachable, those lines are dropped.
+/// Repeats each `host-gateway` line of the extra hosts for every address in `gateways`. If there is none, because the
+/// container cannot reach the host, the line is dropped.
 pub(crate) fn with_gateway(extra: &[String], gateways: &[IpAddr]) -> Vec<String> {
     let lines = |line: &String| match line.strip_prefix("host-gateway ") {
         Some(names) => gateways.iter().map(|gateway| format!("{gateway} {names}")).collect(),
@@ -133,7 +140,8 @@ pub(crate) fn resolv_conf(host: &str, own: &DnsConfig, daemon: &DnsConfig, share
         .collect()
 }
 
-/// The search domains that musl ignores because the container's resolv.conf says `ndots:0`.
+/// Returns the container's search domains if its resolv.conf says `ndots:0`, and otherwise none. With that option musl
+/// ignores the search domains, so the embedded resolver must try them instead.
 pub(crate) fn unsearched_domains(host: &str, own: &DnsConfig, daemon: &DnsConfig) -> Vec<String> {
     let DnsConfig { search, options, .. } = effective_dns(host, own, daemon);
     if ndots(&options).is_none_or(|dots| dots == "0") {
@@ -143,10 +151,13 @@ pub(crate) fn unsearched_domains(host: &str, own: &DnsConfig, daemon: &DnsConfig
     }
 }
 
+/// Returns the value of the `ndots` option. If it is repeated, the last one counts.
 fn ndots(options: &[String]) -> Option<&str> {
     options.iter().rev().find_map(|option| option.strip_prefix("ndots:"))
 }
 
+/// Parses the host's resolv.conf. Each list that the daemon sets replaces the host's, and each that the container sets
+/// (`own`) replaces both.
 fn effective_dns(host: &str, own: &DnsConfig, daemon: &DnsConfig) -> DnsConfig {
     let mut dns = DnsConfig::default();
     for line in host.lines() {

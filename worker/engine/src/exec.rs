@@ -1,7 +1,7 @@
 //! Execs: commands that run inside a running container. It owns the table of execs and their exit codes.
 //!
-//! Each is created, started at most once, and remembered after it exits. An exit that arrives before the keeper's reply
-//! to the start is not lost.
+//! An exec is created, started at most once, and remembered after it exits. The keeper's event for the exit can arrive
+//! before its reply to the start. The exit code is then kept until that reply says which exec it belongs to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
@@ -48,7 +48,7 @@ pub struct ExecRequest {
     /// Grants all capabilities.
     pub privileged: bool,
     pub tty: bool,
-    /// Kept for the client's connection, which recognizes them.
+    /// The keys that detach the client. The engine only stores them; the API connection watches for them.
     pub detach_keys: String,
     /// Rows and columns of the terminal.
     pub size: Option<(u16, u16)>,
@@ -114,8 +114,8 @@ impl ExecStreams {
 #[derive(Debug)]
 struct ExecTable {
     execs: History<Exec>,
-    /// Exit codes that arrived before the keeper's reply to the start.
-    early: History<i32>,
+    /// Exit codes that arrived before the keeper's reply to the start, by the keeper's ID of the exec.
+    early_exits: History<i32>,
 }
 
 #[derive(Debug)]
@@ -141,7 +141,7 @@ impl Execs {
         let execs = History::new(EXEC_HISTORY, |exec: &Exec| exec.view.running);
         let table = ExecTable {
             execs,
-            early: History::new(EXEC_HISTORY, |_| false),
+            early_exits: History::new(EXEC_HISTORY, |_| false),
         };
         Self {
             table: Mutex::new(table),
@@ -183,7 +183,8 @@ impl Execs {
     /// and the exit code becomes 126 or 127.
     pub async fn start(self: &Arc<Self>, id: &str, detach: bool) -> Result<Option<ExecStreams>, ContainerError> {
         let container = self.inspect(id)?.container;
-        // The keeper refuses an exec during the freeze of a snapshot, which holds the lock.
+        // The keeper refuses an exec while the container is frozen for a snapshot. The freeze holds the container's
+        // lock, so wait for that if the container has ever been frozen.
         let _lock = if self.containers.freezes(&container) > 0 {
             Some(self.containers.lock(&container).await)
         } else {
@@ -234,7 +235,7 @@ impl Execs {
         }))
     }
 
-    /// Also works after the exec has exited, until its container is removed.
+    /// Returns an exec's state. This also works after the exec has exited, until its container is removed.
     pub fn inspect(&self, id: &str) -> Result<ExecView, ContainerError> {
         let view = self.with(id, |exec| Ok(exec.view.clone()))?;
         self.containers
@@ -284,6 +285,7 @@ impl Execs {
         all.retain(|process| process.state != 'Z');
         let is_member = |pid: &u32| shoal_runtime::session_of(*pid).is_ok_and(|session| session == leader);
         let mut found: BTreeSet<u32> = all.iter().map(|process| process.pid).filter(is_member).collect();
+        // Add the descendants that have left the session, one at a time.
         while let Some(child) = all
             .iter()
             .find(|process| found.contains(&process.parent) && !found.contains(&process.pid))
@@ -339,7 +341,8 @@ impl Execs {
         }
         let has_own_term = |view: ContainerView| view.record.config.env.iter().any(|entry| entry.starts_with("TERM="));
         if !request.tty && !self.containers.get(container).is_some_and(has_own_term) {
-            // A name without a value removes the variable, which the container has only for its own terminal.
+            // The container has `TERM` only if it has a terminal of its own, so an exec without one must not inherit
+            // it. A name without a value removes the variable.
             spec.env.insert(0, "TERM".to_owned());
         }
         spec.cwd.clone_from(&request.cwd);
@@ -359,15 +362,15 @@ impl Execs {
         };
         self.containers
             .publish(container, &event_action("exec_start", request), exec_attributes(id));
-        let early = {
+        let early_exit_code = {
             let mut table = self.lock();
             if let Some(exec) = table.execs.get_mut(id) {
                 exec.keeper_id = Some(handle.exec.clone());
                 exec.view.pid = i32::try_from(handle.pid).ok();
             }
-            table.early.get_mut(&handle.exec.0).map(|code| *code)
+            table.early_exits.get_mut(&handle.exec.0).map(|code| *code)
         };
-        if let Some(code) = early {
+        if let Some(code) = early_exit_code {
             self.report_exec_exit(container, id, code);
         }
         Ok(handle)
@@ -383,7 +386,7 @@ impl Execs {
                 .find(|(_, exec)| exec.keeper_id.as_ref() == Some(keeper_id))
                 .map(|(id, _)| id.clone());
             if id.is_none() {
-                table.early.insert(keeper_id.0.clone(), code);
+                table.early_exits.insert(keeper_id.0.clone(), code);
             }
             id
         };
@@ -410,7 +413,7 @@ impl Execs {
     }
 
     fn finish_exec(&self, id: &str, code: i32) {
-        // The client reads the exit code next, however long ago the exec started.
+        // Make the exec the newest in the history, so that it is not dropped before the client has read its exit code.
         if let Some(exec) = self.lock().execs.renew(id) {
             exec.view.running = false;
             exec.view.exit_code.get_or_insert(code);
@@ -418,6 +421,7 @@ impl Execs {
         }
     }
 
+    /// Runs `work` on an exec while the table is locked. Fails if the exec does not exist.
     fn with<T>(
         &self,
         id: &str,
@@ -437,7 +441,7 @@ impl Execs {
     }
 }
 
-/// `reference` is the client's name for the container.
+/// Fails unless the container is running and not paused. `reference` is the client's name for it.
 fn check_can_exec(view: &ContainerView, reference: &str) -> Result<(), ContainerError> {
     if view.restarting.is_some() {
         Err(ContainerError::Restarting(view.record.id.clone()))
@@ -452,7 +456,8 @@ fn check_can_exec(view: &ContainerView, reference: &str) -> Result<(), Container
     }
 }
 
-/// Docker writes a space after the program even if it has no arguments.
+/// Formats an event's action, such as `exec_start: ls -l`. As in Docker, a space follows the program even if it has no
+/// arguments.
 fn event_action(action: &str, request: &ExecRequest) -> String {
     let padding = if request.args.len() == 1 { " " } else { "" };
     format!("{action}: {}{padding}", request.args.join(" "))
@@ -462,7 +467,7 @@ fn event_action(action: &str, request: &ExecRequest) -> String {
 fn exec_code(error: &KeeperError) -> i32 {
     match error {
         KeeperError::Rejected(Failure::Start(failure)) if failure.exit_code() != 128 => i32::from(failure.exit_code()),
-        // Unlike a container, an exec reports 126 for every other failure.
+        // For any other failure, a container reports 128 and an exec reports 126.
         _ => 126,
     }
 }
@@ -471,11 +476,16 @@ fn exec_attributes(id: &str) -> BTreeMap<String, String> {
     BTreeMap::from([("execID".to_owned(), id.to_owned())])
 }
 
+/// Wraps an output pipe, if it was requested, so that it ends shortly after the exec has exited.
+fn output_pipe(fd: Option<OwnedFd>, exited: &watch::Receiver<bool>) -> io::Result<Option<Output>> {
+    let Some(fd) = fd else { return Ok(None) };
+    let receiver = pipe::Receiver::from_owned_fd(fd)?;
+    let output: Output = Box::pin(UntilExit::new(receiver, exited.clone()));
+    Ok(Some(output))
+}
+
+/// Turns the descriptors from the keeper into asynchronous streams.
 fn streams(stdio: Stdio, exited: &watch::Receiver<bool>) -> io::Result<(Option<ExecInput>, ExecOutput)> {
-    let reader = |fd: Option<OwnedFd>| -> io::Result<Option<Output>> {
-        fd.map(|fd| Ok(Box::pin(UntilExit::new(pipe::Receiver::from_owned_fd(fd)?, exited.clone())) as Output))
-            .transpose()
-    };
     match stdio {
         Stdio::Terminal(master) => {
             let writer = Terminal::new(master.try_clone()?)?;
@@ -489,8 +499,8 @@ fn streams(stdio: Stdio, exited: &watch::Receiver<bool>) -> io::Result<(Option<E
             Ok((
                 stdin.transpose()?,
                 ExecOutput::Pipes {
-                    stdout: reader(stdout)?,
-                    stderr: reader(stderr)?,
+                    stdout: output_pipe(stdout, exited)?,
+                    stderr: output_pipe(stderr, exited)?,
                 },
             ))
         }

@@ -15,7 +15,7 @@ use crate::limits::{EXEC_OUTPUT_REST_BYTES, EXEC_OUTPUT_WAIT};
 
 pub(crate) struct UntilExit<R> {
     stream: R,
-    /// `None` once it has passed.
+    /// Completes [`EXEC_OUTPUT_WAIT`] after the exec has exited. `None` once it has completed.
     deadline: Option<BoxFuture<'static, ()>>,
     bytes_after_deadline: usize,
 }
@@ -40,22 +40,24 @@ impl<R: AsyncRead + Unpin> AsyncRead for UntilExit<R> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self
-            .deadline
-            .as_mut()
-            .is_some_and(|deadline| deadline.poll_unpin(context).is_pending())
-        {
+        let is_before_deadline = match &mut self.deadline {
+            Some(deadline) => deadline.poll_unpin(context).is_pending(),
+            None => false,
+        };
+        if is_before_deadline {
             return Pin::new(&mut self.stream).poll_read(context, buffer);
         }
+        // After the deadline, read only what is available without waiting. A read that fills nothing ends the stream.
         self.deadline = None;
         if self.bytes_after_deadline >= EXEC_OUTPUT_REST_BYTES {
             return Poll::Ready(Ok(()));
         }
-        let before = buffer.filled().len();
+        let filled_before = buffer.filled().len();
         let read = poll_fn(|context| Pin::new(&mut self.stream).poll_read(context, buffer));
-        // Without `unconstrained`, a task that must yield would take the stream for empty.
+        // Tokio reports a read as pending once the task has used up its budget, and the stream would then look
+        // empty. `unconstrained` turns that off.
         let outcome = tokio::task::unconstrained(read).now_or_never();
-        self.bytes_after_deadline += buffer.filled().len() - before;
+        self.bytes_after_deadline += buffer.filled().len() - filled_before;
         Poll::Ready(outcome.unwrap_or(Ok(())))
     }
 }

@@ -1,7 +1,8 @@
 //! The table of the moves that have a record on this host, and the fences that they put on containers. It owns only the
 //! copies in memory. `moves` writes the records and runs the steps.
 //!
-//! A container belongs to at most one move. While it is fenced, [`Fences::lock_unfenced`] fails for it.
+//! A fence keeps a container from being started, changed or removed: [`Fences::lock_unfenced`] fails for it. A
+//! container belongs to at most one move.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,13 +23,14 @@ pub(crate) struct Fences {
 #[derive(Debug)]
 struct Entry {
     record: Arc<MoveRecord>,
-    /// The ID of the container that moves.
+    /// The ID of the container that moves; `None` if only volumes move.
     container: Option<String>,
-    /// False once the container may run here. The record stays until it has been started.
+    /// False once the container may run on this host. The entry itself stays until the move ends.
     is_fenced: bool,
 }
 
 impl Entry {
+    /// Whether the move has stopped a running container, and has not started it on this host yet.
     fn awaits_start(&self) -> bool {
         matches!(
             self.record.stage,
@@ -49,7 +51,7 @@ impl Fences {
     pub(crate) fn check_unfenced(&self, container: &str) -> Result<(), ContainerError> {
         let fences = |entry: &Entry| entry.is_fenced && entry.container.as_deref() == Some(container);
         if self.entries().values().any(fences) {
-            Err(is_moving(container))
+            Err(moving_error(container))
         } else {
             Ok(())
         }
@@ -62,7 +64,7 @@ impl Fences {
             .any(|entry| entry.container.as_deref() == Some(container) && entry.awaits_start())
     }
 
-    /// Ends the attempts of an aborted move to start the container again. It must not be fenced.
+    /// Ends the attempts of an aborted move to start the container again. The container must not be fenced.
     pub(crate) fn cancel_restart(&self, container: &str) {
         for entry in self
             .entries()
@@ -83,12 +85,13 @@ impl Fences {
     pub(crate) fn insert(&self, id: MoveId, record: &MoveRecord) -> Result<(), ContainerError> {
         let mut entries = self.entries();
         let container = record.manifest.container_id();
-        if let Some(moved) = &container
-            && entries
+        if let Some(moved) = &container {
+            let is_in_other_move = entries
                 .iter()
-                .any(|(other, entry)| *other != id && entry.container == container)
-        {
-            return Err(is_moving(moved));
+                .any(|(other, entry)| *other != id && entry.container == container);
+            if is_in_other_move {
+                return Err(moving_error(moved));
+            }
         }
         let is_fenced = record.stage != MoveStage::Published { awaits_start: false };
         entries.insert(
@@ -132,7 +135,8 @@ impl Fences {
             .collect()
     }
 
-    /// Takes the container's lock for a change that a move must not miss.
+    /// Takes the container's lock for a change. Fails if the container is fenced, because the move would lose the
+    /// change.
     pub(crate) async fn lock_unfenced(&self, id: &str) -> Result<OwnedMutexGuard<()>, ContainerError> {
         let lock = self.containers.lock(id).await;
         self.check_unfenced(id)?;
@@ -155,7 +159,7 @@ impl Fences {
     }
 }
 
-fn is_moving(container: &str) -> ContainerError {
+fn moving_error(container: &str) -> ContainerError {
     ContainerError::Conflict(format!(
         "container {container} is being moved to another node: wait for the move to end"
     ))

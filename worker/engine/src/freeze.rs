@@ -27,11 +27,12 @@ impl Frozen {
         is_writer: impl Fn(&ContainerRecord) -> bool + Send + Sync + 'static,
         limit: Duration,
     ) -> Result<Self, ContainerError> {
-        let writers = running(&base, &is_writer);
+        let writers = running_writers(&base, &is_writer);
         let mut locks = Vec::new();
         for id in &writers {
             locks.push(base.containers.lock(id).await);
         }
+        // A paused container is frozen already, and must stay so after the thaw.
         let is_active = |id: &&String| {
             base.containers
                 .get(id)
@@ -49,12 +50,13 @@ impl Frozen {
         }
         let (release, released) = oneshot::channel();
         let outcome = shoal_spawn::spawn(async move {
+            // Wait for the thaw. The limit applies only if there are writers.
             let is_in_time = if writers.is_empty() {
                 released.await.is_ok()
             } else {
                 tokio::time::timeout_at((began + limit).into(), released).await.is_ok()
             };
-            let has_new_writer = !running(&base, &is_writer).is_subset(&writers);
+            let has_new_writer = !running_writers(&base, &is_writer).is_subset(&writers);
             let thawed = set_frozen(&base, &active, None).await;
             drop(locks);
             let was_thawed_by_keeper = thawed.is_err() && began.elapsed() >= limit;
@@ -87,8 +89,9 @@ impl Frozen {
     }
 }
 
-/// The IDs are sorted, so that two freezes take their locks in the same order.
-fn running(base: &Base, is_writer: &impl Fn(&ContainerRecord) -> bool) -> BTreeSet<String> {
+/// Returns the IDs of the running containers that `is_writer` selects. They are sorted, so that two freezes take their
+/// locks in the same order.
+fn running_writers(base: &Base, is_writer: &impl Fn(&ContainerRecord) -> bool) -> BTreeSet<String> {
     let writers = base
         .containers
         .all()

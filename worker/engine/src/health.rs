@@ -83,6 +83,7 @@ impl Check {
             "CMD-SHELL" => [&shell[..], args].concat(),
             _ => return None,
         };
+        // Zero and negative values mean the default.
         let or_default = |nanos: i64, default: Duration| match u64::try_from(nanos) {
             Ok(0) | Err(_) => default,
             Ok(nanos) => Duration::from_nanos(nanos),
@@ -179,6 +180,7 @@ impl HealthChecks {
 
 impl Monitor {
     async fn run(mut self) {
+        // Whether the previous result was a failure that was ignored because of a snapshot's freeze.
         let mut was_excused = false;
         loop {
             let in_start_period =
@@ -201,27 +203,30 @@ impl Monitor {
             let freezes = checks.containers.freezes(&self.record.id);
             let result = self.probe(&checks.execs).await;
             if result.exit_code != 0 {
-                // A pause that is in progress fails the check before the pause is recorded, so wait for it.
+                // A pause makes the check fail even before the pause is recorded. The pause request holds the
+                // container's lock, so wait for that before `is_paused` is checked again.
                 drop(checks.containers.lock(&self.record.id).await);
             }
             if self.state.borrow().is_finished() {
                 return;
             }
-            // A snapshot's freeze can make a check time out. If that excused every failure, frequent snapshots would hide a hang.
+            // A snapshot's freeze can make a check time out, so such a failure is ignored. That never happens twice in
+            // a row, or frequent snapshots would hide a hang.
             let failed_during_freeze = result.exit_code != 0 && checks.containers.freezes(&self.record.id) != freezes;
             was_excused = failed_during_freeze && !was_excused;
             if is_paused() || was_excused {
                 continue;
             }
-            let before = self.health.status;
+            let previous_status = self.health.status;
             let in_start_period = self.since.elapsed() < self.check.start_period;
             self.health.record(result, self.check.retries, in_start_period);
             checks.set(&self.record.id, self.health.clone());
-            let has_changed = before != self.health.status;
+            let has_changed = previous_status != self.health.status;
             if has_changed {
                 self.report(&checks);
             }
-            // After a restart of the daemon, the first failure may come before the owner has adopted the container.
+            // Repeat the notification while the container is unhealthy. After a restart of the daemon, the first one
+            // may come before the owner has adopted the container.
             if has_changed || self.health.status == HealthStatus::Unhealthy {
                 self.notify_owner(&checks).await;
             }
@@ -236,7 +241,7 @@ impl Monitor {
             ..ExecRequest::default()
         };
         let outcome = run_command(execs, &self.record.id, command, self.check.timeout, "Health check").await;
-        let (exit_code, output) = outcome.unwrap_or_else(|error| (-1, shoal_fs::chain(&error)));
+        let (exit_code, output) = outcome.unwrap_or_else(|error| (NO_EXIT_CODE, shoal_fs::chain(&error)));
         HealthResult {
             start,
             end: now(),
@@ -308,10 +313,10 @@ impl Health {
             return "no health check has completed".to_owned();
         };
         let first_line = last.output.lines().map(str::trim).find(|line| !line.is_empty());
-        first_line.map_or_else(
-            || format!("the health check exited with code {} and no output", last.exit_code),
-            |line| line.chars().take(HEALTH_REASON_LENGTH).collect(),
-        )
+        match first_line {
+            Some(line) => line.chars().take(HEALTH_REASON_LENGTH).collect(),
+            None => format!("the health check exited with code {} and no output", last.exit_code),
+        }
     }
 }
 
@@ -329,7 +334,8 @@ async fn read_prefix(stream: Option<impl AsyncRead + Unpin>, prefix: &mut Vec<u8
     }
 }
 
-/// Runs a command, and returns its exit code and the start of its output. After the timeout, the code is -1.
+/// Runs a command, and returns its exit code and the start of its output. After the timeout, the command is killed, the
+/// code is [`NO_EXIT_CODE`], and the output begins with a message that calls the command `noun`.
 pub(crate) async fn run_command(
     execs: &Arc<Execs>,
     container: &str,
@@ -346,10 +352,10 @@ pub(crate) async fn run_command(
         },
     )?;
     let Some(streams) = execs.start(id, false).await? else {
-        return Ok((-1, String::new()));
+        return Ok((NO_EXIT_CODE, String::new()));
     };
     let ExecOutput::Pipes { stdout, stderr } = streams.output else {
-        return Ok((-1, String::new()));
+        return Ok((NO_EXIT_CODE, String::new()));
     };
     let mut output = Vec::new();
     let mut errors = Vec::new();
@@ -366,13 +372,19 @@ pub(crate) async fn run_command(
     };
     let output = String::from_utf8_lossy(&[output, errors].concat()).into_owned();
     if completed {
-        return Ok((execs.inspect(id)?.exit_code.unwrap_or(-1), output));
+        return Ok((execs.inspect(id)?.exit_code.unwrap_or(NO_EXIT_CODE), output));
     }
     execs.kill(id).await?;
     let separator = if output.is_empty() { "" } else { ": " };
-    Ok((-1, format!("{noun} exceeded timeout ({timeout:?}){separator}{output}")))
+    Ok((
+        NO_EXIT_CODE,
+        format!("{noun} exceeded timeout ({timeout:?}){separator}{output}"),
+    ))
 }
 
+/// Stands for the exit code of a command that could not run or timed out.
+const NO_EXIT_CODE: i32 = -1;
+/// Docker's default for both the interval and the timeout.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
 const DEFAULT_START_INTERVAL: Duration = Duration::from_secs(5);
 const DEFAULT_RETRIES: u32 = 3;

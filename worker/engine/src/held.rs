@@ -25,7 +25,8 @@ use crate::{ContainerDefaults, ContainerError, ContainerRecord};
 /// The keeper's socket and records, below the exec root.
 pub const KEEPER_DIRECTORY: &str = "keeper";
 
-/// The names under which the keeper holds a container's DNS sockets. The next release looks for them.
+/// The names under which the keeper holds a container's DNS sockets. They must not change, because the next release
+/// looks for them after an upgrade.
 const DNS_UDP: &str = "dns-udp";
 const DNS_TCP: &str = "dns-tcp";
 
@@ -44,8 +45,8 @@ pub fn held_api_socket(exec_root: &Path, path: &Path) -> Option<OwnedFd> {
     held.find(|(name, _)| *name == wanted).map(|(_, socket)| socket)
 }
 
-/// The name under which the keeper holds the socket at `path`, whichever symbolic link leads to it. The socket keeps
-/// its inode from being reused.
+/// The name under which the keeper holds the socket at `path`. It is made of the device and the inode, so it is the
+/// same for every symbolic link to the socket. The inode cannot be reused while the socket is open.
 fn api_socket_name(path: &Path) -> Option<String> {
     fs::metadata(path)
         .ok()
@@ -82,7 +83,8 @@ impl HeldSockets {
         if self.api_sockets.set(named.collect()).is_err() {
             return;
         }
-        // The daemon's start does not wait, because a bind source may be on an unreachable file server.
+        // Hand the sockets over in the background. That examines the containers' bind sources, and one on an
+        // unreachable file server must not delay the daemon's start.
         let this = self.clone();
         shoal_spawn::spawn(async move {
             let hold = |this: &Arc<Self>| {
@@ -142,7 +144,8 @@ impl HeldSockets {
         Ok(())
     }
 
-    /// The container can write to its own resolv.conf, so the domains are derived again instead of being read from it.
+    /// Returns the search domains that the resolver must try for the container. They are derived from the settings,
+    /// because the container can write to its own resolv.conf.
     fn search_domains(&self, record: &ContainerRecord) -> Vec<String> {
         let host = fs::read("/etc/resolv.conf").unwrap_or_default();
         unsearched_domains(&String::from_utf8_lossy(&host), &record.options.dns, &self.defaults.dns)

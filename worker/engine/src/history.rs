@@ -26,6 +26,7 @@ impl<T> History<T> {
         if self.order.len() >= self.capacity {
             let is_unused = |key: &&String| !self.entries.get(*key).is_some_and(self.is_in_use);
             let unused: Vec<&String> = self.order.iter().filter(is_unused).collect();
+            // Only unused entries count against the capacity. Make room for one more.
             let excess = (unused.len() + 1).saturating_sub(self.capacity);
             let oldest: Vec<String> = unused.into_iter().take(excess).cloned().collect();
             self.order.retain(|key| !oldest.contains(key));

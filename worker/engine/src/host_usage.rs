@@ -86,9 +86,10 @@ pub struct TrafficCounters {
 
 /// Returns the counters of the host's interfaces, except loopback and those that exist for containers.
 pub fn host_interfaces() -> Result<BTreeMap<String, InterfaceCounters>, ContainerError> {
-    let is_own = |name: &str| name != "lo" && !name.starts_with("veth") && shoal_network::tag_of_link(name).is_none();
+    let is_host_interface =
+        |name: &str| name != "lo" && !name.starts_with("veth") && shoal_network::tag_of_link(name).is_none();
     let text = read("/proc/net/dev")?;
-    Ok(interfaces(&text, is_own)
+    Ok(interfaces(&text, is_host_interface)
         .map(|(name, counters)| (name.to_owned(), counters))
         .collect())
 }

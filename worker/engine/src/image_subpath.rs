@@ -1,5 +1,5 @@
-//! Refuses the subpath of an image mount if a symbolic link leads it out of the image. The runtime would stop at the
-//! image's root, and mount something that the link does not name.
+//! Refuses the subpath of an image mount if a symbolic link leads it out of the image. The runtime would resolve such a
+//! link as if the image were the root directory, and so silently mount something that the link does not name.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,10 @@ pub(crate) fn check_image_subpath(mount: &Mount) -> Result<(), ContainerError> {
     Ok(())
 }
 
+/// Resolves `path` below `root`, component by component, and returns whether a `..` leaves `root`. An absolute link
+/// starts again at `root`. A chain of more than [`SYMLINKS_MAX`] links does not count as an escape.
 fn escapes(root: &Path, path: &Path) -> bool {
+    // The components that are left to resolve, with the next one at the end.
     let mut pending: Vec<OsString> = path.iter().rev().map(OsString::from).collect();
     let mut current = PathBuf::new();
     let mut links = 0;

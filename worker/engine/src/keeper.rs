@@ -27,7 +27,7 @@ pub(crate) fn state_of(live: Option<ContainerState>, saved_exit: Option<&ExitInf
     let Some(live) = live else {
         return saved_exit.cloned().map_or(RunState::Lost, RunState::Exited);
     };
-    // A process that is just exiting has no PID.
+    // A process that is just exiting has no PID, which 0 stands for.
     let pid = live.pid.and_then(|pid| i32::try_from(pid).ok()).unwrap_or_default();
     match live.status {
         ContainerStatus::Created => RunState::Created { pid },
@@ -35,7 +35,7 @@ pub(crate) fn state_of(live: Option<ContainerState>, saved_exit: Option<&ExitInf
             pid,
             started_at: Timestamp(started_at.as_nanos()),
         },
-        // The saved status also says why a start failed.
+        // Prefer the saved status, because it also says why a start failed.
         ContainerStatus::Exited(status) => RunState::Exited(saved_exit.cloned().unwrap_or_else(|| exit_info(&status))),
     }
 }

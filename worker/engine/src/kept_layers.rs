@@ -1,8 +1,9 @@
-//! Writable layers that outlive their containers, so that an owner can pass one from container to container.
+//! Keeps writable layers beyond the life of their containers, so that an owner (a client that supervises its
+//! containers, such as the agent) can pass a layer from one container to the next.
 //!
-//! `worker/kept-layers/NAME/upper` is the layer, and the file `user` beside it names its last container and that one's
-//! image. A container's own `upper` is a symlink to the layer. The layer never moves, so neither a failed creation, a
-//! removal nor a crash can lose it. The owner decides which layers it still needs.
+//! `worker/kept-layers/NAME/upper` is the layer. The file `user` beside it names the layer's last container and the
+//! image of that container. A container's own `upper` is a symlink to the layer. The layer never moves, so neither a
+//! failed creation, a removal nor a crash can lose it. The owner decides which layers it still needs.
 //!
 //! Invariant: only the last container has the link, because overlayfs must not mount a directory twice. An earlier one
 //! keeps its log, and shows the files of its image.
@@ -233,7 +234,7 @@ fn create_link(link: &Path, upper: &Path) -> io::Result<()> {
         .recursive(true)
         .mode(0o700)
         .create(link.parent().unwrap_or(link))?;
-    // A view of the container's files has created an empty layer, if its link had been removed.
+    // If the link was removed earlier, a request such as `cp` may have created an empty directory in its place.
     shoal_fs::remove_tree(link)?;
     symlink(upper, link)
 }

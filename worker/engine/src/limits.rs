@@ -8,8 +8,8 @@ use shoal_backoff::Backoff;
 /// than a few per CPU only compete with each other.
 pub(crate) const CONCURRENT_STARTS: usize = 16;
 /// Threads that the engine blocks at a time, apart from execs, signals and samples. Most of them wait for the keeper,
-/// which has one thread, so removing a thousand containers gains nothing from more. Starting containers can take only
-/// half.
+/// which has one thread, so removing a thousand containers gains nothing from more. Containers that are starting can
+/// occupy at most half of them.
 pub(crate) const GENERAL_THREADS: usize = 2 * CONCURRENT_STARTS;
 /// Execs and health checks that are being started at a time. A few containers whose file server is unreachable must
 /// leave enough for the others.
@@ -68,7 +68,8 @@ pub(crate) const COPY_CHUNKS: usize = 4;
 pub(crate) const LOG_CHUNK_BYTES: usize = 64 << 10;
 /// The longest log entry that is parsed: 16 KiB of output with every byte escaped to six, plus attributes.
 pub(crate) const LOG_LINE_BYTES_MAX: usize = 256 << 10;
-/// The size at which keepers split a line. Those before format version 3 did not mark the parts.
+/// The size at which the keeper splits a line into several entries. Keepers before format version 3 did not mark these
+/// entries as partial.
 pub(crate) const LOG_PART_BYTES: usize = 16 << 10;
 /// The longest line that is always read back whole. Every reader holds this much for each stream, and a line must fit
 /// into one message between nodes.
@@ -81,7 +82,8 @@ pub(crate) const LOG_PATTERN_BYTES_MAX: usize = 500;
 pub(crate) const LOG_PATTERN_COMPILED_BYTES_MAX: usize = 32 << 10;
 /// The lines that are matched at a time. A search that is cancelled stops after them.
 pub(crate) const LOG_MATCH_LINES: usize = 512;
-/// A search for the last matches first tries this many lines for each, and only then the whole log.
+/// With `grep` and `tail`, a search first reads this many lines from the end of the log for each wanted match. It reads
+/// the whole log only if those lines have too few matches.
 pub(crate) const LOG_LINES_PER_MATCH: u64 = 100;
 /// The largest datagram for a log collector: the payload limit of UDP over IPv4.
 pub(crate) const LOG_DATAGRAM_BYTES: usize = 65_507;
@@ -111,11 +113,12 @@ pub(crate) const CDI_SPEC_BYTES_MAX: u64 = 8 << 20;
 /// The size of an `/etc/hosts` that is updated while its container runs. The container can write to the file.
 pub(crate) const HOSTS_FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// How long a move waits for an exit that the container's owner has seen to be recorded. That normally takes microseconds.
+/// How long a move waits for the engine to record an exit that the container's owner has already seen. That normally
+/// takes microseconds.
 pub(crate) const MOVE_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the files of a sample stay open for the next one. Prometheus treats a series as stale after this time, so
-/// scrapes are more frequent.
+/// How long the kernel's counter files stay open for the next sample. Prometheus treats a series as stale after this
+/// time, so a host that is monitored is scraped more often.
 pub(crate) const METER_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The share of the daemon's limit on open files that samples may keep open, at up to 13 for a container. The files of
 /// further containers are opened for each sample, which is slower but leaves descriptors for connections.
@@ -124,7 +127,8 @@ pub(crate) const METER_FILES_PERCENT: usize = 60;
 /// How long the output of an exec stays open after its exit, for the processes that it left behind.
 pub(crate) const EXEC_OUTPUT_WAIT: Duration = Duration::from_secs(2);
 
-/// How much is still read after that. It is the largest capacity of a pipe, so the command's own output is complete.
+/// How much of an exec's output is still read after [`EXEC_OUTPUT_WAIT`]. It is the largest capacity of a pipe, so the
+/// command's own output is complete.
 pub(crate) const EXEC_OUTPUT_REST_BYTES: usize = 1 << 20;
 
 /// How long the report of an exit waits for the release of the container's endpoint. It delays all later reports.

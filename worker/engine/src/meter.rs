@@ -25,7 +25,8 @@ pub(crate) enum Detail {
 pub struct NetworkUsage {
     /// By name, without loopback.
     pub interfaces: Vec<(String, InterfaceCounters)>,
-    /// Incoming TCP connections, including those over loopback. Counted only if the owner is [`Owner::Client`].
+    /// Incoming TCP connections, including those over loopback. They are counted only for a container that a client
+    /// supervises ([`Owner::Client`]), such as a task's.
     pub accepted: u64,
 }
 
@@ -51,7 +52,7 @@ pub(crate) struct ContainerMeter {
 struct NetworkMeter {
     links: KernelFile,
     protocols: Option<KernelFile>,
-    /// The received packets when `accepted` was read.
+    /// The number of received packets at the time when `accepted` was last read.
     packets: u64,
     accepted: u64,
 }
@@ -86,11 +87,14 @@ impl ContainerMeter {
     }
 
     pub(crate) fn open_files(&self) -> usize {
-        let files = self
-            .network
-            .iter()
-            .flat_map(|network| network.protocols.iter().chain([&network.links]));
-        self.cgroup.open_files() + files.filter(|file| file.is_open()).count()
+        let mut count = self.cgroup.open_files();
+        if let Some(network) = &self.network {
+            count += usize::from(network.links.is_open());
+            if let Some(protocols) = &network.protocols {
+                count += usize::from(protocols.is_open());
+            }
+        }
+        count
     }
 }
 
@@ -104,8 +108,8 @@ impl NetworkMeter {
                 links.push((name.to_owned(), counters));
             }
         }
-        // This file is the slowest, because the kernel sums a hundred counters over all CPUs. A new connection needs
-        // a packet.
+        // `/proc/net/snmp` is the slowest file, because the kernel sums a hundred counters over all CPUs. No connection
+        // is accepted without a packet, so read it only if packets have arrived.
         if let Some(protocols) = &mut self.protocols
             && packets != self.packets
         {

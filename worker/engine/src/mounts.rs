@@ -79,14 +79,15 @@ pub(crate) fn requested_mounts(spec: &ContainerSpec) -> Vec<Mount> {
         let has_same_target = |target: &str| is_same_path(target, &mount.target);
         let is_anonymous = matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty());
         let is_from_volumes = is_anonymous && spec.volumes.iter().any(|target| has_same_target(target));
-        if is_from_volumes
+        let is_replaced_by_inherited = is_from_volumes
             && spec
                 .inherited_mounts
                 .iter()
-                .any(|inherited| has_same_target(&inherited.target))
-        {
+                .any(|inherited| has_same_target(&inherited.target));
+        if is_replaced_by_inherited {
             continue;
         }
+        // The entries of `HostConfig.Binds` come first in `spec.mounts`.
         let is_from_binds = index < spec.binds.len();
         let mut mount = mount.clone();
         // The container's volume driver applies to `Binds` and `Volumes`, which cannot name one.
@@ -120,24 +121,24 @@ pub(crate) fn is_same_path(left: &str, right: &str) -> bool {
 /// Validates all mounts, then creates their volumes and missing bind sources.
 pub(crate) fn mounts(
     spec: &ContainerSpec,
-    of_image: &[String],
+    declared_volumes: &[String],
     context: MountContext<'_>,
 ) -> Result<Vec<Mounted>, ContainerError> {
-    checked_mounts(spec, of_image)?
+    checked_mounts(spec, declared_volumes)?
         .iter()
         .map(|mount| mounted(mount, context))
         .collect()
 }
 
 /// Validates the requested mounts, and adds an anonymous volume for each of the image's that they do not replace.
-pub(crate) fn checked_mounts(spec: &ContainerSpec, of_image: &[String]) -> Result<Vec<Mount>, ContainerError> {
+pub(crate) fn checked_mounts(spec: &ContainerSpec, declared_volumes: &[String]) -> Result<Vec<Mount>, ContainerError> {
     let requested = requested_mounts(spec);
     check(&requested, spec)?;
-    let named: BTreeSet<&Path> = targets(&requested, spec).map(Path::new).collect();
-    let own = image_volumes(of_image)
+    let requested_targets: BTreeSet<&Path> = targets(&requested, spec).map(Path::new).collect();
+    let remaining_targets = image_volumes(declared_volumes)
         .into_iter()
-        .filter(|target| !named.contains(Path::new(target)));
-    let own = own.map(|target| {
+        .filter(|target| !requested_targets.contains(Path::new(target)));
+    let anonymous_volumes = remaining_targets.map(|target| {
         let options = VolumeOptions {
             driver: spec.volume_driver.clone(),
             ..VolumeOptions::default()
@@ -150,10 +151,11 @@ pub(crate) fn checked_mounts(spec: &ContainerSpec, of_image: &[String]) -> Resul
             target,
         )
     });
-    Ok(requested.iter().cloned().chain(own).collect())
+    Ok(requested.iter().cloned().chain(anonymous_volumes).collect())
 }
 
-/// The targets of an image's `VOLUME`s. Images in use have relative paths and several spellings of one path.
+/// Returns the targets of an image's `VOLUME`s as absolute paths, without duplicates and without `/`. Real images
+/// declare relative paths, and several spellings of one path.
 pub(crate) fn image_volumes(declared: &[String]) -> Vec<String> {
     let absolute = |target: &String| {
         if target.starts_with('/') {
@@ -235,7 +237,8 @@ fn check_bind(source: &str, options: &BindOptions) -> Result<(), ContainerError>
     Ok(())
 }
 
-/// Returns the path that a bind source stands for. The spec keeps Docker's, so that a later deploy finds no difference.
+/// Returns the host path to mount for a bind source. After a migration from Docker, Shoal's socket replaces Docker's.
+/// The spec keeps Docker's path, so that a later deploy finds no difference.
 fn host_path(source: &str) -> &str {
     let is_docker_socket = matches!(source, "/var/run/docker.sock" | "/run/docker.sock");
     if is_docker_socket && Path::new(ContainerDefaults::SOCKET_MARKER).exists() {
@@ -261,7 +264,7 @@ fn mounted(mount: &Mount, context: MountContext<'_>) -> Result<Mounted, Containe
         MountKind::Bind { source, options } => bind(mount, source, options),
         MountKind::Volume { source, options } => volume(mount, source, options, context),
         MountKind::Tmpfs { options } => Ok(tmpfs(mount, options)),
-        // The owner must replace these with bind mounts.
+        // For a task, the agent has already replaced cluster volumes with bind mounts.
         MountKind::Cluster { source } => Err(ContainerError::invalid(
             "cluster volume",
             source,
@@ -350,7 +353,8 @@ fn volume(
     let mut data = context.volumes.ensure(request)?;
     let mut beneath = None;
     if let Some(inner) = &options.subpath {
-        // Another container can replace a part of the subpath with a symlink before the keeper mounts it.
+        // Another container can replace a part of the subpath with a symlink before the keeper mounts it, so tell the
+        // keeper which directory the mount must stay beneath.
         beneath = Some(
             data.canonicalize()
                 .map_err(|error| ContainerError::file("resolve", &data, error))?,
@@ -376,7 +380,8 @@ fn volume(
     })
 }
 
-/// The source is a link that leads nowhere unless the plugin has mounted the volume for this container.
+/// Resolves the mount of a plugin's volume. Its source is a symlink, which leads nowhere unless the plugin has mounted
+/// the volume for this container.
 fn plugin_volume(
     mount: &Mount,
     volume: shoal_volume::PluginVolume,
@@ -384,10 +389,10 @@ fn plugin_volume(
     context: MountContext<'_>,
 ) -> Result<Mounted, ContainerError> {
     let link = context.volumes.plugin_link(&volume.name, &container_id(context.key));
-    let source = options
-        .subpath
-        .as_ref()
-        .map_or_else(|| link.clone(), |inner| link.join(inner));
+    let source = match &options.subpath {
+        Some(inner) => link.join(inner),
+        None => link.clone(),
+    };
     let mut bind = runtime::BindMount::new(&source, mount.read_only);
     if let Some(inner) = &options.subpath
         && link.is_symlink()

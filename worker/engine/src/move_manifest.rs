@@ -1,4 +1,5 @@
-//! What the source of a move tells the target, and what both store about the move.
+//! Defines the manifest that the source host of a move sends to the target, and the record that both hosts store about
+//! the move.
 //!
 //! A manifest has no paths of the source's data root. The target derives every path from names that it has validated.
 //! Serialized field and variant names are part of the disk and wire formats.
@@ -15,9 +16,9 @@ use crate::{ContainerSpec, ExitInfo};
 /// The container or volumes that a move copies from this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MoveContent {
-    /// The container with this ID, which has no owner, with its writable layer, log and volumes.
+    /// The standalone container with this ID, with its writable layer, log and volumes.
     Container(String),
-    /// Only volumes. `users` are the IDs of the containers that may use them, which their owner stops.
+    /// Only volumes. `users` are the IDs of the containers that may use them. The caller stops those containers.
     Volumes { names: Vec<String>, users: Vec<String> },
 }
 
@@ -75,7 +76,7 @@ pub enum MoveStage {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct MoveRecord {
-    /// Stored for the caller.
+    /// What moves, in the caller's terms. The engine only stores and returns it.
     pub(crate) subject: MoveSubject,
     pub(crate) manifest: MoveManifest,
     pub(crate) stage: MoveStage,

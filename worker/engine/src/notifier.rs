@@ -1,5 +1,5 @@
-//! Reports exits and health changes to the owners of containers. It owns the listener, and holds no lock while it calls
-//! it.
+//! Reports exits and health changes to the owner of a container: the client that supervises it, such as the agent. It
+//! holds the owner's listener, and calls it without holding a lock.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -115,7 +115,7 @@ impl Freezer {
         fs::remove_file(&marker).map_err(|error| ContainerError::file("remove", &marker, error))
     }
 
-    /// Returns whether anything changed.
+    /// Pauses or unpauses a running container. Returns false if it is not running, or is already in that state.
     pub(crate) fn set_paused(&self, id: &str, paused: bool) -> Result<bool, ContainerError> {
         if !self
             .containers

@@ -112,6 +112,7 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
         owner: match spec.owner {
             Some(_) => Owner::Client,
             None => Owner::User {
+                // A standalone container is planned again for each run, just before its process is created.
                 prepared: input.stored.should_run || input.sandbox.is_some(),
             },
         },
@@ -158,6 +159,7 @@ fn namespaces(input: &PlanInput<'_>, host: HostSupport) -> Result<runtime::Names
     };
     // As in Docker, privileged containers default to the host's cgroup namespace on cgroup v1.
     let is_privileged_on_v1 = spec.privileged && host.cgroup_version == 1;
+    // The daemon's default applies only to containers with an owner, because other specs state their namespace.
     let defaults_to_host = spec.owner.is_some() && (input.defaults.host_cgroup_namespace || is_privileged_on_v1);
     Ok(runtime::Namespaces {
         network: match (spec.network_container(), input.sandbox) {
@@ -192,14 +194,17 @@ fn confine(
         (&mut container.readonly_paths, &spec.readonly_paths),
     ];
     for (paths, requested) in lists {
-        if requested.is_some() || spec.privileged {
-            *paths = requested.iter().flatten().map(PathBuf::from).collect();
+        if let Some(requested) = requested {
+            *paths = requested.iter().map(PathBuf::from).collect();
+        } else if spec.privileged {
+            paths.clear();
         }
     }
     Ok(())
 }
 
-/// Applies the devices. It must come last, because the spec's own mounts take precedence over theirs.
+/// Adds the devices with their variables, groups, mounts and hooks. Call it after [`configure`], because a device's
+/// mount is left out if the container already has one at that target.
 fn add_devices(
     container: &mut runtime::ContainerSpec,
     mut edits: DeviceEdits,
@@ -233,6 +238,7 @@ fn configure(container: &mut runtime::ContainerSpec, input: &PlanInput<'_>) -> R
     let spec = &input.stored.spec;
     let defaults = input.defaults;
     container.domainname.clone_from(&spec.domainname);
+    // A container that joins another's network also takes its domain name.
     if spec.domainname.is_none()
         && !spec.host_namespaces.uts
         && let Some(joined) = &input.host.network
@@ -257,16 +263,17 @@ fn configure(container: &mut runtime::ContainerSpec, input: &PlanInput<'_>) -> R
         .extend(file_mounts(&input.dir.memory_files(), &spec.files));
     for mount in &mut container.mounts {
         if let runtime::MountKind::Tmpfs(tmpfs) = &mut mount.kind {
-            tmpfs
-                .options
-                .extend(mount.target.to_str().and_then(|target| spec.tmpfs.get(target)).cloned());
+            let extra_options = mount.target.to_str().and_then(|target| spec.tmpfs.get(target));
+            if let Some(extra_options) = extra_options {
+                tmpfs.options.push(extra_options.clone());
+            }
         }
     }
     Ok(())
 }
 
-/// The spec's host name. Without one: that of the host or the container whose UTS or network namespace this one shares,
-/// else the short ID.
+/// Returns the container's host name. If the spec sets none, it is that of the host or container whose UTS or network
+/// namespace this one shares, or else the short ID.
 fn hostname(input: &PlanInput<'_>) -> Result<String, ContainerError> {
     let host = input.host_name;
     let shares_uts = input.stored.spec.host_namespaces.uts;
@@ -307,6 +314,7 @@ fn rootfs(rootfs: &Rootfs, read_only: bool) -> runtime::RootFs {
     }
 }
 
+/// Returns the spec's log driver, or else the daemon's. Options without a driver name extend the daemon's driver.
 fn log_driver(spec: &ContainerSpec, defaults: &ContainerDefaults) -> Option<LogDriver> {
     match (&spec.log_driver, defaults.log_driver.clone()) {
         (Some(own), Some(mut default)) if own.name.is_empty() => {

@@ -50,10 +50,10 @@ impl Planner {
         }
         let images = &self.images;
         let name = &spec.image;
-        let named = Reference::parse(name)
+        let by_name = Reference::parse(name)
             .ok()
             .and_then(|reference| images.resolve_local(&reference));
-        let image = match named {
+        let image = match by_name {
             Some(image) => image,
             None => images.inspect(name)?,
         };
@@ -98,7 +98,8 @@ impl Planner {
         })
     }
 
-    /// Validates the spec by planning the container on the layer that a move has staged in `holder`, without its mounts.
+    /// Validates a moved container's spec by planning it, without its volumes and bind mounts. `holder` is the name
+    /// under which the move has staged the writable layer.
     pub(crate) fn plan_staged(
         &self,
         holder: &str,
@@ -127,7 +128,8 @@ impl Planner {
         Ok(())
     }
 
-    /// Maps the IDs of the plain volumes of a remapped container. Most file systems of other volumes cannot be mapped.
+    /// For a container in a user namespace, turns the mounts of local volumes without driver options into ID-mapped
+    /// mounts. Other volumes are left alone, because most of their file systems do not support that.
     fn map_volume_ids(&self, spec: &ContainerSpec, mounts: &mut [Mounted]) -> Result<(), ContainerError> {
         if self.defaults.user_namespace_of(spec).is_none() {
             return Ok(());
@@ -143,8 +145,10 @@ impl Planner {
     /// Replaces the names of the containers whose namespaces the spec joins by their IDs, so that a rename does not
     /// affect it. Since they must exist first, containers cannot join each other in a circle.
     pub(crate) fn pin_namespaces(&self, spec: &mut ContainerSpec) -> Result<(), ContainerError> {
-        let id_of =
-            |namespace: &str, reference: &str| self.to_join(namespace, reference).map(|view| view.record.id.clone());
+        let id_of = |namespace: &str, reference: &str| {
+            self.find_join_target(namespace, reference)
+                .map(|view| view.record.id.clone())
+        };
         if let Some(reference) = spec.network_container() {
             spec.network_mode = format!("container:{}", id_of("network", reference)?);
         }
@@ -161,11 +165,11 @@ impl Planner {
     pub(crate) fn host_resources(&self, spec: &ContainerSpec) -> Result<HostResources, ContainerError> {
         let devices = device_edits(spec, &self.defaults)?;
         if let Some(other) = &spec.pid_container {
-            self.check_same_user_namespace("PID", spec, &self.running_to_join("PID", other)?)?;
+            self.check_same_user_namespace("PID", spec, &self.running_join_target("PID", other)?)?;
         }
         if let IpcMode::Container(other) = &spec.ipc_mode {
-            let other = self.running_to_join("IPC", other)?;
-            // An owner decides which of its containers share namespaces.
+            let other = self.running_join_target("IPC", other)?;
+            // A client that supervises its containers decides itself which of them share namespaces.
             if spec.owner.is_none() {
                 self.check_shareable(&other)?;
             }
@@ -174,7 +178,7 @@ impl Planner {
         // The host's root is privileged over every network namespace, so a container that is not remapped can join any.
         let is_remapped = self.defaults.user_namespace_of(spec).is_some();
         if is_remapped && let Some(other) = spec.network_container() {
-            self.check_same_user_namespace("network", spec, &self.running_to_join("network", other)?)?;
+            self.check_same_user_namespace("network", spec, &self.running_join_target("network", other)?)?;
         }
         let network = spec
             .network_container()
@@ -187,8 +191,9 @@ impl Planner {
         })
     }
 
-    fn to_join(&self, namespace: &str, reference: &str) -> Result<ContainerView, ContainerError> {
-        // Clients take "not found" as a missing image, and would try to pull it.
+    /// Finds the container whose namespace is to be joined. `namespace` is its kind, for the error message.
+    fn find_join_target(&self, namespace: &str, reference: &str) -> Result<ContainerView, ContainerError> {
+        // Report an invalid request, because clients take "not found" for a missing image and would try to pull it.
         self.containers.find(reference).map_err(|error| {
             ContainerError::InvalidRequest(match namespace {
                 "network" => format!("joining network namespace of container: {error}"),
@@ -197,8 +202,8 @@ impl Planner {
         })
     }
 
-    fn running_to_join(&self, namespace: &str, id: &str) -> Result<ContainerView, ContainerError> {
-        let view = self.to_join(namespace, id)?;
+    fn running_join_target(&self, namespace: &str, id: &str) -> Result<ContainerView, ContainerError> {
+        let view = self.find_join_target(namespace, id)?;
         let name = &view.record.name;
         if view.state.is_running() {
             return Ok(view);
@@ -214,7 +219,7 @@ impl Planner {
         }
     }
 
-    /// As in Docker, an IPC namespace that is already shared can be joined too.
+    /// Fails unless the container's IPC namespace may be joined. As in Docker, one that is already shared may be too.
     fn check_shareable(&self, view: &ContainerView) -> Result<(), ContainerError> {
         let id = &view.record.id;
         let is_shared =
@@ -230,10 +235,10 @@ impl Planner {
     }
 
     fn joined_network(&self, id: &str) -> Result<JoinedNetwork, ContainerError> {
-        let mut owner = self.running_to_join("network", id)?.record;
+        let mut owner = self.running_join_target("network", id)?.record;
         // That container may have joined another one, whose files it then uses.
         while let Some(next) = owner.network.mode.strip_prefix("container:") {
-            owner = self.to_join("network", next)?.record;
+            owner = self.find_join_target("network", next)?.record;
         }
         Ok(JoinedNetwork {
             hostname: owner.hostname.clone(),

@@ -48,7 +48,9 @@ pub(crate) fn list_processes(id: &str, pid: i32) -> Result<Vec<Process>, Contain
     let pids = entries
         .flatten()
         .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    let mut processes: Vec<Process> = pids.filter_map(|pid| of_cgroup(pid, &cgroup, id, booted)).collect();
+    let mut processes: Vec<Process> = pids
+        .filter_map(|pid| read_if_in_cgroup(pid, &cgroup, id, booted))
+        .collect();
     processes.sort_by_key(|process| process.pid);
     Ok(processes)
 }
@@ -64,7 +66,7 @@ fn cgroup_of(process: &Path, container: &str) -> Option<String> {
 }
 
 /// Reads a process if it is in the container's cgroup or below it, and has not exited in the meantime.
-fn of_cgroup(pid: u32, cgroup: &str, container: &str, booted: Timestamp) -> Option<Process> {
+fn read_if_in_cgroup(pid: u32, cgroup: &str, container: &str, booted: Timestamp) -> Option<Process> {
     let dir = Path::new(PROC).join(pid.to_string());
     let read = |name: &str| fs::read_to_string(dir.join(name)).ok();
     if cgroup_of(&dir, container)? != cgroup {
@@ -79,7 +81,7 @@ fn parse(pid: u32, user: u32, stat: &str, cmdline: &str, booted: Timestamp) -> O
     // The name is in parentheses and may contain any character, so the last ')' ends it.
     let (head, tail) = stat.rsplit_once(')')?;
     let (_, name) = head.split_once('(')?;
-    // Fields are numbered as in the manual, where the name is field 2.
+    // Fields are numbered as in proc_pid_stat(5). The name is field 2, so `tail` begins with field 3.
     let fields: Vec<&str> = tail.split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3).copied();
     let ticks = |number| {

@@ -85,9 +85,10 @@ pub struct ContainerOptions {
     pub shm_size: Option<u64>,
     pub host_cgroup_namespace: bool,
     pub shareable_ipc: bool,
-    /// Records before format version 7 have it only in the stored spec.
+    /// Closes standard input when the first attached client closes it. Records before format version 7 lack this, so
+    /// readers also check the stored spec.
     pub stdin_once: bool,
-    /// Those of the user namespace of the latest run; `None` for the host's.
+    /// The ID mappings of the latest run's user namespace; `None` for the host's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id_mappings: Option<IdMappings>,
 }
@@ -123,7 +124,8 @@ pub enum Owner {
     /// The user, and the restart policy in the stored spec.
     #[serde(rename = "Person")]
     User {
-        /// A process was created. If the keeper does not know it, the container has exited.
+        /// Whether a process has been created for the container. If so, and the keeper does not know the container, it
+        /// has exited. If not, it has never run.
         prepared: bool,
     },
 }
@@ -320,6 +322,7 @@ impl ContainerDir {
         // Line breaks are not significant, so a record that was repaired in an editor may be formatted in any way.
         let mut values = serde_json::Deserializer::from_slice(&bytes);
         let record = ContainerRecord::deserialize(&mut values)?;
+        // The exit status is appended without a sync, so invalid JSON is tolerated. JSON of the wrong shape is not.
         let exit = match values.into_iter().next().transpose() {
             Ok(exit) => exit,
             Err(error) if error.is_data() => return Err(error.into()),
@@ -355,13 +358,14 @@ impl ContainerDir {
         write().map_err(|error| ContainerError::file("write", &path, error))
     }
 
-    /// Marks a new container that a power failure would remove anyway. For [`UNSYNCED_PERIOD`], its files are then saved
-    /// without a sync. The mark is an empty file, so it cannot be torn itself.
+    /// Marks a new `--rm` container, which a power failure would remove anyway. For [`UNSYNCED_PERIOD`], its files are
+    /// then saved without a sync. The mark is an empty file, so it cannot be left half-written itself.
     pub(crate) fn mark_unsynced(&self) -> Result<(), ContainerError> {
         let path = self.file(UNSYNCED_FILE);
         fs::write(&path, "").map_err(|error| ContainerError::file("create", path, error))
     }
 
+    /// Returns `durability`, or [`Durability::Unsynced`] if [`Self::mark_unsynced`] was called recently.
     fn unless_unsynced(&self, durability: Durability) -> Durability {
         let marked_at = self.file(UNSYNCED_FILE).metadata().and_then(|mark| mark.modified());
         let is_recent = marked_at.is_ok_and(|at| at.elapsed().is_ok_and(|age| age < UNSYNCED_PERIOD));
@@ -394,14 +398,15 @@ impl ContainerDir {
         }
     }
 
-    /// Whether a directory that has no record was left by an interrupted creation or removal.
+    /// Whether a directory that has no record was left by an interrupted creation or removal, and can be deleted. If
+    /// the removal had not begun, a writable layer must be empty and have no spec beside it.
     pub(crate) fn is_leftover(&self) -> bool {
         if self.file(REMOVED_FILE).exists() {
             return true;
         }
         let upper = self.file("upper");
         if upper.is_symlink() {
-            // Removing the link leaves a kept layer alone.
+            // The link leads to a kept layer, which is stored elsewhere, so deleting this directory loses no data.
             return true;
         }
         match fs::read_dir(upper) {

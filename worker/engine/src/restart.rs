@@ -58,6 +58,7 @@ impl Supervisor {
         });
         restarter.containers.set_restored();
         let mut handlers = JoinSet::new();
+        // The containers that keep their overlay addresses: those that have a process or are about to restart.
         let mut active: BTreeSet<String> = restarter.containers.unreadable().live().into_iter().collect();
         for id in exited {
             if let Some((exit, delay)) = restarter.handle_exit(&id).await {
@@ -133,6 +134,7 @@ impl Restarter {
                 if was_never_prepared && !self.containers.may_run(&id) {
                     continue;
                 }
+                // With `always`, a new daemon also starts a container that the user has stopped.
                 if spec.restart_policy == RestartPolicy::Always {
                     self.containers.set_should_run(&id, true).await?;
                 }
@@ -142,7 +144,7 @@ impl Restarter {
         self.networks.restore(&live).await?;
         for (id, exit) in &exited {
             self.containers.on_daemon_start(id, exit);
-            // Before anything starts, so that no other container gets a fixed address.
+            // Reserve the container's fixed addresses before anything starts, so that no other container takes them.
             if self.containers.pending_restart(id).is_some()
                 && let Some(spec) = self.containers.spec(id)
             {
@@ -163,6 +165,7 @@ impl Restarter {
             return None;
         }
         let spec = &stored.spec;
+        // During a host shutdown, the restart policy is left to the next daemon.
         let awaits_reboot =
             self.gate.check_not_shutting_down().is_err() && stored.restart_policy() != RestartPolicy::No;
         let cleaned = if !has_exited {
@@ -185,6 +188,7 @@ impl Restarter {
         Some((restart.pending?, delay))
     }
 
+    /// Restarts the container after `delay`, and tries again for as long as the restart policy asks for that.
     async fn restart_after(self: Arc<Self>, id: String, exit: ExitInfo, delay: Duration) {
         let mut next = Some((exit, delay));
         while let Some((exit, delay)) = next {
@@ -193,7 +197,8 @@ impl Restarter {
         }
     }
 
-    /// If the start fails and is to be tried again, returns the failure and the delay.
+    /// Performs the restart that is pending for `exit`. If the start fails and is to be tried again, returns the
+    /// failure and the delay.
     async fn restart(&self, id: &str, exit: &ExitInfo) -> Option<(ExitInfo, Duration)> {
         // After a timeout, the start reports the dependency that is not running.
         let _timed_out = tokio::time::timeout(DEPENDENCY_WAIT, self.await_dependencies(id)).await;
@@ -205,7 +210,9 @@ impl Restarter {
         let _lock = self.containers.lock(id).await;
         let outcome = match self.containers.pending_restart(id) {
             Some(pending) if pending == *exit => self.lifecycle.start_locked(id, acquired, Starter::Policy).await,
+            // The container has run and exited again, and the handler of that exit restarts it.
             Some(_) => Ok(()),
+            // A client has cancelled the restart.
             None => self.stopper.release_unused_resources(id).await,
         };
         let error = outcome.err()?;
@@ -216,7 +223,9 @@ impl Restarter {
         );
         let restart = self.containers.with_restart(id, |restart| restart.clone())?;
         let delay = restart.delay();
-        Some((restart.pending.filter(|failure| failure != exit)?, delay))
+        // A failed start that is to be retried has replaced `exit` as the pending one.
+        let failure = restart.pending.filter(|pending| pending != exit)?;
+        Some((failure, delay))
     }
 
     async fn await_dependencies(&self, id: &str) {

@@ -11,7 +11,7 @@ use crate::{ExitInfo, RestartPolicy};
 pub(crate) struct RestartState {
     /// Restart requests that are between their stop and their start. They suspend the policy and auto-removal.
     pub(crate) requests: u32,
-    /// A move has fenced the container, which also suspends the policy and auto-removal.
+    /// Whether the container is being moved to or from another host, which also suspends the policy and auto-removal.
     pub(crate) is_fenced: bool,
     /// Automatic restarts, including the pending one.
     pub(crate) count: u32,
@@ -67,7 +67,8 @@ impl RestartState {
         }
     }
 
-    /// Handles a start that a client requested. Its outcome ends a pending restart, and wakes those who wait for that.
+    /// Resets the count and the backoff, for a start that a client requested. A pending restart is left in place: the
+    /// outcome of that start clears it, and wakes those who wait for it.
     pub(crate) fn reset(&mut self) {
         self.count = 0;
         self.delays_used = 0;

@@ -17,7 +17,7 @@ use crate::plan::ETC_FILES;
 use crate::record::Roots;
 use crate::{ContainerError, ContainerSpec, ImageMount, MountPoint};
 
-/// Follows the ID in the names of directories that only wait to be deleted.
+/// The suffix of a directory that has been renamed and only waits to be deleted.
 pub(crate) const ASIDE_SUFFIX: &str = ".removed";
 
 #[derive(Debug)]
@@ -79,7 +79,7 @@ impl RootFilesystems {
         spec.image_mounts.iter().map(mounted).collect()
     }
 
-    /// Returns the layers of a mounted image, top first.
+    /// Keeps a mounted image from being removed while container `id` exists, and returns its layers, top first.
     pub(crate) fn hold_image(&self, id: &str, image: &ImageMount) -> Result<Vec<PathBuf>, ContainerError> {
         Ok(self.images.hold_image(id, &self.images.inspect(&image.image_id)?.id)?)
     }

@@ -26,25 +26,26 @@ use crate::notifier::Notifier;
 use crate::volumes::Mounts;
 use crate::{ContainerError, ExitInfo, Notification, Owner, RunState};
 
-/// Runs until the engine is dropped.
+/// Handles the keeper's events until the engine is dropped.
 pub(crate) fn follow_keeper(follower: &Weak<KeeperEvents>, events: &Events) {
     if let Some(follower) = follower.upgrade() {
         follower.log_takeover();
         follower.log_unreadable_records();
     }
-    let pid_of = |follower: &KeeperEvents| follower.keeper.info().ok().map(|info| info.pid);
-    let mut keeper = follower.upgrade().and_then(|follower| pid_of(&follower));
+    let query_keeper_pid = |follower: &KeeperEvents| follower.keeper.info().ok().map(|info| info.pid);
+    let mut known_pid = follower.upgrade().and_then(|follower| query_keeper_pid(&follower));
     while let Some(event) = events.next() {
         let Some(follower) = follower.upgrade() else { return };
-        // Events are also lost when the keeper is replaced, and a new keeper holds no sockets.
-        let current = if event == Event::Lagged {
-            pid_of(&follower)
+        // `Lagged` means that events were lost, perhaps because the keeper was replaced. A keeper with another PID
+        // holds no sockets, so they must be handed over again.
+        let current_pid = if event == Event::Lagged {
+            query_keeper_pid(&follower)
         } else {
             None
         };
         follower.handle_event(event);
-        if current.is_some() && current != keeper {
-            keeper = current;
+        if current_pid.is_some() && current_pid != known_pid {
+            known_pid = current_pid;
             follower.sockets.hold_all_sockets();
         }
     }
@@ -133,9 +134,10 @@ impl KeeperEvents {
         };
         self.containers.save_exit(id, &exit);
         self.execs.finish_execs(id);
-        // Before anyone learns of the exit and starts the container again.
+        // Release the mounts before anyone learns of the exit and starts the container again.
         self.mounts.release_mounts(id);
-        // Before the state changes, so that the owner knows the exit status when its stop request returns.
+        // Notify a supervising client before the state changes, so that it knows the exit status when its stop request
+        // returns.
         if view.record.owner == Owner::Client {
             self.notifier
                 .notify(view.record.key, Notification::Exited(exit.clone()));
@@ -162,7 +164,8 @@ impl KeeperEvents {
         }
     }
 
-    /// The supervisor does this again under the container's lock, and logs any failure.
+    /// Closes a container's network endpoint, and waits a limited time for that. A failure is ignored, because the
+    /// supervisor does this again under the container's lock and logs it.
     fn release_endpoint(&self, id: &str) {
         let (done, finished) = std::sync::mpsc::sync_channel(1);
         let networks = self.networks.clone();
@@ -175,6 +178,8 @@ impl KeeperEvents {
         }
     }
 
+    /// Recovers from lost events: compares the unfinished containers with the keeper's list, and records what has
+    /// changed.
     fn catch_up(&self) {
         // Read before the keeper's list, which would otherwise lack the containers that are created in between.
         let unfinished: Vec<_> = self
@@ -188,7 +193,7 @@ impl KeeperEvents {
                 .into_iter()
                 .map(|state| (state.id.as_str().to_owned(), state))
                 .collect(),
-            // The next connection begins with another `Lagged`.
+            // Giving up is safe, because the next connection begins with another `Lagged` event.
             Err(error) => {
                 tracing::warn!(error = &error as &dyn std::error::Error, "the keeper does not respond");
                 return;
@@ -223,6 +228,7 @@ impl KeeperEvents {
         }
     }
 
+    /// Asks the keeper about the containers whose files cannot be parsed, and records the exits among them.
     pub(crate) fn refresh_unreadable(&self) -> Result<(), ContainerError> {
         let live = self.containers.unreadable().live();
         if live.is_empty() {

@@ -1,7 +1,8 @@
 //! Samples all running containers at once, without the keeper.
 //!
-//! Each container's meter is kept in the container table, which drops it when the run ends. All meters are dropped when
-//! full samples stop, so a host that nobody monitors keeps only the files of the main counters open, for its history.
+//! A meter holds the open kernel files from which a container's counters are read. It is kept in the container table,
+//! which drops it when the run ends. All meters are dropped when full samples stop. A host that nobody monitors
+//! therefore keeps only the files of [`Detail::Main`] open, which it samples for its own usage history.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -97,6 +98,7 @@ impl Sampler {
                     }
                 }
             }
+            // Keep the meter's files open for the next sample only if they fit into the budget.
             match files_left.checked_sub(meter.as_ref().map_or(0, ContainerMeter::open_files)) {
                 Some(left) => files_left = left,
                 None => *meter = None,

@@ -119,7 +119,8 @@ pub struct ContainerSpec {
     pub tmpfs: Labels,
     /// `HostConfig.Binds`, for inspect. They are also the first entries of `mounts`.
     pub binds: Vec<String>,
-    /// The targets of the bind mounts that asked for `rprivate` by name.
+    /// The targets of the bind mounts that explicitly asked for `rprivate`. They keep it even if they overlap the data
+    /// root, where the default is `rslave`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub private_binds: Vec<String>,
     /// The keys of `Config.Volumes`, for inspect.
@@ -223,11 +224,11 @@ pub struct HostNamespaces {
 pub enum IpcMode {
     #[default]
     Private,
-    /// Its own, which other containers may join.
+    /// Its own namespace and `/dev/shm`, which other containers may join.
     Shareable,
     /// Its own namespace, without `/dev/shm`.
     None,
-    /// Those of this container. It must be shareable, and running when this one starts.
+    /// The namespace and `/dev/shm` of the named container, which must be shareable, and running when this one starts.
     Container(String),
 }
 
@@ -403,12 +404,12 @@ pub(crate) fn check_cpusets(
             )));
         };
         let Some(available) = online(kind) else { continue };
-        // The kernel lists maximal ranges.
+        // The kernel merges adjacent ranges, so each requested range must lie within a single one.
         let ranges = parse_list(&available).unwrap_or_default();
-        if !requested
+        let all_are_online = requested
             .iter()
-            .all(|(first, last)| ranges.iter().any(|(low, high)| low <= first && last <= high))
-        {
+            .all(|(first, last)| ranges.iter().any(|(low, high)| low <= first && last <= high));
+        if !all_are_online {
             return Err(ContainerError::InvalidRequest(format!(
                 "Requested {plural} are not available - requested {list}, available: {available}"
             )));

@@ -82,8 +82,10 @@ impl Stopper {
         self.stop_locked(&id, lock, signal, timeout).await.and(saved)
     }
 
-    /// Suspends the restart policy. If that cannot be stored, it still holds until the daemon restarts, and the caller
-    /// must stop the container anyway: it may be what fills the disk. Requires the lock.
+    /// Suspends the restart policy. The caller must hold the container's lock.
+    ///
+    /// If the change cannot be saved, it still applies in memory until the daemon restarts. The caller must then stop
+    /// the container despite the error, because the container may be what fills the disk.
     async fn record_stop(&self, id: &str) -> Result<(), ContainerError> {
         self.fences.cancel_restart(id);
         let Err(error) = self.containers.set_should_run(id, false).await else {
@@ -103,10 +105,11 @@ impl Stopper {
         if !view.is_active() {
             return self.kill_exited(id).await;
         }
-        let own = Signal::parse(&view.record.config.stop_signal).ok();
+        let stop_signal = Signal::parse(&view.record.config.stop_signal).ok();
         let mut saved = Ok(());
-        // Other signals, such as SIGHUP for a reload, leave the restart policy in force.
-        if signal == Signal::KILL || own == Some(signal) {
+        // SIGKILL and the container's stop signal suspend the restart policy, like a stop request. Other signals, such
+        // as SIGHUP for a reload, leave it in force.
+        if signal == Signal::KILL || stop_signal == Some(signal) {
             let _lock = self.fences.lock_unfenced(&id).await?;
             saved = self.record_stop(&id).await;
             if self.cancel_restart(&id).await? {
@@ -116,7 +119,7 @@ impl Stopper {
             return Ok(());
         }
         // As in Docker, a paused container stays paused only if it has a stop signal and this is a different one.
-        let thaws = signal == Signal::KILL || own.is_none_or(|own| own == signal);
+        let thaws = signal == Signal::KILL || stop_signal.is_none_or(|stop_signal| stop_signal == signal);
         let sent = self.threads.run_as(Work::Signal, self, move |this| {
             let id = &view.record.id;
             this.publish_kill(id, signal);
@@ -145,13 +148,15 @@ impl Stopper {
         }
     }
 
-    /// Fails with [`ContainerError::NotRunning`] once the ports are free, because the caller may reuse them at once.
+    /// Answers a kill request for a container that is not running. It frees the ports, which the caller may reuse at
+    /// once, and then fails with [`ContainerError::NotRunning`].
     async fn kill_exited(&self, id: String) -> Result<(), ContainerError> {
         let _lock = self.containers.lock(&id).await;
         self.networking.release_endpoint(&id).await?;
         Err(ContainerError::NotRunning(id))
     }
 
+    /// Stops a container whose `lock` the caller has taken. The lock is released while this waits for the exit.
     pub(crate) async fn stop_locked(
         self: &Arc<Self>,
         id: &str,
@@ -162,7 +167,7 @@ impl Stopper {
         // Read under the lock: the restart policy may have been starting the container.
         let view = self.containers.inspect(id)?;
         let state = self.containers.watch(id)?;
-        // An owner may stop a container whose start the recorded state does not show yet.
+        // A client that supervises the container may stop it before the recorded state shows its start.
         let has_owner = self.containers.stored(id).is_none();
         let may_be_running = view.state.is_running() || (has_owner && !view.state.is_finished());
         if !may_be_running {
@@ -185,7 +190,7 @@ impl Stopper {
         timeout: Duration,
     ) -> Result<(), ContainerError> {
         let record = self.containers.get(id).map(|view| view.record);
-        // Another request can start the next run before this one sees the exit.
+        // Another request can start the next run before this one sees the exit, so any other state also ends the wait.
         let run = state.borrow().clone();
         let has_ended = |state: &RunState| {
             let has_moved_on = run.is_running() && *state != run;
@@ -209,9 +214,11 @@ impl Stopper {
         Ok(())
     }
 
+    /// Unpauses the container and has the keeper send the signal, and SIGKILL after `grace`. If the keeper does not
+    /// know the container, it is recorded as lost.
     fn request_stop(&self, id: &str, signal: Option<Signal>, grace: Duration) -> Result<(), ContainerError> {
-        let own = || Signal::parse(&self.containers.get(id)?.record.config.stop_signal).ok();
-        self.publish_kill(id, signal.or_else(own).unwrap_or(STOP_SIGNAL));
+        let configured_signal = || Signal::parse(&self.containers.get(id)?.record.config.stop_signal).ok();
+        self.publish_kill(id, signal.or_else(configured_signal).unwrap_or(STOP_SIGNAL));
         self.freezer.set_paused(id, false)?;
         match self.keeper.stop(&runtime_id(id)?, signal, Some(grace)) {
             Err(KeeperError::Rejected(Failure::NotFound { .. })) => {
@@ -278,7 +285,7 @@ impl Stopper {
     }
 
     async fn stop_one_for_shutdown(self: &Arc<Self>, id: String) {
-        // A start that began before the shutdown holds the lock until the container runs.
+        // A start that began before the shutdown holds the lock until the container runs, so wait for it.
         drop(self.containers.lock(&id).await);
         self.containers.cancel_restart(&id);
         let stopped = match (self.containers.get(&id), self.containers.watch(&id)) {

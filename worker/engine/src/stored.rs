@@ -42,6 +42,7 @@ pub(crate) struct StoredSpec {
     sections: Value,
 }
 
+/// The layout of [`SPEC_FILE`]. `wanted` is [`StoredSpec::should_run`], and a restart count of zero is left out.
 #[derive(Serialize, Deserialize)]
 struct File {
     #[serde(rename = "task")]
@@ -97,9 +98,11 @@ impl TryFrom<File> for StoredSpec {
             let section = sections.pointer_mut(pointer).and_then(Value::as_object_mut);
             let section = section.ok_or_else(|| format!("missing object `spec{pointer}`"))?;
             for name in names.split_whitespace() {
-                match section.remove_entry(name) {
-                    None if pointer.is_empty() => return Err(format!("missing field `{name}`")),
-                    field => fields.extend(field),
+                if let Some((key, value)) = section.remove_entry(name) {
+                    fields.insert(key, value);
+                } else if pointer.is_empty() {
+                    // Only the fields of the top-level section are required.
+                    return Err(format!("missing field `{name}`"));
                 }
             }
         }
@@ -121,6 +124,7 @@ impl Serialize for StoredSpec {
         let mut fields = serde_json::to_value(&self.spec).map_err(ser::Error::custom)?;
         let mut spec = self.sections.clone();
         for (pointer, names) in SECTIONS {
+            // Follow the pointer by indexing, which creates the objects that are missing.
             let section = pointer
                 .split('/')
                 .skip(1)
@@ -132,6 +136,7 @@ impl Serialize for StoredSpec {
                     .unwrap_or_default();
             }
         }
+        // These are the fields that no section has taken.
         spec["options"] = fields;
         let image = self.image_id.clone();
         let restart_count = NonZeroU32::new(self.restart_count);

@@ -21,17 +21,18 @@ use crate::threads::unbounded;
 use crate::volumes::VolumeHold;
 use crate::{ContainerError, ContainerRecord};
 
+/// The entry of an open view in [`Files`]. It does not keep the view open.
 #[derive(Debug, Clone)]
 pub(super) struct Registration {
     shared: Weak<SharedView>,
-    /// True cancels the requests. The channel closes when the view has been unmounted.
+    /// Sending true cancels the requests that use the view. The channel closes when the view has been unmounted.
     cancel: watch::Sender<bool>,
 }
 
 #[derive(Debug)]
 struct SharedView {
     view: View,
-    /// Declared after the view, so that it is dropped after it.
+    /// Declared after the view, so that it is dropped, and closes the channel, only when the view has been unmounted.
     cancelled: watch::Receiver<bool>,
 }
 
@@ -68,7 +69,8 @@ impl Files {
         }
     }
 
-    /// Returns `None` after it had to wait for another view to close, or for the container's exit to be recorded.
+    /// Shares the container's open view, or opens one. Returns `None` if the caller must try again, after this has
+    /// waited for an unsuitable view to close or for the container's exit to be recorded.
     async fn try_open_view(
         self: &Arc<Self>,
         id: &str,
@@ -86,7 +88,7 @@ impl Files {
             return Ok(shared);
         }
         let this = Arc::clone(self);
-        let before = container.state.clone();
+        let initial_state = container.state.clone();
         let opened = unbounded(move || {
             // The thread keeps the lock, because it continues if this future is dropped.
             let _lock = lock;
@@ -94,19 +96,22 @@ impl Files {
             Ok(view.map(|view| this.register(&container.record.id, view)))
         });
         let opened = opened.await?;
-        if opened.is_none()
-            && timeout(COPY_WAIT, state.wait_for(|state| *state != before))
+        if opened.is_none() {
+            // The process has exited, but the recorded state does not show that yet.
+            let has_timed_out = timeout(COPY_WAIT, state.wait_for(|state| *state != initial_state))
                 .await
-                .is_err()
-        {
-            return Err(ContainerError::Conflict(format!(
-                "container {id} is exiting: try again when it has stopped"
-            )));
+                .is_err();
+            if has_timed_out {
+                return Err(ContainerError::Conflict(format!(
+                    "container {id} is exiting: try again when it has stopped"
+                )));
+            }
         }
         Ok(opened)
     }
 
-    /// Waits for the requests that use the container's files, and cancels those that take too long. Requires the lock.
+    /// Waits for the requests that use the container's files, and cancels those that take too long. The caller must
+    /// hold the container's lock.
     pub(crate) async fn close_files(&self, id: &str) -> Result<(), ContainerError> {
         let Some(open) = self.find(id) else { return Ok(()) };
         if timeout(COPY_WAIT, open.cancel.closed()).await.is_err() {

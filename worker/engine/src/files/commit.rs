@@ -102,13 +102,14 @@ impl Files {
         Ok(self.images.commit_tar(base, write).await?)
     }
 
+    /// Returns the directory of the container's writable layer. If that is a kept layer, `upper` is a symlink to it.
     fn upper(&self, id: &str) -> PathBuf {
         let upper = self.containers.dir(id).file("upper");
         std::fs::read_link(&upper).unwrap_or(upper)
     }
 }
 
-/// Fails once the request has been cancelled.
+/// A writer that fails once the request has been cancelled.
 struct Cancellable<'a, W> {
     access: &'a Access,
     out: W,

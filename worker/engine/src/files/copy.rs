@@ -93,12 +93,14 @@ impl Files {
             .walk(Path::new("/"))
             .map_err(|error| request.failed(error))?;
         self.containers.publish(&access.record.id, "export", BTreeMap::new());
+        // The root directory itself, whose relative path is empty, gets no entry.
         Ok(send_archive(access, walk, |relative| {
             (!relative.is_empty()).then(|| relative.to_vec())
         }))
     }
 
-    /// Extracts an archive, which may be compressed, into an existing directory. A failure leaves the files before it.
+    /// Extracts an archive, which may be compressed, into an existing directory. After a failure, the files that were
+    /// already extracted remain.
     pub async fn extract_archive(
         self: &Arc<Self>,
         reference: &str,
@@ -213,6 +215,7 @@ fn container_user(access: &Access) -> Result<Option<(u32, u32)>, ContainerError>
     if user.is_empty() {
         return Ok(None);
     }
+    // A missing file reads as empty.
     let read = |path: &str| {
         let mut bytes = Vec::new();
         let file = access.tree().open_file(Path::new(path));

@@ -37,7 +37,7 @@ use crate::volumes::Mounts;
 pub struct Files {
     /// The open views, by container ID.
     views: Mutex<HashMap<String, Registration>>,
-    /// One for each request that blocks a thread.
+    /// Bounds the concurrent requests, because each blocks a thread.
     permits: Arc<Semaphore>,
     opener: ViewOpener,
     containers: Arc<Containers>,

@@ -33,7 +33,8 @@ impl CopyPath {
         last_component(&self.0).unwrap_or("/")
     }
 
-    /// The name in the archive of a file at or below this path. Clients rename by this prefix.
+    /// Returns the name in the archive of the file at `relative` below this path, or of this path itself if `relative`
+    /// is empty. It begins with the path's last component, which clients replace to rename the copy.
     pub(super) fn entry_name(&self, relative: &[u8]) -> Vec<u8> {
         let separator: &[u8] = if relative.is_empty() || self.name() == "/" {
             b""

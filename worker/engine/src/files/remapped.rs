@@ -65,7 +65,7 @@ pub(super) fn extract(
         }
         extractor.finish().map_err(|error| access.archive_error(error))
     };
-    // The changed credentials end with the thread.
+    // `work` changes its thread's credentials, so it runs on a new thread that ends with it.
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new()
             .name("copy".to_owned())
@@ -75,7 +75,8 @@ pub(super) fn extract(
     })
 }
 
-/// Changes this thread's file system IDs and keeps its privileges. The host's root has no ID on an ID-mapped mount.
+/// Makes this thread create files with these IDs, because the host's root has no ID on an ID-mapped mount. The change
+/// clears the thread's effective file system capabilities, so they are raised again.
 fn create_files_as((uid, gid): (u32, u32)) -> io::Result<()> {
     FileSystemIds { uid, gid }.assume();
     let sets = capabilities(None)?;
@@ -88,8 +89,8 @@ fn create_files_as((uid, gid): (u32, u32)) -> io::Result<()> {
     )?)
 }
 
-/// Converts file capabilities to revision 3, which ends with the host's UID of a namespace's root, or to revision 2,
-/// which has none. See capabilities(7).
+/// Converts an entry's file capabilities. With `root`, the host's UID of a namespace's root, they become revision 3,
+/// which ends with that UID. Without it they become revision 2, which has no UID. See capabilities(7).
 fn set_capability_root(entry: &mut Entry, root: Option<u32>) {
     const REVISION_2_BYTES: usize = 20;
     const REVISION_INDEX: usize = 3;

@@ -3,8 +3,9 @@
 //! If the container has a process, the mounts are copies of those in its mount namespace, including its tmpfs mounts.
 //! Otherwise its overlay, volumes, bind mounts and images are mounted in a temporary namespace and copied from there.
 //!
-//! The mounts of a user namespace are locked together, so its root cannot be copied alone. For a remapped process, a
-//! view is either the whole tree with the host's IDs, or a second, read-only overlay of the layers.
+//! A process is "remapped" if it runs in a user namespace. The kernel locks the mounts of such a process together, so
+//! its root cannot be copied alone. Its view is therefore either the whole tree with the host's IDs, or a second,
+//! read-only overlay of the layers.
 
 use std::fs::File;
 use std::io;
@@ -28,6 +29,7 @@ use crate::rootfs::RootFilesystems;
 use crate::volumes::Mounts;
 use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
 
+/// What a request needs to see: only the root file system, or also what is mounted in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
     RootOnly,
@@ -50,7 +52,8 @@ struct ViewMount {
     writable: bool,
 }
 
-/// Containers control the content of volumes and images, so a subpath is resolved inside them.
+/// What a [`ViewMount`] shows. A subpath is kept apart from its volume or image, and is resolved inside it, because a
+/// container may have put symlinks there.
 #[derive(Debug)]
 enum Source {
     Host { path: PathBuf, recursive: bool },
@@ -78,10 +81,12 @@ impl ViewOpener {
         }
     }
 
-    /// Returns `None` if the container's process has exited but its state does not say so yet. Requires the lock.
+    /// Returns `None` if the container's process has exited but its state does not say so yet. The caller must hold the
+    /// container's lock.
     pub(super) fn open(&self, container: &ContainerView, scope: Scope) -> Result<Option<View>, ContainerError> {
         let record = &container.record;
         let pid = match container.state {
+            // PID 0 means that the container has no process yet.
             RunState::Created { pid: pid @ 1.. } | RunState::Running { pid, .. } => Some(pid),
             _ => None,
         };
@@ -96,6 +101,7 @@ impl ViewOpener {
             .prepare_rootfs(&record.id, &self.images.inspect(&record.image_id)?.id)?;
         rootfs.lower.push(self.rootfs.lowest_layer());
         let opened = match scope {
+            // A remapped process has the writable layer mounted, so use it as the top layer of a read-only overlay.
             Scope::RootOnly if pid.is_some() => {
                 overlay::mount(&[vec![rootfs.upper], rootfs.lower].concat(), None).map(View::of_root)
             }
@@ -116,7 +122,8 @@ impl ViewOpener {
 
     fn of_process(&self, record: &ContainerRecord, pid: i32) -> Result<Option<View>, ContainerError> {
         let namespace = File::open(format!("/proc/{pid}/ns/mnt"));
-        // Checked after opening: until the keeper has reaped the process, its PID cannot belong to another one.
+        // Ask the keeper after opening the file. If it still lists this PID, it has not reaped the process, so the
+        // namespace cannot be that of another process.
         let live = self
             .keeper
             .list()?
@@ -171,12 +178,12 @@ impl ViewOpener {
                 writable: point.writable,
             });
         }
-        for image in self
-            .containers
-            .stored(&record.id)
-            .iter()
-            .flat_map(|stored| &stored.spec.image_mounts)
-        {
+        let stored = self.containers.stored(&record.id);
+        let image_mounts = match &stored {
+            Some(stored) => stored.spec.image_mounts.as_slice(),
+            None => &[],
+        };
+        for image in image_mounts {
             let layers = self.rootfs.hold_image(&record.id, image)?;
             let subpath = image.subpath.clone().unwrap_or_default();
             let source = Source::Image {
@@ -207,6 +214,7 @@ impl ViewOpener {
 }
 
 impl View {
+    /// Returns whether this view can serve a request with this scope.
     pub(super) fn covers(&self, scope: Scope) -> bool {
         match scope {
             Scope::RootOnly => self.mappings.is_none(),
@@ -222,7 +230,8 @@ impl View {
         }
     }
 
-    /// Must run in a private namespace. Copies of the host's own mounts would propagate what is mounted on them.
+    /// Builds the view of a container that has no process. It must run in a private mount namespace, because copies of
+    /// the host's own mounts would propagate to the host whatever is mounted on them.
     fn assemble(rootfs: &Rootfs, mounts: &[ViewMount], read_only: bool) -> io::Result<Self> {
         let at = &rootfs.merged;
         let sources = mounts
@@ -253,7 +262,7 @@ impl ViewMount {
             Source::Host { path, recursive } => copy_mount(CWD, path, *recursive)?,
             Source::Volume { data, subpath } => copy_mount(Root::open(data)?.handle(subpath)?, "", true)?,
             Source::Image { layers, subpath } => {
-                // A single layer would be opened instead of mounted.
+                // Add an empty layer, because `overlay::mount` opens a single layer instead of mounting it.
                 let image = overlay::mount(&[layers.as_slice(), &[empty.to_owned()]].concat(), None)?;
                 while_attached(image, empty, |image| copy_mount(image.handle(subpath)?, "", false))?
             }
@@ -287,7 +296,7 @@ fn mount_root(rootfs: &Rootfs) -> io::Result<OwnedFd> {
 fn while_attached<T>(mount: OwnedFd, at: &Path, work: impl FnOnce(&Root) -> io::Result<T>) -> io::Result<T> {
     move_mount(&mount, "", CWD, at, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
     let outcome = work(&Root::from(mount));
-    // The kernel destroys the namespace only some time after its thread has ended.
+    // Unmount explicitly, because the kernel destroys the namespace only some time after its thread has ended.
     unmount(at, UnmountFlags::DETACH)?;
     outcome
 }

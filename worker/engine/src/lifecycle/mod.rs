@@ -2,7 +2,11 @@
 //! `create` prepares a run, `stop` ends it, and `restart` handles exits.
 //!
 //! Each change takes the container's lock. Anything that can take long happens outside it: waiting for an exit, and
-//! acquiring resources from other hosts. A container that is slow to start can therefore still be removed.
+//! acquiring resources from other hosts. A container that is slow to start can therefore still be removed. Methods that
+//! end in `_locked` or require "the lock" must be called with the container's lock held.
+//!
+//! An owner is a client that supervises its own containers, such as the agent. Only the other, standalone containers
+//! have a stored spec.
 
 mod update;
 
@@ -38,6 +42,9 @@ use crate::subsystems::Subsystems;
 use crate::threads::Threads;
 use crate::volumes::Mounts;
 use crate::{ContainerDefaults, ContainerError, ContainerRecord, ExitInfo, Notification, Owner, RunState};
+
+/// Docker's exit code for a failed start, unless the command was missing or could not be executed.
+const START_FAILED_CODE: i32 = 128;
 
 /// The condition of [`Engine::wait`](crate::Engine::wait).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -132,16 +139,21 @@ impl Lifecycle {
         let id = &record.id;
         self.gate.check_not_shutting_down()?;
         let lock = self.fences.lock_unfenced(id).await?;
+        // While a restart request is counted, the exit triggers neither the restart policy nor auto-removal.
         self.containers.with_restart(id, |restart| restart.requests += 1);
         self.containers.cancel_restart(id);
-        // After a failed stop, the request must still be uncounted below before the error is returned.
         let stopped = match self.stopper.stop_locked(id, lock, signal, timeout).await {
-            Ok(()) | Err(ContainerError::Unchanged(_)) => Ok(self.creator.acquire_remote_resources(id).await),
+            Ok(()) | Err(ContainerError::Unchanged(_)) => Ok(()),
             Err(error) => Err(error),
         };
+        let mut acquired = Ok(());
+        if stopped.is_ok() {
+            acquired = self.creator.acquire_remote_resources(id).await;
+        }
         let _lock = self.containers.lock(id).await;
         self.containers.with_restart(id, |restart| restart.requests -= 1);
-        let acquired = stopped?;
+        // A failed stop is returned only now, so that the request does not stay counted.
+        stopped?;
         match self.start_on_request(id, acquired).await {
             // Another request may have started it.
             Ok(()) | Err(ContainerError::Unchanged(_)) => {
@@ -246,7 +258,8 @@ impl Lifecycle {
                 this.containers.await_restart(&id).await;
             }
             let code = state.wait_for(is_met).await.map_or(0, |state| state.exit_code());
-            // The caller may reuse the ports at once. The supervisor does the same, and logs any failure.
+            // Release the endpoint, because the caller may reuse the ports at once. A failure is ignored here, because
+            // the supervisor also releases the endpoint and logs it.
             let _lock = this.containers.lock(&id).await;
             let _released = this.networking.release_endpoint(&id).await;
             code
@@ -272,7 +285,8 @@ impl Lifecycle {
         self.start_locked(id, acquired, Starter::Request).await
     }
 
-    /// `acquired` is the result of [`Creator::acquire_remote_resources`]. Its failure is handled like a failed start.
+    /// Starts a container. `acquired` is the result of [`Creator::acquire_remote_resources`], whose failure is handled
+    /// like a failed start.
     pub(crate) async fn start_locked(
         self: &Arc<Self>,
         id: &str,
@@ -282,7 +296,8 @@ impl Lifecycle {
         if self.containers.inspect(id).is_ok_and(|view| view.state.is_running()) {
             return Err(ContainerError::Unchanged(id.to_owned()));
         }
-        // This is not a failed start, which would keep the restart policy from applying after the reboot.
+        // Refuse before the attempt begins. A recorded failure would keep the restart policy from applying after the
+        // reboot.
         self.gate.check_not_shutting_down()?;
         self.fences.check_unfenced(id)?;
         let started = async {
@@ -336,13 +351,14 @@ impl Lifecycle {
             .await
     }
 
-    /// If the container's log plugin does not accept the stream, the run ends before it begins.
+    /// Starts to ship the container's log. If its log plugin does not accept the stream, the waiting process is deleted
+    /// and the container is recorded as exited.
     async fn start_shipping(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
         let restarted = self.shippers.restart_shipper(id).await;
         if let Err(error @ ContainerError::Failed(_)) = &restarted {
             let id = id.to_owned();
             let exit = ExitInfo {
-                code: 128,
+                code: START_FAILED_CODE,
                 ..ExitInfo::unobserved(&error.to_string())
             };
             self.threads
@@ -361,7 +377,7 @@ impl Lifecycle {
         restarted
     }
 
-    /// Returns whether the restart policy allows another attempt.
+    /// Records a failed automatic restart, and returns whether the restart policy allows another attempt.
     async fn schedule_retry(self: &Arc<Self>, id: &str, error: &ContainerError) -> bool {
         let failure = failed_start(error);
         self.containers.record_failed_restart(
@@ -384,6 +400,7 @@ impl Lifecycle {
         }
         let failure = failed_start(error);
         let exit = match view.state {
+            // The container has never had a process.
             RunState::Created { pid: 0 } => failure,
             RunState::Exited(earlier) => {
                 let code = if earlier.code == 0 { failure.code } else { earlier.code };
@@ -400,9 +417,10 @@ impl Lifecycle {
         self.save_failure(id).await;
     }
 
+    /// Writes the container's record again, with the exit status that its state now holds.
     async fn save_failure(&self, id: &str) {
         let container = id.to_owned();
-        // The cause of the failure may be a full disk, which must not end the retries or the cleanup.
+        // Errors are ignored: the start may have failed on a full disk, which must not end the retries or the cleanup.
         let _unsaved = self
             .threads
             .run(&self.containers, move |containers| {
@@ -411,6 +429,8 @@ impl Lifecycle {
             .await;
     }
 
+    /// Releases what a failed start has acquired, when no retry follows. An auto-removed container is removed, unless a
+    /// move has yet to start it.
     async fn abandon_start(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
         self.containers.cancel_restart(id);
         self.volumes.release(id);
@@ -477,11 +497,10 @@ impl Lifecycle {
 
     fn delete(&self, id: &str, removal: Removal) -> Result<(), ContainerError> {
         delete_process(&self.keeper, id)?;
-        // The keeper's event for this exit may arrive when the container is no longer in the table.
-        if let Some(view) = self
-            .containers
-            .get(id)
-            .filter(|view| view.record.owner == Owner::Client)
+        // Notify the owner of the exit here, because the keeper's event may arrive when the container is no longer in
+        // the table.
+        if let Some(view) = self.containers.get(id)
+            && view.record.owner == Owner::Client
             && let RunState::Running { started_at, .. } = view.state
         {
             let exit = ExitInfo {
@@ -493,6 +512,7 @@ impl Lifecycle {
         if removal != Removal::AfterExit {
             return self.release(id, removal);
         }
+        // Rename the directories first, so that `release` wakes the waiters before the slow deletion.
         let aside = self.rootfs.set_aside(id);
         let released = self.release(id, removal);
         let synced = self.sync_removal(id);
@@ -508,7 +528,8 @@ impl Lifecycle {
     fn release(&self, id: &str, removal: Removal) -> Result<(), ContainerError> {
         self.rootfs.delete_files(id)?;
         self.volumes.release(id);
-        // A standalone container must not return after a power failure. An owner would remove its container again.
+        // Sync, so that a standalone container does not return after a power failure. Other containers need no sync,
+        // because their owner would remove them again.
         if removal != Removal::AfterExit && self.containers.stored(id).is_some() {
             self.sync_removal(id)?;
         }
@@ -546,7 +567,7 @@ impl Lifecycle {
 fn failed_start(error: &ContainerError) -> ExitInfo {
     let code = match error {
         ContainerError::Keeper(KeeperError::Rejected(Failure::Start(failure))) => i32::from(failure.exit_code()),
-        _ => 128,
+        _ => START_FAILED_CODE,
     };
     ExitInfo {
         code,

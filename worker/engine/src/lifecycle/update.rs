@@ -41,7 +41,7 @@ impl Lifecycle {
         updated.spec = spec;
         let applied = update_resources(&self.keeper, &self.defaults, id, &updated.spec);
         let saved = applied.and_then(|_| self.containers.dir(id).save_spec(&updated));
-        // Some limits may be in force although the update failed.
+        // A failed update may have applied some of the limits, so restore the previous ones.
         if saved.is_err()
             && let Err(error) = update_resources(&self.keeper, &self.defaults, id, &current.spec)
         {

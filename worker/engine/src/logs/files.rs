@@ -35,7 +35,9 @@ impl LogFile {
         }
     }
 
-    /// Returns whether this file was rotated, and a file other than `next` took its place.
+    /// Returns whether lines are missing between this file and `next`. At a rotation, the keeper gives the old file an
+    /// end attribute that equals the start attribute of the new one. If `next` lacks that value, the real successor has
+    /// been deleted.
     pub(super) fn has_gap_before(&self, next: Option<&Self>) -> bool {
         let end = self.attribute(LogSpec::END_ATTRIBUTE);
         end.is_some() && end != next.and_then(|next| next.attribute(LogSpec::START_ATTRIBUTE))
@@ -69,7 +71,7 @@ pub(super) async fn open_all(path: &Path) -> io::Result<Vec<LogFile>> {
             Some(file) if files.iter().any(|known| known.inode == file.inode) => {}
             Some(file) => files.push(file),
             None if was_missing => break,
-            // One name is missing during a rotation.
+            // One name may be missing during a rotation, so only two missing names in a row end the search.
             None => {}
         }
         was_missing = is_missing;
@@ -94,11 +96,13 @@ pub(super) async fn opened_after(path: &Path, inode: u64) -> io::Result<Vec<LogF
     Ok(files.split_off(later))
 }
 
-/// Positions the files at the first entry of the last `lines` lines. Returns how many other lines end after that entry
-/// and before those lines.
+/// Drops and seeks files, so that reading begins at the first entry of the last `lines` lines.
+///
+/// The entries of stdout and stderr are interleaved, so some earlier lines may also end after that entry. Returns their
+/// number: the reader must discard that many lines.
 pub(super) async fn seek_to_tail(files: &mut Vec<LogFile>, lines: u64) -> io::Result<u64> {
     let mut search = TailSearch::new(lines);
-    // The index of a file, and an offset in it.
+    // Where reading must begin: the index of a file, and an offset in it.
     let mut start = None;
     for (index, LogFile { file, .. }) in files.iter_mut().enumerate().rev() {
         let mut entries = Backwards {
@@ -179,7 +183,7 @@ impl Backwards {
     }
 }
 
-/// Returns the path of a log's file after `number` rotations.
+/// Returns the path of a log's file after `number` rotations. Number 0 is the current file.
 #[must_use]
 pub fn numbered(path: &Path, number: u32) -> PathBuf {
     if number == 0 {

@@ -25,7 +25,8 @@ impl Joiner {
         }
     }
 
-    /// Returns the line that this entry ends, or as much of a line as can be held.
+    /// Adds an entry, and returns the line that it ends, if any. A line that exceeds [`LOG_JOINED_BYTES_MAX`] is
+    /// returned in parts.
     pub(super) fn push(&mut self, Entry { record, partial }: Entry) -> Option<LogRecord> {
         self.latest = record.time;
         let slot = &mut self.unfinished[record.stream as usize];
@@ -59,17 +60,19 @@ impl Joiner {
     }
 }
 
-/// Finds the first entry of a log's last lines, given the entries newest first.
+/// Finds where reading must begin to get a log's last lines, which are called the wanted lines. It visits the entries
+/// newest first.
 #[derive(Debug, Default)]
 pub(super) struct TailSearch {
     lines_left: u64,
     /// For each stream, whether earlier entries may belong to a wanted line.
     is_open: [bool; 2],
-    /// Bytes since the last wanted entry.
+    /// The bytes that were visited since the last entry of a wanted line.
     distance: usize,
     /// Unwanted lines that end among the visited entries.
     unwanted: u64,
-    /// Those of them that end after the earliest wanted entry, which a reader that starts there must discard.
+    /// How many of the unwanted lines end after the earliest wanted entry. A reader that starts there must discard
+    /// them.
     pub(super) skip: u64,
 }
 
@@ -95,8 +98,10 @@ impl TailSearch {
         let is_open = &mut self.is_open[record.stream as usize];
         let is_part_of_wanted_line = partial && *is_open;
         if !is_part_of_wanted_line {
-            *is_open = self.lines_left > 0;
-            if !*is_open {
+            // This is the last entry of another line, which is wanted only if more lines are needed.
+            let is_wanted = self.lines_left > 0;
+            *is_open = is_wanted;
+            if !is_wanted {
                 if !partial {
                     self.unwanted += 1;
                 }

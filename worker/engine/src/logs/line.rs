@@ -56,7 +56,7 @@ impl Entry {
             OutputStream::Stdout
         };
         let time = OffsetDateTime::parse(&json.time, &Rfc3339).ok()?.unix_timestamp_nanos();
-        // An entry of the full length that lacks a newline is a part even without the mark.
+        // Keepers before format version 3 did not set `partial`. Their parts have the full length and no newline.
         let is_unmarked_part = json.log.len() >= LOG_PART_BYTES && !json.log.ends_with('\n');
         let partial = json.partial || is_unmarked_part;
         let record = LogRecord {

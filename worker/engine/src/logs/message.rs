@@ -43,7 +43,8 @@ impl Message<'_> {
         )
     }
 
-    /// Text that is too long for one message in datagrams becomes several messages.
+    /// Encodes `text`. If the result is too large for a datagram transport, each half of the text becomes a separate
+    /// message, and is split again if necessary.
     fn split(&self, text: &str, sink: &(LogFormat, LogAddress)) -> io::Result<Vec<Vec<u8>>> {
         let packets = self.encode(text, sink)?;
         let (_, address) = sink;
@@ -77,7 +78,7 @@ impl Message<'_> {
     /// RFC 3164, section 4.1, and RFC 5424, section 6. Times are in UTC.
     fn syslog(&self, text: &str, facility: u8, header: SyslogHeader) -> Result<String, time::Error> {
         let priority = facility << 3 | self.severity();
-        // A newline ends a syslog message. The other formats escape or length-prefix their fields.
+        // Replace control characters, because a newline would end the syslog message.
         let [host, tag] = [self.origin.host.as_str(), self.tag()].map(|field| field.replace(char::is_control, "_"));
         let at = OffsetDateTime::from_unix_timestamp_nanos(self.record.time.0.into())?;
         let rfc3164 = format_description!("[month repr:short] [day padding:space] [hour]:[minute]:[second]");
@@ -93,7 +94,7 @@ impl Message<'_> {
     fn journald(&self, text: &str) -> Vec<u8> {
         let Origin { id, name, image, .. } = self.origin;
         let priority = self.severity().to_string();
-        let own = [
+        let standard_fields = [
             ("MESSAGE", text),
             ("PRIORITY", &priority),
             ("CONTAINER_ID", short(id)),
@@ -103,6 +104,7 @@ impl Message<'_> {
             ("SYSLOG_IDENTIFIER", self.tag()),
             ("IMAGE_NAME", image),
         ];
+        // Field names have only capitals, digits and underscores. A leading underscore is reserved for journald.
         let field = |(key, value): (&str, &str)| {
             let key = key
                 .to_ascii_uppercase()
@@ -117,22 +119,27 @@ impl Message<'_> {
             ]
             .concat()
         };
-        own.into_iter().chain(self.attributes()).flat_map(field).collect()
+        standard_fields
+            .into_iter()
+            .chain(self.attributes())
+            .flat_map(field)
+            .collect()
     }
 
     /// GELF 1.1.
     fn gelf(&self, text: &str) -> String {
         let Origin { host, id, name, image } = self.origin;
+        // Seconds since 1970, with millisecond precision.
         let seconds = (self.record.time.0 / 1_000_000) as f64 / 1e3;
         let mut message = json!({ "version": "1.1", "host": host, "short_message": text, "timestamp": seconds });
         message["level"] = self.severity().into();
-        let own = [
+        let standard_fields = [
             ("tag", self.tag()),
             ("container_id", id),
             ("container_name", name),
             ("image_name", image),
         ];
-        for (key, value) in self.attributes().chain(own) {
+        for (key, value) in self.attributes().chain(standard_fields) {
             message[format!("_{key}")] = value.into();
         }
         message.to_string()
@@ -146,13 +153,13 @@ impl Message<'_> {
             "stdout"
         };
         let name = format!("/{}", self.origin.name);
-        let own = [
+        let standard_fields = [
             ("log", text),
             ("source", source),
             ("container_id", &self.origin.id),
             ("container_name", &name),
         ];
-        let fields: BTreeMap<&str, &str> = self.attributes().chain(own).collect();
+        let fields: BTreeMap<&str, &str> = self.attributes().chain(standard_fields).collect();
         codec::encode(&(self.tag(), self.record.time.0 / 1_000_000_000, fields)).map_err(io::Error::other)
     }
 
@@ -181,7 +188,9 @@ impl Message<'_> {
     }
 }
 
-/// Splits a GELF message into chunks.
+/// Splits a GELF message into chunks, unless it fits into one. Each begins with the magic bytes, the message's ID, its
+/// sequence number and the number of chunks. If that count overflows, it still exceeds [`GELF_CHUNKS_MAX`], so the
+/// caller splits the text instead.
 fn chunks(message: Vec<u8>, id: [u8; 8]) -> Vec<Vec<u8>> {
     let count = u8::try_from(message.len().div_ceil(GELF_CHUNK_BYTES)).unwrap_or(u8::MAX);
     let chunk = |(part, number): (&[u8], u8)| [&GELF_CHUNK_MAGIC[..], &id, &[number, count], part].concat();

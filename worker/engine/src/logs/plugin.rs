@@ -1,8 +1,8 @@
 //! Sends a container's log to a log plugin, with Docker's `LogDriver` protocol.
 //!
 //! The plugin reads length-prefixed protobuf entries from a FIFO that `StartLogging` names. The FIFO is named after the
-//! container, so one that exists shows a stream that an earlier run or daemon did not stop. A plugin that does not read
-//! holds up only its shipper.
+//! container. If it already exists at a start, an earlier run or daemon did not stop its stream, so that is done first.
+//! A plugin that does not read delays only the shipping of this log, and never the container.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -101,10 +101,11 @@ impl PluginSink {
                 .mode(0o700)
                 .create(fifo.parent().unwrap_or(&fifo))?;
             mknodat(CWD, &fifo, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0)?;
-            // The plugin's open blocks until there is a writer, and a writer can open only while there is a reader.
+            // The plugin's open blocks until there is a writer, but a writer can open only while there is a reader. So
+            // open a temporary reader first.
             let reader = pipe::OpenOptions::new().open_receiver(&fifo)?;
             let writer = pipe::OpenOptions::new().open_sender(&fifo)?;
-            // Without a reader of our own, a write fails when the plugin has died.
+            // Close that reader, so that a write fails when the plugin has died.
             drop(reader);
             let request = json!({ "File": self.file, "Info": self.info });
             let started = plugin
@@ -115,7 +116,7 @@ impl PluginSink {
                 fs::remove_file(&fifo)?;
             }
             started.map_err(io::Error::other)?;
-            // Some plugins open the FIFO after they have responded.
+            // Some plugins open the FIFO only after they have responded. Opening a writer fails until they have.
             while pipe::OpenOptions::new().open_sender(&fifo).is_err() {
                 sleep(LOG_PLUGIN_POLL).await;
             }
@@ -157,7 +158,8 @@ impl PluginSink {
         Ok(())
     }
 
-    /// Waits for a plugin that is slow to read, because a new stream would lose the lines in the FIFO.
+    /// Writes the frames, and starts a stream first if there is none. It waits for a slow plugin until the container is
+    /// removed, because a new stream would lose the lines in the FIFO.
     async fn send(&mut self, mut frames: &[u8], state: &watch::Receiver<RunState>) -> io::Result<()> {
         if self.stream.is_none() {
             let plugin = self
@@ -178,7 +180,7 @@ impl PluginSink {
         Ok(())
     }
 
-    /// Ends the stream once the plugin has read it, because `StopLogging` may discard the rest.
+    /// Waits until the plugin has read everything, and then ends the stream. `StopLogging` may discard unread lines.
     pub(super) async fn finish(&mut self) {
         let drained = async {
             while self.has_unread_bytes() {

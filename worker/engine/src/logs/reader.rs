@@ -58,7 +58,7 @@ pub async fn read_log_file(
     open_lines(path, LogQuery { follow: false, ..query }, finished).await
 }
 
-/// Returns at once. A search runs while the stream is polled.
+/// Opens the log, and returns the lines that the query selects. A `grep` search runs only while the stream is polled.
 async fn open_lines(
     path: PathBuf,
     mut query: LogQuery,
@@ -67,6 +67,7 @@ async fn open_lines(
     let pattern = query.grep.take();
     let tail = query.tail;
     if pattern.is_some() {
+        // `tail` counts matches, so begin further back. `last_matches` goes back to the start if that is too little.
         query.tail = tail.map(|lines| lines.saturating_mul(LOG_LINES_PER_MATCH));
     }
     let reader = LogReader::open(path.clone(), query, state).await;
@@ -82,8 +83,8 @@ async fn open_lines(
     })
 }
 
-/// Counts the matches and then skips the surplus, so that none is held in memory. Starts again at the beginning of the
-/// log if too few follow the reader's position.
+/// Streams the last `lines` matches. It counts the matches in a first pass and skips the surplus in a second, so that
+/// none is held in memory. If too few follow the reader's position, it starts again at the beginning of the log.
 async fn last_matches(mut reader: LogReader, pattern: LogPattern, lines: u64) -> io::Result<Lines> {
     let lines = usize::try_from(lines).unwrap_or(usize::MAX);
     let mut found = reader.count(&pattern).await?;
@@ -166,7 +167,7 @@ impl LogReader {
         }
     }
 
-    /// Counts the matches and errors in the files that are open, which a rotation cannot change. Call it before reading.
+    /// Counts the matches and errors in the open files, which a rotation cannot change. Call it before reading.
     async fn count(&mut self, pattern: &LogPattern) -> io::Result<usize> {
         let mut positions = Vec::new();
         let mut files = Vec::new();
@@ -183,13 +184,15 @@ impl LogReader {
         };
         let copy = Self::new(self.path.clone(), query, self.state.clone(), files, self.joiner.clone());
         let count = pattern.filter(copy.stream()).count().await;
+        // The cloned descriptors share their offsets with the originals, so restore those.
         for (LogFile { file, .. }, position) in self.files.iter_mut().zip(positions) {
             file.seek(SeekFrom::Start(position)).await?;
         }
         Ok(count)
     }
 
-    /// The stream ends after a read error, and continues after the error for a gap.
+    /// Streams the lines. A read error ends the stream. A gap, where rotation has deleted unread files, also yields an
+    /// error, but the stream then continues.
     pub(super) fn stream(self) -> BoxStream<'static, Result<LogRecord, ContainerError>> {
         unfold(self, |mut reader| async move {
             if reader.failed {
@@ -236,7 +239,7 @@ impl LogReader {
                 if !self.at_end {
                     self.wait().await?;
                 } else if self.query.follow {
-                    // The newer files were removed with the container.
+                    // If the last file has been rotated, its successors were removed with the container.
                     self.has_gap = self.files.front().is_some_and(|last| last.has_gap_before(None));
                 }
             }
@@ -284,16 +287,17 @@ impl LogReader {
     /// Moves on from the end of a file. Returns false if there is no newer file.
     async fn advance_to_next_file(&mut self) -> io::Result<bool> {
         if self.files.len() <= 1 {
-            if self.changes.is_none() {
+            let is_following = self.changes.is_some();
+            if !is_following {
                 return Ok(false);
             }
-            let before = self.files.len();
+            let known_files = self.files.len();
             match self.files.front().map(|current| current.inode) {
                 Some(inode) => self.files.extend(opened_after(&self.path, inode).await?),
                 None => self.files.extend(open_all(&self.path).await?),
             }
-            // Nothing is written to a file after its rotation, but its remainder must be read first.
-            return Ok(self.files.len() > before);
+            // Stay on the current file for one more read: it may have grown just before its rotation.
+            return Ok(self.files.len() > known_files);
         }
         let finished = self.files.pop_front();
         self.has_gap = finished.is_some_and(|file| file.has_gap_before(self.files.front()));

@@ -65,7 +65,8 @@ impl Shippers {
         let Some(LogDriver { name, .. }) = spec.log_driver.as_ref().filter(|driver| driver.is_plugin()) else {
             return Ok(());
         };
-        // After a boot, an owner creates its containers again while the plugins start.
+        // After a boot, an owner such as the agent creates its containers again while the plugins are still starting,
+        // so wait for the plugin.
         let found = match spec.owner {
             Some(_) => self.plugins.wait_for(name, Capability::Log).await,
             None => self.plugins.get(name, Capability::Log).await,
@@ -84,7 +85,7 @@ impl Shippers {
     }
 
     /// Replaces the shipper of a container that is about to start. Fails with [`ContainerError::Failed`] if its plugin
-    /// does not accept the stream. Requires the lock.
+    /// does not accept the stream. The caller must hold the container's lock.
     pub(crate) async fn restart_shipper(&self, id: &str) -> Result<(), ContainerError> {
         let Some(mut shipper) = self.shipper(id) else {
             return Ok(());
@@ -94,14 +95,11 @@ impl Shippers {
             task.abort();
             let _aborted = task.await;
         }
-        if let Sink::Plugin(sink) = &mut shipper.sink
-            && let Err(reason) = self
-                .start_stream(sink, &self.containers.inspect(id)?.record.log.driver)
-                .await
-        {
-            return Err(ContainerError::Failed(format!(
-                "failed to initialize logging driver: {reason}"
-            )));
+        if let Sink::Plugin(sink) = &mut shipper.sink {
+            let record = self.containers.inspect(id)?.record;
+            let started = self.start_stream(sink, &record.log.driver).await;
+            started
+                .map_err(|reason| ContainerError::Failed(format!("failed to initialize logging driver: {reason}")))?;
         }
         self.run_shipper(id, shipper);
         Ok(())
@@ -109,7 +107,8 @@ impl Shippers {
 
     async fn start_stream(&self, sink: &mut PluginSink, driver: &str) -> Result<(), String> {
         let plugins = &self.plugins;
-        // A configuration file from dockerd may name a plugin that was never installed. The log is kept until it is.
+        // The default driver may come from dockerd's configuration file and name a plugin that was never installed. The
+        // container then starts anyway, and its log is shipped once the plugin exists.
         let is_default = self
             .defaults
             .log_driver
@@ -132,7 +131,7 @@ impl Shippers {
 
     /// Gives up the shippers that send to a plugin, so that the caller can wait for them.
     pub(crate) fn take_plugin_shippers(&self) -> Vec<JoinHandle<()>> {
-        // A plugin that is missing, disabled or dead will not catch up.
+        // Leave out the shippers whose plugin is missing, disabled or dead, because they would never finish.
         let available = self.plugins.drivers().borrow().clone();
         let is_available = |name: &str| available.iter().any(|(_, other)| short_name(other) == short_name(name));
         let is_awaited = |_: &String, running: &mut Running| running.plugin.as_deref().is_some_and(is_available);
@@ -142,6 +141,7 @@ impl Shippers {
             .collect()
     }
 
+    /// Builds a container's shipper. Returns `None` if its log goes to neither a collector nor a plugin.
     fn shipper(&self, id: &str) -> Option<Shipper> {
         let record = self.containers.get(id)?.record;
         let state = self.containers.watch(id).ok()?;
@@ -152,7 +152,10 @@ impl Shippers {
         let sink = if driver.is_plugin() {
             Sink::Plugin(PluginSink::new(self.plugins.clone(), &record))
         } else {
-            let sink = LogConfig::parse(&driver).ok()??.sink?;
+            let Ok(Some(config)) = LogConfig::parse(&driver) else {
+                return None;
+            };
+            let sink = config.sink?;
             let host = host_name();
             let origin = Origin {
                 host,
@@ -268,10 +271,11 @@ impl Shipper {
         let mut lines = LogReader::open(self.log.clone(), query, self.state.clone())
             .await?
             .stream();
-        let before = Cursor::load(&self.log.with_file_name(CURSOR)).await?;
+        // The log is read from its beginning, and the lines up to this position are skipped as already sent.
+        let resume_at = Cursor::load(&self.log.with_file_name(CURSOR)).await?;
         let mut read = Cursor::default();
-        let mut sent = before;
-        let mut saved = before;
+        let mut sent = resume_at;
+        let mut saved = resume_at;
         let mut saving = interval(LOG_CURSOR_INTERVAL);
         saving.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -295,8 +299,8 @@ impl Shipper {
                 None => break,
             };
             read = read.after_line_at(record.time);
-            // After catching up, timestamps are ignored, because the clock may be set back.
-            let has_caught_up = sent != before || read > before;
+            // Once a line has been sent, all later ones are too, whatever their time: the clock may have been set back.
+            let has_caught_up = sent != resume_at || read > resume_at;
             if has_caught_up {
                 match &mut self.sink {
                     Sink::Collector(collector) => collector.deliver(&record, &self.state).await?,
@@ -309,7 +313,7 @@ impl Shipper {
         Ok(())
     }
 
-    /// A failure is not fatal: at worst, lines are sent twice.
+    /// Saves the cursor and returns it. A failure is only logged: at worst, lines are sent twice.
     async fn save(&self, cursor: Cursor) -> Cursor {
         let path = self.log.with_file_name(CURSOR);
         let write = move || state_file::replace(&path, &serde_json::to_vec(&cursor)?, Durability::Unsynced);
@@ -342,6 +346,7 @@ impl Collector {
             if attempt == 0 {
                 tracing::warn!(container = self.origin.name, to = ?self.sink.1, %error, "failed to send a log line to the collector");
             }
+            // A message that is too large for the socket would fail again, so it is dropped.
             if error.raw_os_error() == Some(libc::EMSGSIZE) {
                 break;
             }
@@ -376,6 +381,7 @@ impl Connection {
             LogAddress::Tcp(host) => TcpStream::connect(host).await.map(Self::Tcp),
             LogAddress::Unix(path) => UnixStream::connect(path).await.map(Self::Unix),
             LogAddress::Udp(host) => {
+                // The lowest address is an IPv4 one, if the name has any.
                 let to = lookup_host(host).await?.min().ok_or(io::ErrorKind::NotFound)?;
                 let any: IpAddr = if to.is_ipv4() {
                     Ipv4Addr::UNSPECIFIED.into()
@@ -392,7 +398,8 @@ impl Connection {
         }
     }
 
-    /// A TCP socket would accept, and lose, one more line after the collector has closed the connection.
+    /// Returns false if the collector has closed a TCP connection. Without this check, the socket would accept one more
+    /// line and lose it.
     fn is_open(&self) -> bool {
         let Self::Tcp(stream) = self else { return true };
         let is_at_end = matches!(stream.try_read(&mut [0]), Ok(0));

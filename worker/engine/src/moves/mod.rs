@@ -9,7 +9,7 @@
 //! is next to the containers' directories so that publishing only has to rename.
 //!
 //! Invariant: from the moment that a record is on disk until the move ends, no request starts, changes or removes the
-//! container or its volumes on this host.
+//! container or its volumes on this host. This restriction is called the fence.
 
 mod refusals;
 mod source;
@@ -127,6 +127,7 @@ impl Moves {
             // A removal, such as a prune, must not count as a start: the source would drop the only copy.
             Err(ContainerError::NotFound(_)) => Err(refusal("the container was removed before it could start")),
             Err(error) => {
+                // Keep auto-removal from deleting the container after the failed start.
                 if self.containers.spec(&container).is_some_and(|spec| spec.auto_remove) {
                     self.lifecycle.park(&container).await?;
                 }
@@ -142,7 +143,7 @@ impl Moves {
             match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
                 Ok(record) => self.enforce(id, &record)?,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => self.end_move(id)?,
-                // Without its fence, a container could run on two hosts.
+                // Refuse to start: without its fence, the container could run on two hosts.
                 Err(error) => {
                     let reason = unreadable(error, "delete it to abandon the move on this host");
                     return Err(ContainerError::file("read", path, reason));
@@ -152,7 +153,8 @@ impl Moves {
         Ok(())
     }
 
-    /// Puts a record into force in memory. [`Self::end_move`] undoes it, also after a failure.
+    /// Applies a record in memory: fences the container and locks its volumes. On the target, it also reserves the
+    /// container's name. [`Self::end_move`] undoes this, also after a failure.
     fn enforce(&self, id: MoveId, record: &MoveRecord) -> Result<(), ContainerError> {
         self.fences.insert(id, record)?;
         let is_source = matches!(record.stage, MoveStage::Fenced { .. });
@@ -195,6 +197,7 @@ impl Moves {
         self.volumes.discard_staged(id)?;
         self.rootfs.delete_files(&directory_name(id))?;
         self.sync_container_directory()?;
+        // The move may have used the disk space that is reserved for essential writes.
         reserve::refill();
         self.volumes.unlock(id);
         self.fences.lift_fence(id);
@@ -209,7 +212,7 @@ impl Moves {
     }
 
     fn sync_container_directory(&self) -> Result<(), ContainerError> {
-        let [parent, _] = self.roots.parents();
+        let [parent, _exec_parent] = self.roots.parents();
         sync_directory(&parent).map_err(|error| ContainerError::file("sync", parent, error))
     }
 
@@ -218,12 +221,12 @@ impl Moves {
     }
 }
 
-/// Also the name under which the image store keeps the staged layer and its images.
+/// The name of a move's directory. The image store keeps the staged layer and its images under the same name.
 fn directory_name(id: MoveId) -> String {
     format!("{DIRECTORY_PREFIX}{id}")
 }
 
-/// The move to which a directory among those of the containers belongs.
+/// Returns the move's ID if `directory` is the name of a move's directory, and `None` if it is a container's.
 pub(crate) fn move_of(directory: &str) -> Option<MoveId> {
     directory.strip_prefix(DIRECTORY_PREFIX)?.parse().ok()
 }

@@ -117,6 +117,7 @@ impl MoveChecks {
             let found = local.iter().find(|view| view.record.spec.name == name);
             let found = found.ok_or_else(|| refusal(format!("network {name} not found: create it there first")))?;
             config.network = AttachmentNetwork::Local(found.record.id);
+            // The network mode may be a prefix of the source's network ID, which means nothing on this host.
             if id.to_string().starts_with(&spec.network_mode) {
                 spec.network_mode = name;
             }
@@ -136,7 +137,8 @@ impl MoveChecks {
         check_independent(spec)?;
         self.check_paths(spec)?;
         for config in &spec.networks {
-            if let (Some(id), None) = (config.network.id(), self.networks.name_of(config.network)) {
+            let is_known_here = self.networks.name_of(config.network).is_some();
+            if !is_known_here && let Some(id) = config.network.id() {
                 let name = networks.get(&id).cloned().unwrap_or_else(|| id.to_string());
                 return Err(refusal(format!("network {name} not found")));
             }
@@ -161,6 +163,7 @@ impl MoveChecks {
         self.planner.host_resources(spec).map(drop)
     }
 
+    /// Fails if another container on the local network already has one of the endpoint's static addresses.
     fn check_addresses(&self, config: &EndpointConfig) -> Result<(), ContainerError> {
         let AttachmentNetwork::Local(id) = config.network else {
             return Ok(());
@@ -171,11 +174,7 @@ impl MoveChecks {
             .flatten()
         {
             let has_address = |member: &LocalMember| {
-                member
-                    .ipv6
-                    .iter()
-                    .chain([&member.address])
-                    .any(|own| own.address == address)
+                member.address.address == address || member.ipv6.as_ref().is_some_and(|ipv6| ipv6.address == address)
             };
             if network.members.values().any(has_address) {
                 return Err(refusal(format!(

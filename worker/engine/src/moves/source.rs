@@ -1,4 +1,5 @@
-//! The source's steps of a move: describe what moves, fence it, and then release or drop it.
+//! The source's steps of a move: describe what moves, and fence it so that no request can start, change or remove it.
+//! In the end, either release it to stay on this host, or drop it because the target has taken over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -74,8 +75,8 @@ impl Moves {
         self.stop_fenced(&container).await
     }
 
-    /// Waits briefly until the containers that use the content are recorded as stopped. An owner learns of an exit
-    /// just before the container's state changes.
+    /// Waits briefly until the containers that use the content are recorded as stopped. The caller is notified of an
+    /// exit just before the container's state changes, so it could otherwise call [`Self::final_state`] too early.
     pub async fn wait_for_move_exits(&self, content: &MoveContent) {
         for user in content.users().iter() {
             if let Ok(mut state) = self.containers.watch(user) {
@@ -85,7 +86,8 @@ impl Moves {
         }
     }
 
-    /// Fails unless the content is fenced, nothing can write to it, and it is still as described by `sent`.
+    /// Returns the state in which the container arrives on the target. Fails unless the content is fenced, nothing can
+    /// write to it, and it is still as described by `sent`.
     pub fn final_state(
         &self,
         id: MoveId,
@@ -135,7 +137,7 @@ impl Moves {
     /// If the start fails, the fence is lifted but the move does not end, so that the caller tries again.
     pub async fn release_move(self: &Arc<Self>, id: MoveId, restart: bool) -> Result<(), ContainerError> {
         if let Some(container) = self.fences.fenced_by(id) {
-            // An earlier daemon may have sent the stop signal.
+            // An earlier daemon may have sent the stop signal without seeing the exit, so finish the stop.
             if self.containers.has_process(&container) {
                 self.stop_fenced(&container).await?;
             }
@@ -146,7 +148,7 @@ impl Moves {
         }
         if restart && let Some(container) = self.fences.stopped_by(id) {
             let resumed = self.resume(id).await;
-            // A user may have removed the container after an earlier attempt.
+            // The failure does not matter if a user has removed the container after an earlier attempt.
             if let (Err(error), Some(view)) = (resumed, self.containers.get(&container)) {
                 let name = &view.record.name;
                 return Err(ContainerError::Failed(format!(
@@ -171,16 +173,18 @@ impl Moves {
         }
         self.threads
             .run(self, move |this| {
-                for name in record.iter().flat_map(|record| record.manifest.copied_volumes()) {
-                    this.volumes.lock(id, name, VolumeLock::Moved)?;
-                    this.volumes.remove(name)?;
+                if let Some(record) = &record {
+                    for name in record.manifest.copied_volumes() {
+                        this.volumes.lock(id, name, VolumeLock::Moved)?;
+                        this.volumes.remove(name)?;
+                    }
                 }
                 this.end_move(id)
             })
             .await
     }
 
-    /// Unlike a stop request, this leaves the stored spec as it is.
+    /// Stops a fenced container. Unlike a stop request, this leaves the stored spec as it is.
     async fn stop_fenced(&self, id: &str) -> Result<(), ContainerError> {
         let lock = self.containers.lock(id).await;
         self.containers.cancel_restart(id);
@@ -190,7 +194,7 @@ impl Moves {
         }
         let _lock = self.containers.lock(id).await;
         self.files.close_files(id).await?;
-        // The target may need the container's static addresses.
+        // Leave the networks, because the target may need the container's static addresses.
         if self.containers.has_process(id) {
             Ok(())
         } else {
@@ -198,7 +202,8 @@ impl Moves {
         }
     }
 
-    /// Requires the lock of a container that moves.
+    /// Applies and saves the fence, unless the move already has one. If a container moves, the caller must hold its
+    /// lock.
     fn fence(&self, id: MoveId, subject: MoveSubject, content: &MoveContent) -> Result<(), ContainerError> {
         if self.fences.get(id).is_some() {
             return Ok(());
@@ -272,7 +277,8 @@ impl Moves {
         Ok((description, names.into_iter().map(str::to_owned).collect()))
     }
 
-    /// Fails if another container uses a volume that is copied. Finished containers that have an owner never run again.
+    /// Fails if another container uses a volume that is copied. A task's finished container does not count, because it
+    /// never runs again.
     fn check_users(&self, content: &MoveContent, manifest: &MoveManifest) -> Result<(), ContainerError> {
         let others = self
             .containers

@@ -163,6 +163,7 @@ impl Moves {
         Ok(trees)
     }
 
+    /// Saves the move's next stage. If that stage no longer fences the container, this unlocks it and its volumes.
     fn advance(&self, id: MoveId, record: &MoveRecord, stage: MoveStage) -> Result<(), ContainerError> {
         let record = MoveRecord {
             stage,
@@ -182,7 +183,8 @@ impl Moves {
         record.ok_or_else(|| refusal("the copy has been discarded"))
     }
 
-    /// Creates the container and gives it the staged files. The writable layer comes last, and marks the end.
+    /// Creates the container and gives it the staged files. The writable layer is renamed last, so if it is no longer
+    /// in the staging directory, an earlier attempt has already done this.
     fn install(&self, id: MoveId, moved: &ContainerDescription, state: FinalState) -> Result<(), ContainerError> {
         let container = container_id(moved.key);
         let staging = self.roots.dir(&directory_name(id)).data;
@@ -193,7 +195,8 @@ impl Moves {
                 stored.should_run = state.should_run;
                 stored.restart_count = state.restart_count;
                 self.creator.register(&container, stored.clone(), Origin::Move)?;
-                // After a crash between its two files, the container is already in the table.
+                // After a crash between saving the record and the spec, the container is already in the table without a
+                // spec, and `register` does not add one to an existing entry.
                 self.containers.set_stored(&container, stored);
             }
             let owner = Owner::User {
@@ -227,12 +230,13 @@ impl ContainerDescription {
 fn rename_staged(container: &str, staging: &Path, directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(staging.join(LOG_DIRECTORY))? {
         let entry = entry?;
-        // A symbolic link from the source would make the keeper write to any file of this host.
+        // Take only regular files. A symbolic link from the source would make the keeper write to any file of this
+        // host.
         if entry.file_type()?.is_file() && is_log_file(container, &entry.file_name().to_string_lossy()) {
             fs::rename(entry.path(), directory.join(entry.file_name()))?;
         }
     }
-    // The overlay's work directory has the same disk quota as the layer.
+    // The overlay's work directory moves too, because it is under the same disk quota as the layer.
     for name in ["work", WRITABLE_LAYER] {
         if staging.join(name).exists() {
             fs::rename(staging.join(name), directory.join(name))?;

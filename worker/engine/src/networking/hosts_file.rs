@@ -18,7 +18,8 @@ use crate::limits::HOSTS_FILE_BYTES_MAX;
 use crate::user_namespace::host_owner;
 use crate::{ContainerDefaults, ContainerError, ContainerSpec, Sandbox};
 
-/// A container's start edits the files of other containers, whose locks it does not hold.
+/// Serializes all edits. The containers' locks are not enough, because a start also edits the files of the containers
+/// that link to the one that starts.
 static EDITING: Mutex<()> = Mutex::new(());
 
 impl Networking {
@@ -46,6 +47,8 @@ impl Networking {
     }
 }
 
+/// Writes `hosts`, `hostname` and `resolv.conf` into `directory`. `sandbox` is `None` if the container has no network
+/// namespace of its own.
 pub(crate) fn write_etc_files(
     directory: &Path,
     spec: &ContainerSpec,
@@ -56,19 +59,20 @@ pub(crate) fn write_etc_files(
     fs::create_dir_all(directory).map_err(|error| ContainerError::file("create", directory, error))?;
     let names = own_names(hostname, spec.domainname.as_deref());
     check_values(&names, &spec.extra_hosts, &spec.dns)?;
-    let gateway = sandbox.map_or(Some(Ipv4Addr::LOCALHOST.into()), |sandbox| sandbox.host_gateway);
+    let gateway = match sandbox {
+        Some(sandbox) => sandbox.host_gateway,
+        None => Some(Ipv4Addr::LOCALHOST.into()),
+    };
     let gateways = if defaults.host_gateway_ips.is_empty() {
         gateway.as_slice()
     } else {
         &defaults.host_gateway_ips[..]
     };
     let extra = with_gateway(&spec.extra_hosts, gateways);
+    // A container with an owner, such as a task's, uses the bridge only as its gateway.
+    let bridge_is_gateway = spec.owner.is_some();
     let hosts = match sandbox {
-        Some(sandbox) => hosts(
-            &names,
-            &own_addresses(&sandbox.interfaces, spec.owner.is_some()),
-            &extra,
-        ),
+        Some(sandbox) => hosts(&names, &own_addresses(&sandbox.interfaces, bridge_is_gateway), &extra),
         None => hosts_of_host(&read_host_file("/etc/hosts")?, &extra),
     };
     let resolvers = resolv_conf(

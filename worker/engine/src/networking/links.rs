@@ -54,11 +54,8 @@ impl Networking {
         spec: &ContainerSpec,
         sandbox: Option<&Sandbox>,
     ) -> Result<Vec<Link>, ContainerError> {
-        if spec.links.is_empty()
-            || sandbox
-                .and_then(|sandbox| bridge_address(&sandbox.interfaces))
-                .is_none()
-        {
+        let is_on_bridge = sandbox.is_some_and(|sandbox| bridge_address(&sandbox.interfaces).is_some());
+        if spec.links.is_empty() || !is_on_bridge {
             return Ok(Vec::new());
         }
         let link = |(alias, view): (&str, ContainerView)| {
@@ -69,7 +66,7 @@ impl Networking {
                     spec.name
                 )));
             }
-            // A container with an owner is on another bridge.
+            // A task's container is on the gateway bridge, not on the default one, so it cannot be linked to.
             let holder = self.network_holder(&view.record);
             let address = if holder.owner == Owner::Client {
                 None
@@ -108,8 +105,11 @@ impl Networking {
     /// The container whose endpoint a container uses, which is usually itself.
     fn network_holder(&self, record: &Arc<ContainerRecord>) -> Arc<ContainerRecord> {
         let stored = self.containers.stored(&record.id);
-        let holder = stored.and_then(|stored| self.containers.find(stored.spec.network_container()?).ok());
-        holder.map_or_else(|| record.clone(), |view| view.record)
+        let joined = stored.and_then(|stored| self.containers.find(stored.spec.network_container()?).ok());
+        match joined {
+            Some(view) => view.record,
+            None => record.clone(),
+        }
     }
 
     fn link_targets<'a>(&self, spec: &'a ContainerSpec) -> Vec<(&'a str, ContainerView)> {
@@ -118,8 +118,8 @@ impl Networking {
             .collect()
     }
 
-    /// Writes a container's current address into `/etc/hosts` of the containers that link to it. Their files are theirs
-    /// to change, so a failure is only logged.
+    /// Writes a container's current address into `/etc/hosts` of the containers that link to it. Those containers can
+    /// write to the file themselves and so break the edit, which is why a failure is only logged.
     pub(crate) fn update_links_to(&self, target: &ContainerRecord) {
         let Some(address) = bridge_address(&target.network.interfaces) else {
             return;
@@ -171,7 +171,7 @@ fn bridge_address(interfaces: &[ContainerInterface]) -> Option<IpAddr> {
         .map(|interface| interface.address.address)
 }
 
-/// The alias, then the linked container's host name and name.
+/// Formats a link's line of `/etc/hosts`: the address, the alias, and the linked container's host name and name.
 fn hosts_entry(alias: &str, address: IpAddr, target: &ContainerRecord) -> String {
     let name = if target.name == alias {
         String::new()
@@ -181,7 +181,8 @@ fn hosts_entry(alias: &str, address: IpAddr, target: &ContainerRecord) -> String
     format!("{address}\t{alias} {}{name}\n", target.hostname)
 }
 
-/// An `--add-host` entry for the same name differs in that it has no second name.
+/// Returns whether the `names` of a line in `/etc/hosts` are those of the link `alias`. A link's line always has a
+/// second name, which tells it from an `--add-host` entry for the same name.
 fn is_entry_of(alias: &str, names: &str) -> bool {
     names.split_once(' ').is_some_and(|(first, _)| first == alias)
 }
@@ -221,6 +222,8 @@ fn port_ranges(exposed: &[String]) -> Vec<PortRange> {
     ranges
 }
 
+/// Builds Docker's variables for one link. For the alias `db` and the exposed port 5432, they include `DB_PORT`,
+/// `DB_PORT_5432_TCP_ADDR` and `DB_NAME`, and `DB_ENV_X` for each variable `X` of the linked container.
 fn variables(own_name: &str, alias: &str, address: IpAddr, ports: &[PortRange], env: &[String]) -> Vec<String> {
     let mut variables = Vec::new();
     for &PortRange { protocol, first, last } in ports {
@@ -230,6 +233,7 @@ fn variables(own_name: &str, alias: &str, address: IpAddr, ports: &[PortRange], 
             .map_or("tcp", |(name, _)| *name);
         let key = |port: u16| format!("PORT_{port}_{}", scheme.to_uppercase());
         let url = |port: u16| format!("{scheme}://{address}:{port}");
+        // `PORT` describes the first exposed port.
         if variables.is_empty() {
             variables.push(format!("PORT={}", url(first)));
         }

@@ -1,5 +1,5 @@
-//! Attaches containers to networks. It owns the endpoints of the containers whose spec is stored, their legacy links
-//! and their `/etc/hosts`. An owner sets up its containers' networks itself.
+//! Attaches standalone containers to networks. It owns their endpoints, their legacy links and their `/etc/hosts`. A
+//! client that supervises its own containers, such as the agent, sets up their networks itself.
 //!
 //! An endpoint is created, changed and released under its container's lock. Overlay addresses come from other hosts, so
 //! they are allocated before the lock is taken.
@@ -65,7 +65,7 @@ impl Networking {
         }
         match spec.networks.iter_mut().find(|known| known.network == config.network) {
             Some(known) => {
-                // An address may be reserved for a restart.
+                // The old settings may have reserved an address for a restart, so release it.
                 networks.release_addresses(id, Some(config.network));
                 *known = config;
             }
@@ -148,6 +148,7 @@ impl Networking {
             .filter_map(|text| text.parse().ok())
             .collect();
         let container = ContainerRef { id, name: &spec.name };
+        // A running container that has joined this one still uses the network namespace of the previous run.
         let previous = self
             .containers
             .process_in_network_of(id)
@@ -165,7 +166,8 @@ impl Networking {
         }))
     }
 
-    /// Frees the interfaces, ports and DNS names of a container that has no process. Requires the lock.
+    /// Frees the interfaces, ports and DNS names of a standalone container that has no process. The caller must hold
+    /// the container's lock.
     pub(crate) async fn release_endpoint(&self, id: &str) -> Result<(), ContainerError> {
         if self.containers.stored(id).is_some() && !self.containers.has_process(id) {
             self.networks.close_endpoint(id).await?;
@@ -180,22 +182,26 @@ impl Networking {
         Ok(closed?)
     }
 
+    /// Records a container's new interfaces, and updates its addresses in its own `/etc/hosts` and in those of the
+    /// containers that link to it.
     async fn set_interfaces(
         self: &Arc<Self>,
         id: &str,
         interfaces: Vec<ContainerInterface>,
     ) -> Result<(), ContainerError> {
-        let before = self.containers.inspect(id)?.record;
+        let old_record = self.containers.inspect(id)?.record;
         let domain = self.containers.spec(id).and_then(|spec| spec.domainname);
         self.threads
             .run(self, move |this| {
-                let id = &before.id;
-                let own = own_names(&before.hostname, domain.as_deref());
-                let old = own_addresses(&before.network.interfaces, false);
+                let id = &old_record.id;
+                let container_names = own_names(&old_record.hostname, domain.as_deref());
+                let bridge_is_gateway = false;
+                let old_addresses = own_addresses(&old_record.network.interfaces, bridge_is_gateway);
                 let is_old = |address: &str, names: &str| {
-                    names == own && address.parse().is_ok_and(|address| old.contains(&address))
+                    names == container_names && address.parse().is_ok_and(|address| old_addresses.contains(&address))
                 };
-                if let Err(error) = this.edit_hosts(id, is_old, &entries(&own, &own_addresses(&interfaces, false))) {
+                let new_entries = entries(&container_names, &own_addresses(&interfaces, bridge_is_gateway));
+                if let Err(error) = this.edit_hosts(id, is_old, &new_entries) {
                     let error = &error as &dyn std::error::Error;
                     tracing::warn!(
                         container = id,
@@ -252,6 +258,7 @@ impl Networking {
     pub(crate) fn unreadable_endpoints(&self) -> Vec<(String, String, Vec<EndpointConfig>)> {
         let endpoint = |id: String| match StoredSpec::load(&self.containers.dir(&id).file(SPEC_FILE)) {
             Ok(stored) => {
+                // Without a stored spec, the container has an owner, which has created the endpoint.
                 let spec = stored?.spec;
                 spec.has_endpoint().then(|| (id, spec.name.clone(), endpoints(&spec)))
             }
@@ -266,16 +273,19 @@ impl Networking {
     }
 }
 
-/// The spec's networks as they are set up.
+/// Returns the spec's networks, each with the container's host name among its aliases.
 pub(crate) fn endpoints(spec: &ContainerSpec) -> Vec<EndpointConfig> {
     spec.networks.iter().map(|config| with_hostname(spec, config)).collect()
 }
 
-/// A container's host name resolves like one of its aliases.
+/// Adds the container's host name to the aliases, unless it already resolves as the name or as an alias.
 fn with_hostname(spec: &ContainerSpec, config: &EndpointConfig) -> EndpointConfig {
     let mut config = config.clone();
-    let is_new = |name: &String| *name != spec.name && !config.aliases.contains(name);
-    let hostname = spec.hostname.clone().filter(is_new);
-    config.aliases.extend(hostname);
+    if let Some(hostname) = &spec.hostname {
+        let already_resolves = *hostname == spec.name || config.aliases.contains(hostname);
+        if !already_resolves {
+            config.aliases.push(hostname.clone());
+        }
+    }
     config
 }

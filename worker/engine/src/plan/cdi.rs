@@ -49,19 +49,10 @@ pub(super) fn inject(
         return Ok(());
     }
     let registry = Registry::load(directories);
-    let known: Vec<&str> = registry.devices.keys().map(String::as_str).collect();
-    let mut inject = || {
-        let names = requests
-            .iter()
-            .map(|request| device_names(request, &known))
-            .collect::<Result<Vec<_>, _>>();
-        let names = names.map_err(|error| error.to_string())?.concat();
-        registry
-            .apply(&names, edits)
-            .map_err(|problem| format!("CDI device injection failed: {problem}"))
+    let Err(error) = registry.apply_requests(requests, edits) else {
+        return Ok(());
     };
-    // A file that was skipped is the likely reason why a device is missing.
-    let Err(error) = inject() else { return Ok(()) };
+    // Also report the files that were skipped, because they are the likely reason why a device is missing.
     let mut reasons = vec![error];
     reasons.extend_from_slice(&registry.problems);
     Err(ContainerError::InvalidRequest(reasons.join("; ")))
@@ -93,6 +84,8 @@ impl Registry {
         registry
     }
 
+    /// Adds the specifications of one directory. Their devices replace those of earlier directories. A device that is
+    /// defined twice within the directory is left out.
     fn add_directory(&mut self, paths: BTreeSet<PathBuf>) {
         let mut seen = BTreeSet::new();
         for path in paths
@@ -112,6 +105,7 @@ impl Registry {
                 if is_first_in_directory {
                     self.devices.insert(name, (self.files.len(), device.container_edits));
                 } else if let Some((other, _)) = self.devices.remove(&name) {
+                    // The current file is not in `files` yet, and may itself hold the first definition.
                     let other = self.files.get(other).map_or(&path, |(other, _)| other);
                     self.problems
                         .push(format!("{} and {} both define {name}", other.display(), path.display()));
@@ -121,6 +115,18 @@ impl Registry {
         }
     }
 
+    /// Adds the edits of the devices that the requests select.
+    fn apply_requests(&self, requests: &[DeviceRequest], edits: &mut DeviceEdits) -> Result<(), String> {
+        let known: Vec<&str> = self.devices.keys().map(String::as_str).collect();
+        let mut names = Vec::new();
+        for request in requests {
+            names.extend(device_names(request, &known).map_err(|error| error.to_string())?);
+        }
+        self.apply(&names, edits)
+            .map_err(|problem| format!("CDI device injection failed: {problem}"))
+    }
+
+    /// Adds the edits of the named devices to `all`. A file's common edits are added once, before its first device.
     fn apply(&self, names: &[String], all: &mut DeviceEdits) -> Result<(), String> {
         let missing = names.iter().filter(|name| !self.devices.contains_key(*name));
         let missing: Vec<String> = missing.map(|name| name.escape_debug().to_string()).collect();
@@ -248,6 +254,7 @@ impl Edits {
             return Err(format!("invalid environment variable {entry:?}: use NAME=value"));
         }
         all.env.extend_from_slice(&self.env);
+        // The CDI specification says to ignore the group ID 0.
         all.groups.extend(self.additional_gids.iter().filter(|gid| **gid != 0));
         for requested in &self.device_nodes {
             let node = requested.resolve()?;
@@ -274,7 +281,8 @@ impl Edits {
 }
 
 impl Node {
-    /// Fills in what the specification leaves out from the host's node, which need not exist if nothing is left out.
+    /// Builds the device node. A type, number or mode that the specification leaves out is taken from the host's node,
+    /// which need not exist if the type and the number are given.
     fn resolve(&self) -> Result<runtime::DeviceNode, String> {
         let kind = match self.r#type.as_deref() {
             None => None,
@@ -290,11 +298,12 @@ impl Node {
             .file_mode
             .or(on_host.as_ref().ok().map(|node| node.mode))
             .unwrap_or(0o666);
+        let has_number = self.major != 0;
         let (kind, major, minor) = match (kind, on_host) {
-            (Some(kind), _) if self.major != 0 => (kind, self.major, self.minor),
+            (Some(kind), _) if has_number => (kind, self.major, self.minor),
             (_, Err(problem)) => return Err(format!("failed to stat CDI host device {source:?}: {problem}")),
             (Some(kind), Ok(node)) if kind != node.kind => return Err(format!("{source:?} is not of the given type")),
-            (_, Ok(node)) if self.major != 0 => (node.kind, self.major, self.minor),
+            (_, Ok(node)) if has_number => (node.kind, self.major, self.minor),
             (_, Ok(node)) => (node.kind, node.major, node.minor),
         };
         Ok(runtime::DeviceNode {
@@ -334,6 +343,7 @@ impl Mount {
                 "nodev" | "dev" => bind.flags.nodev = option == "nodev",
                 "noexec" | "exec" => bind.flags.noexec = option == "noexec",
                 _ => {
+                    // The only other options are propagation modes, such as `rprivate`.
                     let propagation = serde_json::from_value(option.as_str().into());
                     bind.propagation =
                         propagation.map_err(|_| format!("the mount option {option:?} is not supported"))?;

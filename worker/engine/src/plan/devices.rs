@@ -150,11 +150,15 @@ fn nodes_below(source: &Path, target: &Path, skipped: &[&str]) -> io::Result<Vec
                 )));
             }
             let relative = directory.join(entry.file_name());
-            match entry.metadata() {
-                _ if relative.to_str().is_none_or(|name| skipped.contains(&name)) => {}
-                Ok(metadata) if metadata.is_dir() => pending.push(relative),
-                Ok(metadata) => nodes.extend(node_like(&metadata, target.join(relative))),
-                Err(_) => {}
+            let Ok(metadata) = entry.metadata() else { continue };
+            let Some(name) = relative.to_str() else { continue };
+            if skipped.contains(&name) {
+                continue;
+            }
+            if metadata.is_dir() {
+                pending.push(relative);
+            } else if let Some(node) = node_like(&metadata, target.join(relative)) {
+                nodes.push(node);
             }
         }
     }

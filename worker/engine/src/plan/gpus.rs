@@ -1,4 +1,5 @@
-//! Turns Docker's device requests, including those of `--gpus`, into the names of CDI devices. No I/O.
+//! Turns Docker's device requests, including those of `--gpus`, into the names of Container Device Interface (CDI)
+//! devices. A qualified name has the form `KIND=DEVICE`, such as `nvidia.com/gpu=0`. This module does no I/O.
 
 use crate::{ContainerError, DeviceRequest};
 
@@ -10,6 +11,59 @@ struct Vendor {
     kind: &'static str,
     /// The capabilities that select it if a request names no driver.
     capabilities: &'static [&'static str],
+}
+
+impl Vendor {
+    /// Returns whether the request names this vendor's driver. A request without a driver lists alternative sets of
+    /// capabilities instead, and the vendor must offer every capability of at least one set.
+    fn can_serve(&self, request: &DeviceRequest) -> bool {
+        if !request.driver.is_empty() {
+            return self.drivers.contains(&request.driver.as_str());
+        }
+        request.capabilities.iter().any(|required| self.offers_all(required))
+    }
+
+    fn offers_all(&self, required: &[String]) -> bool {
+        required.iter().all(|name| self.capabilities.contains(&name.as_str()))
+    }
+
+    /// Returns the names in `known` that are this vendor's GPUs.
+    fn gpus_among(&self, known: &[&str]) -> Vec<String> {
+        let mut gpus = Vec::new();
+        for &name in known {
+            if name.split_once('=').is_some_and(|(kind, _)| kind == self.kind) {
+                gpus.push(name.to_owned());
+            }
+        }
+        gpus
+    }
+
+    /// Turns a GPU's index or UUID into its qualified name. A name that is already qualified stays as it is.
+    fn qualify(&self, id: &str) -> String {
+        if id.contains('=') {
+            id.to_owned()
+        } else {
+            format!("{}={id}", self.kind)
+        }
+    }
+
+    /// Returns the qualified names that the request selects. `gpus` are this vendor's GPUs on the host.
+    fn select(&self, request: &DeviceRequest, gpus: Vec<String>) -> Vec<String> {
+        let wants_all = request.count < 0;
+        if wants_all {
+            // A specification may describe all GPUs together as one device.
+            let all_gpus = self.qualify("all");
+            return if gpus.contains(&all_gpus) { vec![all_gpus] } else { gpus };
+        }
+        if request.count == 0 {
+            return request.device_ids.iter().map(|id| self.qualify(id)).collect();
+        }
+        // A count selects the GPUs 0, 1 and so on. If the host has fewer, the caller fails to resolve a name and
+        // reports that. One surplus name is enough for this, so a huge count does not build a huge list.
+        let requested = usize::try_from(request.count).unwrap_or(usize::MAX);
+        let count = requested.min(gpus.len() + 1);
+        (0..count).map(|index| self.qualify(&index.to_string())).collect()
+    }
 }
 
 const VENDORS: [Vendor; 2] = [
@@ -57,42 +111,14 @@ pub(super) fn device_names(request: &DeviceRequest, known: &[&str]) -> Result<Ve
     if request.driver == "cdi" {
         return Ok(request.device_ids.clone());
     }
-    let is_selected = |vendor: &&Vendor| {
-        let has_all = |wanted: &Vec<String>| wanted.iter().all(|name| vendor.capabilities.contains(&name.as_str()));
-        if request.driver.is_empty() {
-            request.capabilities.iter().any(has_all)
-        } else {
-            vendor.drivers.contains(&request.driver.as_str())
+    // Use the first suitable vendor that has GPUs on this host.
+    for vendor in VENDORS.iter().filter(|vendor| vendor.can_serve(request)) {
+        let gpus = vendor.gpus_among(known);
+        if !gpus.is_empty() {
+            return Ok(vendor.select(request, gpus));
         }
-    };
-    let of_kind = |kind: &str| -> Vec<String> {
-        let is_of_kind = |name: &&&str| name.split_once('=').is_some_and(|(found, _)| found == kind);
-        known.iter().filter(is_of_kind).map(|name| (*name).to_owned()).collect()
-    };
-    let mut candidates = VENDORS
-        .iter()
-        .filter(is_selected)
-        .map(|vendor| (vendor.kind, of_kind(vendor.kind)));
-    let (kind, gpus) = candidates
-        .find(|(_, gpus)| !gpus.is_empty())
-        .ok_or_else(|| no_driver(request))?;
-    let qualify = |id: &str| {
-        if id.contains('=') {
-            id.to_owned()
-        } else {
-            format!("{kind}={id}")
-        }
-    };
-    Ok(match usize::try_from(request.count) {
-        Ok(0) => request.device_ids.iter().map(|id| qualify(id)).collect(),
-        // One name too many is enough for the error that the host has fewer GPUs.
-        Ok(count) => (0..count.min(gpus.len() + 1))
-            .map(|index| qualify(&index.to_string()))
-            .collect(),
-        // A negative count asks for all GPUs.
-        Err(_) if gpus.contains(&qualify("all")) => vec![qualify("all")],
-        Err(_) => gpus,
-    })
+    }
+    Err(no_driver(request))
 }
 
 fn no_driver(request: &DeviceRequest) -> ContainerError {

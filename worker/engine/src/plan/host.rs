@@ -55,11 +55,13 @@ pub(crate) fn update_resources(
 ) -> Result<Vec<String>, ContainerError> {
     check_cpusets(spec, online)?;
     let (mut resources, warnings) = plan_resources(spec, defaults, &DeviceNumbers::new(), HostSupport::get())?;
+    // Of the block I/O settings, only the weight can change.
     resources.blkio = shoal_runtime::spec::Blkio {
         weight: resources.blkio.weight,
         ..Default::default()
     };
-    // The keeper leaves a limit that is not set as it is, and this is the one limit that an update can remove.
+    // The keeper does not change a limit that is `None`. The PID limit is the only one that an update can remove, so
+    // send -1 (unlimited) if the spec has none.
     resources.pids.get_or_insert(-1);
     match keeper.update(&runtime_id(id)?, &resources) {
         Ok(()) | Err(KeeperError::Rejected(Failure::NotFound { .. } | Failure::WrongStatus { .. })) => Ok(warnings),
@@ -72,6 +74,7 @@ pub(crate) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
+/// Looks up the major and minor number of each disk that the spec's block I/O limits name.
 pub(crate) fn block_device_numbers(spec: &ContainerSpec) -> Result<DeviceNumbers, ContainerError> {
     let blkio = &spec.blkio;
     let rates = [&blkio.read_bps, &blkio.write_bps, &blkio.read_iops, &blkio.write_iops]

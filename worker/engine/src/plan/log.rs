@@ -6,6 +6,7 @@ use shoal_runtime::spec::LogSpec;
 use crate::record::ContainerDir;
 use crate::{ContainerError, ContainerRecord, LogSettings};
 
+/// Returns the log settings for the record, and the keeper's log configuration, which is `None` for the driver `none`.
 /// `record` must be complete except for its log settings.
 pub(crate) fn plan_log(
     driver: Option<LogDriver>,
@@ -39,7 +40,7 @@ pub(crate) fn plan_log(
     ))
 }
 
-/// Clients compare the whole message, so it has no hint. `docker info` lists the drivers.
+/// Returns Docker's error for an unknown log driver. Clients compare the whole message, so no hint is added to it.
 pub(crate) fn unknown_driver(name: &str) -> ContainerError {
     ContainerError::InvalidRequest(format!(
         "logger: no log driver named '{}' is registered",
@@ -47,6 +48,7 @@ pub(crate) fn unknown_driver(name: &str) -> ContainerError {
     ))
 }
 
+/// Returns what is written with every line: the labels and variables that the log options select, and the tag.
 fn attributes(config: &LogConfig, record: &ContainerRecord) -> Labels {
     let labels = config
         .labels
@@ -56,6 +58,7 @@ fn attributes(config: &LogConfig, record: &ContainerRecord) -> Labels {
     let variables = variables.filter(|(key, _)| config.variables.iter().any(|requested| requested == key));
     let id = &record.id;
     let image = &record.image_id;
+    // The values for the tag's template, in the order of `LogConfig::TAG_FIELDS`.
     let tag = config.tag([
         short(id),
         id,
@@ -65,8 +68,14 @@ fn attributes(config: &LogConfig, record: &ContainerRecord) -> Labels {
         &record.image,
         "docker",
     ]);
-    let all = labels.chain(variables).chain(tag.as_deref().map(|tag| (TAG, tag)));
-    all.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    let selected = labels.chain(variables);
+    let mut attributes: Labels = selected
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect();
+    if let Some(tag) = tag.as_deref() {
+        attributes.insert(TAG.to_owned(), tag.to_owned());
+    }
+    attributes
 }
 
 /// The short form of a container or image ID.

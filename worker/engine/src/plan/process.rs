@@ -23,6 +23,7 @@ pub(crate) fn merge(image: &ContainerConfig, spec: &ContainerSpec) -> ContainerC
         // The image's arguments were meant for its own entrypoint.
         merged.cmd = None;
     }
+    // Docker's `[""]` also means that there is no entrypoint.
     if spec.clear_entrypoint || merged.entrypoint.as_ref().is_some_and(|words| *words == [""]) {
         merged.entrypoint = Some(Vec::new());
     }
@@ -138,6 +139,7 @@ pub fn process_problems(spec: &ContainerSpec) -> Vec<ContainerError> {
 pub(crate) fn check_command(spec: &ContainerSpec) -> Result<(), ContainerError> {
     let Some(check) = &spec.health_check else { return Ok(()) };
     match check.test.split_first().map(|(kind, args)| (kind.as_str(), args)) {
+        // The test may be empty (the image's applies), disable the check, or be a command with at least one word.
         None | Some(("NONE", _) | ("", []) | ("CMD" | "CMD-SHELL", [_, ..])) => Ok(()),
         Some(_) => {
             let remedy = "it must begin with CMD, CMD-SHELL or NONE, and the first two need a command";
@@ -166,6 +168,7 @@ pub(crate) fn all_capabilities() -> Capabilities {
 
 fn capabilities(spec: &ContainerSpec) -> Result<Capabilities, ContainerError> {
     let mut dropped = spec.capability_drop.clone();
+    // `ALL` can add only the capabilities that the daemon itself has, so drop the others.
     if spec.capability_add.iter().any(|name| name.eq_ignore_ascii_case("ALL")) {
         dropped.extend(CapabilitySet::ALL.without(all_capabilities().permitted).names());
     }
@@ -175,7 +178,8 @@ fn capabilities(spec: &ContainerSpec) -> Result<Capabilities, ContainerError> {
     Ok(if spec.privileged { all_capabilities() } else { adjusted })
 }
 
-/// As in Docker, an invalid signal is an error only in the spec. The user cannot repair the image.
+/// Returns the stop signal. As in Docker, an invalid one is an error only if the spec sets it. If the image does, the
+/// default applies, because the user cannot repair the image.
 pub(crate) fn stop_signal(merged: &ContainerConfig, spec: &ContainerSpec) -> Result<Signal, ContainerError> {
     match parse_signal(&merged.stop_signal) {
         Err(_) if merged.stop_signal.is_empty() || spec.stop_signal.is_none() => {
@@ -211,8 +215,8 @@ pub(crate) fn seccomp(spec: &ContainerSpec) -> Result<Option<SeccompProfile>, Co
 }
 
 fn rlimits(spec: &[Ulimit], defaults: &[Ulimit]) -> Result<Vec<Rlimit>, ContainerError> {
-    let named = |name: &str| spec.iter().any(|ulimit| ulimit.name == name);
-    let inherited = defaults.iter().filter(|ulimit| !named(&ulimit.name));
+    let is_set_by_spec = |name: &str| spec.iter().any(|ulimit| ulimit.name == name);
+    let inherited = defaults.iter().filter(|ulimit| !is_set_by_spec(&ulimit.name));
     spec.iter().chain(inherited).map(rlimit).collect()
 }
 

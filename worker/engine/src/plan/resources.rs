@@ -14,6 +14,9 @@ use crate::{ContainerDefaults, ContainerError, ContainerSpec};
 /// The major and minor numbers of block devices, by their paths on the host.
 pub(super) type DeviceNumbers = BTreeMap<String, (u32, u32)>;
 
+/// Docker's value for swap without a limit.
+const UNLIMITED_SWAP: i64 = -1;
+
 /// Returns Docker's warning for each limit of the spec that this host cannot enforce. The container runs without those.
 #[must_use]
 pub fn resource_warnings(spec: &ContainerSpec) -> Vec<String> {
@@ -89,6 +92,7 @@ pub(super) fn plan_resources(
     Ok((resources, warnings))
 }
 
+/// Converts the limits that services and standalone containers have in common: memory, swap, CPUs and PIDs.
 fn common_limits(requested: &Resources) -> Result<runtime::Resources, ContainerError> {
     let positive = |field: &str, value: i64| match u64::try_from(value) {
         Ok(0) => Ok(None),
@@ -100,10 +104,10 @@ fn common_limits(requested: &Resources) -> Result<runtime::Resources, ContainerE
         )),
     };
     let memory = positive("memory limit", requested.limits.memory_bytes)?;
-    // Docker's default is as much swap as memory.
+    // The runtime takes the sum of memory and swap. Docker's default is as much swap as memory.
     let memory_swap = memory.map(|memory| match requested.swap_bytes {
         None => i64::try_from(memory.saturating_mul(2)).unwrap_or(i64::MAX),
-        Some(-1) => -1,
+        Some(UNLIMITED_SWAP) => UNLIMITED_SWAP,
         Some(swap) => i64::try_from(memory).unwrap_or(i64::MAX).saturating_add(swap),
     });
     // -1 keeps the host's setting.
@@ -134,7 +138,8 @@ fn check_memory(resources: &runtime::Resources) -> Result<(), ContainerError> {
     }
 }
 
-/// The ranges are those of the kernel's scheduler.
+/// Validates the CPU limits. The ranges are those of the kernel's scheduler. A negative quota or real-time runtime
+/// means no limit.
 fn check_cpu(resources: &runtime::Resources, host: HostSupport) -> Result<(), ContainerError> {
     let realtime = &resources.realtime;
     let outside = |value: Option<u64>, range: RangeInclusive<u64>| value.filter(|value| !range.contains(value));
@@ -204,7 +209,8 @@ pub(super) fn cgroup_parent(requested: Option<&str>, default: Option<&str>) -> R
     Ok(Some(path))
 }
 
-/// Returns the cgroup of the systemd slice `NAME.slice`. systemd nests `a-b.slice` in `a.slice`, and `-.slice` is the root.
+/// Returns the cgroup of the systemd slice `NAME.slice`. systemd nests `a-b.slice` in `a.slice`, and `-.slice` is the
+/// root.
 fn slice_path(name: &str) -> String {
     if name == "-" {
         return "/".to_owned();
