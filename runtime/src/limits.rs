@@ -39,7 +39,8 @@ pub const CONTAINERS_MAX: usize = 100_000;
 /// Maximum `log` text per entry, as in Docker. A longer line is split into several entries.
 pub const LOG_LINE_BYTES_MAX: usize = 16 << 10;
 /// Bytes of a stream that are queued for an attached client before the container waits. As with Docker, a client may
-/// read this much after the exit. The last read, and what the container's pipe holds at the exit, come on top.
+/// read this much after the exit. The queue can exceed the limit by one read, and by the output that is still in the
+/// container's pipe when it exits.
 pub const ATTACH_QUEUE_BYTES_MAX: usize = 1 << 20;
 /// Maximum clients attached to one container.
 pub const ATTACHED_MAX: usize = 16;
@@ -67,15 +68,17 @@ pub const CGROUP_REMOVAL_MAX: Duration = Duration::from_secs(10);
 /// Maximum pre-forked processes that wait in their own cgroups to become containers. Concurrent starts beyond this
 /// create their cgroups themselves.
 pub const PREFORKED_MAX: usize = 3;
-/// Delays between attempts to remove the cgroups of an earlier keeper's pre-forked children. They grow, because a cgroup
-/// may stay occupied by another keeper's children or a stuck process.
+/// Delays between attempts to remove the cgroups of an earlier keeper's pre-forked children. They grow, because a
+/// cgroup may stay occupied by another keeper's children or a stuck process.
 pub const STALE_CGROUP_BACKOFF: Backoff = Backoff {
     first: Duration::from_millis(20),
     longest: Duration::from_secs(10),
 };
-/// How long the keeper waits for a child to accept its task. The child does nothing but read it.
+/// How long the keeper waits for a child to read the description of what it must start. The child does nothing else
+/// meanwhile, so only a stuck one takes this long.
 pub const TASK_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest remaining lease that is recognized in the memory of a version 1 keeper. Its daemon granted 10 seconds.
+/// A takeover searches the memory of a keeper of format version 1 for the deadline of its lease. A value further ahead
+/// than this is not taken for that deadline. The daemon of that version granted 10 seconds at a time.
 pub const RECOVERED_LEASE_MAX: Duration = Duration::from_secs(600);
 /// How long `cleanup` waits for killed processes to exit. Only a process that is stuck in the kernel takes longer.
 pub const KILL_TIMEOUT: Duration = Duration::from_secs(10);

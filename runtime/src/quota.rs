@@ -18,8 +18,10 @@ pub fn limit_overlay(upper: &Path, work: &Path, bytes: u64) -> io::Result<()> {
         return Err(io::ErrorKind::Unsupported.into());
     }
     let mut project = sys::project_of(&upper)?;
-    if !(FIRST_PROJECT..2 * FIRST_PROJECT).contains(&project) {
-        // Starting from the inode number keeps concurrent calls apart without a lock.
+    let is_already_assigned = (FIRST_PROJECT..2 * FIRST_PROJECT).contains(&project);
+    if !is_already_assigned {
+        // Search Shoal's range for a project that has no files. The search starts at a number derived from the inode,
+        // so that concurrent calls choose different projects without a lock.
         project = FIRST_PROJECT + upper.metadata()?.ino() as u32 % FIRST_PROJECT;
         while sys::project_files(&upper, project)? > 0 {
             project = FIRST_PROJECT + (project + 1) % FIRST_PROJECT;
@@ -31,5 +33,5 @@ pub fn limit_overlay(upper: &Path, work: &Path, bytes: u64) -> io::Result<()> {
     sys::limit_project(&upper, project, bytes)
 }
 
-/// Far above the numbers that operators and Docker assign.
+/// The start of Shoal's range of project IDs, and also its length. It is far above those of operators and Docker.
 const FIRST_PROJECT: u32 = 1 << 30;

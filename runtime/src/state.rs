@@ -53,7 +53,8 @@ impl fmt::Display for Timestamp {
 
 /// Converts days since 1970-01-01 to a Gregorian year, month and day.
 fn civil_date(days: i64) -> (i64, i64, i64) {
-    // Count in 400-year eras that start on 1 March, so that the leap day is the last day of its year.
+    // This is Howard Hinnant's `civil_from_days`. It counts in eras of 400 years (146,097 days) from 0000-03-01, which
+    // is 719,468 days before the epoch. Years start on 1 March, so that the leap day is the last day of its year.
     let shifted = days + 719_468;
     let era = shifted.div_euclid(146_097);
     let day_of_era = shifted.rem_euclid(146_097);

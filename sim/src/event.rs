@@ -35,7 +35,7 @@ pub(crate) enum Event {
     Frames { session: SessionId, direction: Direction },
     /// The manager checks whether the other end of a stream is alive.
     KeepAlive { session: SessionId },
-    /// A container's process exits, unless it already has.
+    /// A container's process exits, unless it already has. `start` identifies the run of the container that is meant.
     ContainerExits {
         host: HostId,
         task: TaskId,
@@ -95,9 +95,9 @@ pub(crate) enum DaemonEvent {
     Timer { at: Timestamp },
     /// The worker tries the next manager.
     Connect { attempt: u64 },
-    /// That manager did not respond, or is no longer a manager.
+    /// The manager of this connection attempt did not respond, or is no longer a manager.
     ConnectFailed { attempt: u64 },
-    /// That manager is not the leader.
+    /// The manager of this connection attempt is not the leader.
     Redirected { attempt: u64, leader: Option<String> },
     /// The worker sends a heartbeat.
     Heartbeat { session: SessionId },
@@ -138,10 +138,8 @@ pub(crate) struct RoutedRequest {
 /// A successful response.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Reply {
-    Plane {
-        answer: Answer,
-        index: u64,
-    },
+    /// The control plane's answer, and the log index that it reflects.
+    Plane { answer: Answer, index: u64 },
     /// The role of the new certificate.
     Certificate(Role),
 }

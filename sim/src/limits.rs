@@ -45,8 +45,8 @@ pub(crate) const CHAOS_MILLIS: std::ops::Range<u64> = 8_000..25_000;
 /// The interval between faults. Most overlap with the effects of the previous one.
 pub(crate) const FAULT_MILLIS: std::ops::Range<u64> = 30..1_200;
 
-/// How long a daemon or a host stays away. It is shorter than the heartbeat timeout, within the node grace period, or
-/// longer than both.
+/// How long a daemon or a host stays away. The range includes absences that are shorter than the heartbeat timeout,
+/// within the node grace period, and longer than both.
 pub(crate) const ABSENCE_MILLIS: std::ops::Range<u64> = 500..18_000;
 
 /// How long a daemon continues after it has announced a restart, and how often a host that is shutting down checks
@@ -130,9 +130,11 @@ pub(crate) const NODE_RETRY: Duration = Duration::from_millis(500);
 /// transit.
 pub(crate) const RECENTLY_UNREACHABLE: Duration = Duration::from_secs(15);
 
-/// A proxy in fifty has a request open to a task that leaves its route, so most tasks have one somewhere. Half of them
-/// outlast the three seconds that a stop waits for other hosts, and none the stop grace period.
+/// The requests that are still open to a task when it leaves its route: the chance that a proxy has one, in
+/// thousandths, and its longest duration, in milliseconds. With fifty proxies, most tasks have such a request
+/// somewhere. Half of the requests outlast the three seconds that a stop waits for other hosts, and none outlasts the
+/// stop grace period.
 pub(crate) const OPEN_REQUESTS: (u32, u64) = (20, 6_000);
 
-/// How long a slow routed task takes to listen. An update allows it half of that.
+/// How long a slow routed task takes to listen. Its service's start period is only half as long.
 pub(crate) const SLOW_START: Duration = Duration::from_secs(8);

@@ -19,21 +19,20 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let mut failed = Vec::new();
-    if options.seeds.end == options.seeds.start + 1 {
+    let has_passed = if options.seeds.end == options.seeds.start + 1 {
         let result = run_seed(WorldConfig {
             seed: options.seeds.start,
             fault_mode: options.fault_mode,
             trace: options.trace,
         });
         println!("{result}");
-        failed.extend(result.violation);
+        result.violation.is_none()
     } else {
         let failures = run_seeds(options.seeds, options.fault_mode, |result| println!("{result}"));
         println!("{} seeds failed", failures.len());
-        failed.extend(failures.into_iter().filter_map(|result| result.violation));
-    }
-    if failed.is_empty() {
+        failures.iter().all(|result| result.violation.is_none())
+    };
+    if has_passed {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE

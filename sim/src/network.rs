@@ -78,13 +78,14 @@ impl LinkConditions {
     #[must_use]
     pub(crate) fn degraded(rng: &mut SimRng) -> Self {
         let severe = rng.chance(150);
-        let (loss, delay) = if severe { (400, 400_000) } else { (80, 30_000) };
-        let loss = u32::try_from(rng.number(0..loss)).unwrap_or(0);
+        let loss_limit = if severe { 400 } else { 80 };
+        let delay_limit = if severe { 400_000 } else { 30_000 };
+        let loss = u32::try_from(rng.number(0..loss_limit)).unwrap_or(0);
         let duplication = u32::try_from(rng.number(0..100)).unwrap_or(0);
         Self {
             loss,
             duplication,
-            delay_max: rng.number(500..delay),
+            delay_max: rng.number(500..delay_limit),
         }
     }
 }
@@ -95,6 +96,7 @@ pub(crate) struct Network {
     cuts: BTreeMap<u64, Cut>,
     cuts_created: u64,
     conditions: LinkConditions,
+    /// The directed links whose conditions differ from `conditions`.
     pairs: BTreeMap<(HostId, HostId), LinkConditions>,
 }
 

@@ -12,6 +12,7 @@ use shoal_proto::model::Timestamp;
 #[derive(Debug)]
 pub(crate) struct Queue<E> {
     now: Timestamp,
+    /// How many events have ever been scheduled. Each event's number orders it among those with the same time.
     scheduled: u64,
     heap: BinaryHeap<Reverse<Scheduled<E>>>,
 }

@@ -18,17 +18,18 @@ impl MessageHeader {
         };
         while !message.is_empty() {
             let tag = varint(&mut message)?;
+            // A Protobuf tag has the wire type in its low three bits, and the field number above them.
             match tag & 7 {
-                0 => {
+                WIRE_VARINT => {
                     let value = varint(&mut message)?;
                     match tag >> 3 {
-                        1 => header.kind = value,
-                        3 => header.from = value,
-                        4 => header.term = value,
+                        FIELD_KIND => header.kind = value,
+                        FIELD_FROM => header.from = value,
+                        FIELD_TERM => header.term = value,
                         _ => {}
                     }
                 }
-                2 => {
+                WIRE_LENGTH_DELIMITED => {
                     let length = usize::try_from(varint(&mut message)?).ok()?;
                     message = message.get(length..)?;
                 }
@@ -74,11 +75,21 @@ impl MessageHeader {
     }
 }
 
+const WIRE_VARINT: u64 = 0;
+const WIRE_LENGTH_DELIMITED: u64 = 2;
+
+// Field numbers of `eraftpb.Message`.
+const FIELD_KIND: u64 = 1;
+const FIELD_FROM: u64 = 3;
+const FIELD_TERM: u64 = 4;
+
+// Values of `eraftpb.MessageType`.
 const APPEND: u64 = 3;
 const SNAPSHOT: u64 = 7;
 const HEARTBEAT: u64 = 8;
 const TIMEOUT_NOW: u64 = 14;
 
+/// Takes one Protobuf varint from the front of `bytes`.
 fn varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {

@@ -152,6 +152,8 @@ pub enum StackSimError {
 pub struct TrialSwarm(Runner);
 
 impl TrialSwarm {
+    /// Forms a swarm whose only node has this description.
+    ///
     /// # Errors
     /// Fails if an invariant is violated.
     pub fn new(description: NodeDescription) -> Result<Self, StackSimError> {
@@ -174,6 +176,8 @@ impl TrialSwarm {
         Runner::formed(&config).map(Self)
     }
 
+    /// Sends a request to the manager, and returns its reply.
+    ///
     /// # Errors
     /// Fails with the manager's message.
     pub fn request(&mut self, request: &ControlRequest) -> Result<ControlReply, String> {
@@ -192,12 +196,13 @@ impl TrialSwarm {
 /// Fails if the managers reject a request, or an invariant is violated.
 pub fn simulate_stack(config: &StackSimConfig) -> Result<Report, StackSimError> {
     std::thread::scope(|scope| {
-        let lost = config
+        // The loss runs in a world of its own, on another thread, while this thread simulates the update.
+        let loss_thread = config
             .loss
             .as_ref()
-            .map(|loss| scope.spawn(move || Runner::deployed(config)?.0.lose(loss)));
-        let updated = Runner::deployed(config).and_then(|(runner, deployment)| Ok((deployment, runner.update()?)));
-        let loss = lost.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+            .map(|loss| scope.spawn(move || simulate_loss(config, loss)));
+        let updated = simulate_update(config);
+        let loss = loss_thread.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
         let (deployment, update) = updated?;
         Ok(Report {
             deployment,
@@ -205,4 +210,17 @@ pub fn simulate_stack(config: &StackSimConfig) -> Result<Report, StackSimError> 
             loss: loss.transpose()?,
         })
     })
+}
+
+/// Deploys the stack and updates it. Returns the reports of the deployment and of the update.
+fn simulate_update(config: &StackSimConfig) -> Result<(PhaseReport, PhaseReport), StackSimError> {
+    let (runner, deployment) = Runner::deployed(config)?;
+    let update = runner.update()?;
+    Ok((deployment, update))
+}
+
+/// Deploys the stack and loses nodes.
+fn simulate_loss(config: &StackSimConfig, loss: &Loss) -> Result<LossReport, StackSimError> {
+    let (runner, _deployment) = Runner::deployed(config)?;
+    runner.lose(loss)
 }

@@ -48,7 +48,8 @@ pub(crate) enum Up {
     /// A heartbeat that also announces that the node is about to go away.
     Departure(Departure),
     Reports(Vec<TaskReport>),
-    /// With the former backends that still have open requests.
+    /// The revision of the assignments that the worker has applied, and the tasks that have left their routes but to
+    /// which its proxy still has requests open.
     Applied(Revision, BTreeSet<TaskId>),
     PathFaults(PathFaults),
     Verified(Verification),
@@ -82,6 +83,7 @@ pub(crate) enum Down {
 #[derive(Debug)]
 pub(crate) struct Channel<F> {
     frames: VecDeque<(Timestamp, F)>,
+    /// The arrival time of the last frame sent.
     last: Timestamp,
 }
 

@@ -160,4 +160,5 @@ fn change(change: &shoal_manager_core::Change) -> String {
     }
 }
 
+/// The most characters of a `Debug` description that a trace shows.
 const LINE: usize = 200;

@@ -1,9 +1,9 @@
 //! The simulated cluster. It owns the hosts, streams, network and clock, and processes one event per step.
 //!
 //! [`managers`] runs the control planes, [`agents`] and [`executors`] run the workers, and [`streams`] carries frames
-//! between them. [`images`] transfers images, [`api`] routes requests to the leader, [`nodes`] admits hosts and applies role changes, and
-//! [`fault_rates`] sets how often things fail. The [`Scenario`] provides the clients, the injected faults and the
-//! checks.
+//! between them. [`images`] transfers images, [`api`] routes requests to the leader, [`nodes`] admits hosts and applies
+//! role changes, and [`fault_rates`] sets how often things fail. The [`Scenario`] provides the clients, the injected
+//! faults and the checks.
 
 mod agents;
 mod api;

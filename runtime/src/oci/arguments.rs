@@ -300,12 +300,15 @@ pub(super) struct Update {
     pub(super) target: Target,
 }
 
-/// Parses a UID or GID. The largest number is not one: to setresuid(2) it means no change.
+/// Parses a UID or GID. `u32::MAX` is rejected, because setresuid(2) takes it to mean "leave the ID unchanged".
 fn numeric_id(text: &str) -> Result<u32, &'static str> {
-    let id = text.parse().ok().filter(|id| *id != u32::MAX && !text.starts_with('+'));
-    id.ok_or("use a number from 0 to 4294967294")
+    match text.parse::<u32>() {
+        Ok(id) if id != u32::MAX && !text.starts_with('+') => Ok(id),
+        _ => Err("use a number from 0 to 4294967294"),
+    }
 }
 
+/// Parses `UID[:GID]`.
 fn user(text: &str) -> Result<(u32, Option<u32>), &'static str> {
     match text.split_once(':') {
         Some((uid, gid)) => Ok((numeric_id(uid)?, Some(numeric_id(gid)?))),
@@ -313,6 +316,7 @@ fn user(text: &str) -> Result<(u32, Option<u32>), &'static str> {
     }
 }
 
+/// Parses a size such as `512m` into bytes. `-1` is kept, because it means unlimited in `linux.resources` too.
 fn size(text: &str) -> Result<i64, &'static str> {
     if text == "-1" {
         return Ok(-1);

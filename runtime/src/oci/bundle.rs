@@ -12,29 +12,31 @@ use crate::plan;
 
 /// Reads a file, or standard input if `path` is `-`.
 pub(super) fn read(path: &Path) -> Result<Vec<u8>> {
-    let read = || -> io::Result<Vec<u8>> {
-        let source: Box<dyn Read> = if path == "-" {
-            Box::new(io::stdin())
-        } else {
-            Box::new(File::open(path)?)
-        };
-        let mut bytes = Vec::with_capacity(32 << 10);
-        source.take(CONFIG_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-        if bytes.len() as u64 > CONFIG_BYTES_MAX {
-            return Err(io::Error::other(format!(
-                "it is larger than {} MiB",
-                CONFIG_BYTES_MAX >> 20
-            )));
-        }
-        Ok(bytes)
+    read_bounded(path).context(format_args!("read {}", path.display()))
+}
+
+/// Like [`read`], with an error that does not name the file. Fails if the content exceeds `CONFIG_BYTES_MAX`.
+fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
+    let source: Box<dyn Read> = if path == "-" {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(path)?)
     };
-    read().context(format_args!("read {}", path.display()))
+    let mut bytes = Vec::with_capacity(32 << 10);
+    source.take(CONFIG_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > CONFIG_BYTES_MAX {
+        return Err(io::Error::other(format!(
+            "it is larger than {} MiB",
+            CONFIG_BYTES_MAX >> 20
+        )));
+    }
+    Ok(bytes)
 }
 
 /// Parses the content of the file `path`.
 pub(super) fn parse<T: DeserializeOwned>(path: &Path, json: &[u8], warnings: &mut Vec<String>) -> Result<T> {
     plan::oci::parse(json, warnings).map_err(|error| {
-        // Tracking the field costs time, so it is done only for an error.
+        // Parse again to find the name of the invalid field. Tracking names is slow, so the first parse omits it.
         let tracked = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(json));
         let field = match tracked {
             Err(tracked) if error.is_data() => format!("{}: ", tracked.path()),

@@ -23,11 +23,14 @@ use crate::spec::ContainerId;
 pub(super) struct NewCgroup {
     directories: CgroupPlan,
     settings: Vec<Setting>,
+    /// The systemd scope unit that owns the cgroup, with `--systemd-cgroup`.
     pub(super) scope: Option<Scope>,
+    /// The settings as properties of that unit. Empty without a scope.
     properties: Vec<Property>,
 }
 
 impl NewCgroup {
+    /// Plans the cgroup at `linux.cgroupsPath`, or at a default path, with the limits of `linux.resources`.
     pub(super) fn plan(global: &Global, id: &ContainerId, spec: &Spec) -> Result<Self> {
         let host = Hierarchy::of_host().context("detect the cgroup hierarchy")?;
         let linux = spec.linux().as_ref();
@@ -46,8 +49,8 @@ impl NewCgroup {
         };
         let directories = CgroupPlan::unrestricted(&host, &path);
         let location = &directories.location;
-        let none = LinuxResources::default();
-        let resources = linux.and_then(|linux| linux.resources().as_ref()).unwrap_or(&none);
+        let no_limits = LinuxResources::default();
+        let resources = linux.and_then(|linux| linux.resources().as_ref()).unwrap_or(&no_limits);
         let devices = DevicePolicy::new(resources.devices().as_deref().unwrap_or_default(), location.v2)?;
         let mut settings = cgroup::oci_limits(&host, location, resources, None)?;
         let mut properties = Vec::new();
@@ -99,11 +102,12 @@ impl NewCgroup {
         }
     }
 
-    /// Starts the scope, if there is one. It cannot exist without a process.
+    /// Starts the scope, if there is one, with the process `pid` in it. A scope cannot exist without a process, so this
+    /// step is separate from `create`, which runs before the fork.
     pub(super) fn start_scope(&self, pid: u32) -> Result<()> {
         let Some(scope) = &self.scope else { return Ok(()) };
         systemd::start(scope, self.location(), pid, &self.properties)?;
-        // systemd manages only some of the settings, and only some of the v1 hierarchies.
+        // systemd manages only some of the settings, and only some of the v1 hierarchies, so set up the rest here.
         self.apply()?;
         Ok(cgroup::attach(self.location(), pid)?)
     }
@@ -115,7 +119,8 @@ impl NewCgroup {
     }
 }
 
-/// Adds the configuration's field to the error of one of `settings`.
+/// Converts a cgroup error. If the step that failed is one of `settings`, the message names the field of `config.json`
+/// that asked for that step.
 pub(super) fn in_field(settings: &[Setting], error: CgroupError) -> Error {
     let failed = settings
         .iter()
@@ -133,7 +138,8 @@ pub(super) fn in_field(settings: &[Setting], error: CgroupError) -> Error {
 pub(super) fn remove(record: &Record, is_vacated: bool) -> Result<()> {
     let location = &record.cgroup;
     let deadline = Instant::now() + CGROUP_REMOVAL_MAX;
-    // Without its cgroup the scope is gone, and a unit of that name is someone else's.
+    // If systemd's directory for the cgroup is gone, so is the scope. A unit with its name then belongs to another
+    // container, and must not be stopped.
     let has_scope = record.scope.is_some() && location.directory("name=systemd").is_some_and(Path::exists);
     while let Err(error) = cgroup::remove(location) {
         if error.source.kind() != ErrorKind::ResourceBusy || Instant::now() > deadline {
@@ -142,10 +148,10 @@ pub(super) fn remove(record: &Record, is_vacated: bool) -> Result<()> {
         if !is_vacated {
             cgroup::kill(location).context("kill the cgroup")?;
         } else if !cgroup::all_pids(location).is_empty() {
-            // A later container has the same path.
+            // This container has no processes left, so these belong to a later container with the same cgroup path.
             return Ok(());
         }
-        // Cgroup v1 has no notification for this.
+        // Poll, because cgroup v1 does not notify when a cgroup becomes empty.
         std::thread::sleep(Duration::from_millis(1));
     }
     if has_scope && let Some(scope) = &record.scope {
@@ -154,7 +160,7 @@ pub(super) fn remove(record: &Record, is_vacated: bool) -> Result<()> {
     Ok(())
 }
 
-/// A relative path is also taken from the hierarchy's root.
+/// Normalizes `linux.cgroupsPath`. A relative path starts at the hierarchy's root, just as an absolute one does.
 fn absolute_path(path: &str) -> std::result::Result<String, Failure> {
     let names: Vec<&str> = path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
     if names.is_empty() || !stays_below(path) {
@@ -167,11 +173,13 @@ fn absolute_path(path: &str) -> std::result::Result<String, Failure> {
     Ok(format!("/{}", names.join("/")))
 }
 
+/// Returns whether `path` has no `..`, and so cannot lead out of the directory that it is joined to.
 pub(super) fn stays_below(path: &str) -> bool {
     !Path::new(path).components().any(|part| part == Component::ParentDir)
 }
 
-/// Containers under different roots may have the same ID.
+/// Returns the cgroup path for a configuration that names none. It includes a hash of `--root`, because containers
+/// under different roots may have the same ID.
 fn default_path(root: &Path, id: &ContainerId) -> String {
     let mut hasher = DefaultHasher::new();
     std::path::absolute(root).ok().hash(&mut hasher);

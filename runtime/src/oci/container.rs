@@ -20,6 +20,9 @@ use crate::signal::Signal;
 use crate::spec::{ContainerId, HookStage};
 use crate::sys::{self, SignalError};
 
+/// The PID in the OCI state of a container that has no init process.
+const NO_PID: u32 = 0;
+
 #[derive(Debug)]
 pub(super) struct Container {
     pub(super) id: ContainerId,
@@ -48,7 +51,8 @@ impl Container {
         if record.init.is_some() {
             return Self::new(id, directory, record);
         }
-        // Unless `create` holds the lock, it has just finished or was killed.
+        // The record names no init process yet. If the directory is locked, `create` is still at work. Otherwise
+        // `create` was killed, or has finished since the record was read, so read the record again.
         let is_creating = directory.is_locked();
         let record = if is_creating { record } else { directory.read_record()? };
         Ok(Self {
@@ -89,11 +93,11 @@ impl Container {
         }
     }
 
-    /// Returns the host PID of the init process, or 0 if it has exited.
+    /// Returns the host PID of the init process, or [`NO_PID`] if it has exited.
     pub(super) fn pid(&self) -> u32 {
         match &self.record.init {
             Some(identity) if self.init.is_some() => identity.pid,
-            _ => 0,
+            _ => NO_PID,
         }
     }
 
@@ -125,7 +129,7 @@ impl Container {
         if !self.ends_with_init() {
             cgroup::kill(&self.record.cgroup).context("kill the cgroup")?;
         }
-        // On cgroup v1, a frozen process does not exit.
+        // On cgroup v1, a killed process does not exit while it is frozen, so resume a paused container.
         cgroup::thaw(&self.record.cgroup).context("thaw the cgroup")
     }
 
@@ -145,18 +149,20 @@ impl Container {
             ));
         }
         cgroups::remove(&self.record, self.ends_with_init())?;
+        // The hooks are read from the state directory, so plan them before it is removed.
         let hooks = self.late_hooks();
         self.directory.remove()?;
         self.directory.unlock();
-        report_hooks(global, hooks, HookStage::Poststop, 0);
+        report_hooks(global, hooks, HookStage::Poststop, NO_PID);
         Ok(())
     }
 
     pub(super) fn run_poststart_hooks(&self, global: &Global) {
-        let pid = self.record.init.as_ref().map_or(0, |init| init.pid);
+        let pid = self.record.init.as_ref().map_or(NO_PID, |init| init.pid);
         report_hooks(global, self.late_hooks(), HookStage::Poststart, pid);
     }
 
+    /// Plans the hooks from the stored configuration. Returns `None` if there is no `poststart` or `poststop` hook.
     fn late_hooks(&self) -> Result<Option<HookPlan>> {
         if !self.record.has_late_hooks {
             return Ok(None);

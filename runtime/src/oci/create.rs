@@ -23,8 +23,11 @@ use crate::sys::SingleThread;
 /// What happens once the container exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
+    /// `create`: the init process waits for a later `start` command.
     WaitForStart,
+    /// `run --detach`: the container starts, and this program exits.
     Detach,
+    /// `run`: the container starts, and this program waits for it to exit.
     Foreground,
 }
 
@@ -71,6 +74,7 @@ struct Creation<'a> {
 }
 
 impl<'a> Creation<'a> {
+    /// Reads the bundle and plans the container, without changing anything on the host.
     fn load(global: &'a Global, options: &'a Create, mode: Mode) -> Result<Self> {
         let activated = activated_sockets();
         let preserved_descriptors = options.handoff.inherited_descriptors(activated)?;
@@ -90,7 +94,8 @@ impl<'a> Creation<'a> {
         let id = &options.target.id;
         let cgroup = NewCgroup::plan(global, id, &spec)?;
         let location = cgroup.location().clone();
-        let existing = CgroupPlan {
+        // `NewCgroup` sets the cgroup up, so the start plan gets its location and no steps.
+        let existing_cgroup = CgroupPlan {
             ancestors: Vec::new(),
             own: Vec::new(),
             limits: Vec::new(),
@@ -105,7 +110,7 @@ impl<'a> Creation<'a> {
             preserved_descriptors,
             capabilities,
         };
-        let plan = start_plan(&spec, &planning, existing, &mut warnings)?;
+        let plan = start_plan(&spec, &planning, existing_cgroup, &mut warnings)?;
         options
             .handoff
             .check_terminal(plan.process.terminal, mode != Mode::Foreground)?;
@@ -136,7 +141,8 @@ impl<'a> Creation<'a> {
         })
     }
 
-    /// Creates the container and, unless it must wait, starts it. The container is returned unlocked.
+    /// Creates the container and, unless it must wait for `start`, starts it. Returns the unlocked container, its init
+    /// process and, in foreground mode, the means to wait for that process.
     fn perform(self, single: &SingleThread) -> Result<(Container, Launched, Option<Foreground>)> {
         let Self {
             global,
@@ -158,11 +164,11 @@ impl<'a> Creation<'a> {
         }
         let mut container = Container::new(options.target.id.clone(), directory, record)?;
         let spawn = || -> Result<Launched> {
-            let gate = match mode {
+            let start_socket = match mode {
                 Mode::WaitForStart => Some(container.directory.listen_for_start()?),
                 Mode::Detach | Mode::Foreground => None,
             };
-            Ok(launch(single, plan, cgroup.create()?, gate)?)
+            Ok(launch(single, plan, cgroup.create()?, start_socket)?)
         };
         let mut process = spawn().inspect_err(|_| clean_up(global, &container))?;
         let prepared = prepare(&mut container, &cgroup, &mut process, options);
@@ -216,7 +222,8 @@ fn prepare(
     options.handoff.deliver(process, master)
 }
 
-/// Lets the init process continue without this one.
+/// Lets the prepared init process go on, either to wait for `start` or to execute its command, and unlocks the
+/// container. Returns a `Foreground` only in foreground mode.
 fn release(
     container: &Container,
     process: &mut Launched,

@@ -21,7 +21,7 @@ pub fn main() -> ExitCode {
     let (global, command) = match arguments {
         Arguments { version: true, .. } => {
             let version = env!("CARGO_PKG_VERSION");
-            // dockerd looks for a line that has the word "version".
+            // The last line repeats the first, because dockerd looks for a line that has the word "version".
             let printed = print(format_args!(
                 "shoal-runtime {version}\nspec: {SPEC_VERSION}\nshoal-runtime version {version}"
             ));
@@ -87,13 +87,16 @@ fn execute(global: &Global, command: Command) -> Result<u8> {
     Ok(0)
 }
 
+/// Prepares this program for a command that forks into a container. Checks that it runs as root with one thread, and
+/// protects its file from the container.
 fn ready_to_fork() -> Result<SingleThread> {
     if !rustix::process::geteuid().is_root() {
         return Err(Error::refused(NEEDS_ROOT));
     }
     let single = SingleThread::prove().context("count the threads")?;
     seal::run_read_only(&single).context("run this program from a read-only mount")?;
-    // Executing a descriptor may have named the process after its number.
+    // If `run_read_only` executed this program again through a descriptor, the kernel may have named the process after
+    // the descriptor's number. Restore the name.
     let _unnamed = rustix::thread::set_name(c"shoal-runtime");
     Ok(single)
 }

@@ -57,9 +57,11 @@ impl<T, E: Into<io::Error>> Context<T> for std::result::Result<T, E> {
     }
 }
 
-/// Words an errno as Go does: in lowercase and without its number.
+/// Formats an errno as Go, and therefore runc, does: in lowercase and without its number.
 fn describe(error: &io::Error) -> String {
     let text = error.to_string();
-    text.split_once(" (os error")
-        .map_or(text.clone(), |(bare, _)| bare.to_lowercase())
+    match text.split_once(" (os error") {
+        Some((description, _)) => description.to_lowercase(),
+        None => text,
+    }
 }

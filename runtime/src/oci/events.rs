@@ -46,9 +46,11 @@ pub(super) fn events(container: &Container, interval: Duration, once: bool) -> R
     }
 }
 
-/// A figure that the kernel does not report is 0. Block I/O is the sum over all devices.
+/// Converts the statistics to runc's format. A memory limit that is not set is `u64::MAX`.
+/// Any other figure that the kernel does not report is 0. Block I/O is the sum over all devices.
 fn usage(stats: &Stats) -> Value {
     let or_zero = |figure: Option<u64>| figure.unwrap_or(0);
+    // The page cache is called `cache` on cgroup v1 and `file` on v2.
     let cache = ["cache", "file"]
         .into_iter()
         .find_map(|name| stats.memory_counters.get(name).copied());
@@ -83,4 +85,5 @@ fn usage(stats: &Stats) -> Value {
     })
 }
 
+/// How often the cgroup's count of OOM kills is read.
 const OOM_CHECK_INTERVAL: Duration = Duration::from_millis(100);

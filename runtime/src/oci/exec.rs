@@ -20,7 +20,9 @@ use crate::sys::SingleThread;
 
 /// Returns the exit code of the process, or 0 if it is detached.
 pub(super) fn exec(single: &SingleThread, global: &Global, options: &Exec) -> Result<u8> {
-    let preserved_descriptors = options.handoff.inherited_descriptors(0)?;
+    // Socket activation applies only to a container's main process.
+    let activated_sockets = 0;
+    let preserved_descriptors = options.handoff.inherited_descriptors(activated_sockets)?;
     let (id, command) = split_id(&options.words)?;
     let mut container = Container::open(&global.root, id)?;
     let pid = container.pid();
@@ -96,21 +98,33 @@ pub(super) fn split_id(words: &[String]) -> Result<(ContainerId, &[String])> {
     }
 }
 
-/// Returns the container's process with the changes from the command line.
+/// Appends the items of the JSON array `added` to `list`. If `list` is missing, it becomes `added`.
+fn append(list: &mut Value, added: Value) {
+    match (list.as_array_mut(), added) {
+        (Some(items), Value::Array(added)) => items.extend(added),
+        (_, added) => *list = added,
+    }
+}
+
+/// Returns the name in a `NAME=value` pair.
+fn variable_name(pair: &str) -> &str {
+    pair.split_once('=').map_or(pair, |(name, _)| name)
+}
+
+/// Returns the container's process with the changes from the command line. It is edited as JSON, where assigning to a
+/// nested field creates the missing objects above it.
 fn from_command_line(spec: &Spec, options: &Exec, command: &[String]) -> Result<Process> {
     let mut process = match spec.process() {
         Some(process) => serde_json::to_value(process).context("encode the container's process")?,
         None => json!({"cwd": "/", "user": {}}),
     };
-    let append = |list: &mut Value, added: Value| match (list.as_array_mut(), added) {
-        (Some(list), Value::Array(added)) => list.extend(added),
-        (_, added) => *list = added,
-    };
     process["args"] = json!(command);
     process["terminal"] = json!(false);
-    let name = |pair: &str| pair.split('=').next().map(str::to_owned);
     if let Some(env) = process["env"].as_array_mut() {
-        env.retain(|old| !options.env.iter().any(|new| name(new) == old.as_str().and_then(name)));
+        for new_pair in &options.env {
+            let overridden = variable_name(new_pair);
+            env.retain(|old_pair| old_pair.as_str().map(variable_name) != Some(overridden));
+        }
     }
     append(&mut process["env"], json!(options.env));
     append(&mut process["user"]["additionalGids"], json!(options.additional_gids));
@@ -135,6 +149,7 @@ fn from_command_line(spec: &Spec, options: &Exec, command: &[String]) -> Result<
             process[key] = json!(value);
         }
     }
+    // Of the values that were added, only a capability's name can fail to parse.
     serde_json::from_value(process).map_err(|error| Error::refused(format!("invalid --cap: {error}")))
 }
 
@@ -143,6 +158,7 @@ fn target_cgroup(container: &CgroupLocation, init: u32, choices: &[String]) -> R
     let mut target = container.clone();
     for choice in choices {
         let invalid = |remedy: &str| Error::refused(format!("invalid --cgroup argument {choice:?}: {remedy}"));
+        // A choice without controllers yields one empty name, which selects every hierarchy.
         let (controllers, path) = choice.split_once(':').unwrap_or(("", choice));
         if !stays_below(path) {
             return Err(invalid("use a path below the container's cgroup"));
@@ -160,18 +176,29 @@ fn target_cgroup(container: &CgroupLocation, init: u32, choices: &[String]) -> R
             }
         }
     }
-    if let [(directory, _)] = &mut target.directories[..]
-        && container.v2
-        && choices.is_empty()
-        && fs::read(directory.join("cgroup.subtree_control")).is_ok_and(|enabled| !enabled.trim_ascii().is_empty())
+    // A v2 cgroup that has controllers enabled for its children cannot hold processes. Unless the caller has chosen a
+    // cgroup, the new process then joins the child cgroup that the init process has moved to.
+    let is_default_on_v2 = container.v2 && choices.is_empty();
+    if is_default_on_v2
+        && let [(directory, _)] = &mut target.directories[..]
+        && delegates_controllers(directory)
     {
-        // A v2 cgroup that has controllers enabled for its children cannot hold processes, so join the init process.
-        let own = fs::read_to_string(format!("/proc/{init}/cgroup")).context("read the init process's cgroup")?;
-        let own = own
-            .lines()
-            .find_map(|line| line.strip_prefix("0::"))
-            .unwrap_or_default();
-        directory.extend(Path::new(own).strip_prefix(&container.path));
+        let init_cgroup = v2_cgroup_of_init(init)?;
+        if let Ok(child) = Path::new(&init_cgroup).strip_prefix(&container.path) {
+            directory.push(child);
+        }
     }
     Ok(target)
+}
+
+/// Returns whether the v2 cgroup in `directory` has controllers enabled for its children.
+fn delegates_controllers(directory: &Path) -> bool {
+    fs::read(directory.join("cgroup.subtree_control")).is_ok_and(|enabled| !enabled.trim_ascii().is_empty())
+}
+
+/// Returns the path of the init process's v2 cgroup, from the hierarchy's root.
+fn v2_cgroup_of_init(pid: u32) -> Result<String> {
+    let memberships = fs::read_to_string(format!("/proc/{pid}/cgroup")).context("read the init process's cgroup")?;
+    let path = memberships.lines().find_map(|line| line.strip_prefix("0::"));
+    Ok(path.unwrap_or_default().to_owned())
 }

@@ -7,9 +7,12 @@ use crate::oci::SPEC_VERSION;
 use crate::plan::oci::mount_options;
 use crate::seccomp::Arch;
 
+/// Returns a JSON array of the space-separated `names`, each with `prefix` in front.
+fn prefixed(prefix: &str, names: &str) -> Value {
+    names.split(' ').map(|name| [prefix, name].concat()).collect()
+}
+
 pub(super) fn features() -> Value {
-    let prefixed =
-        |prefix: &str, names: &str| -> Value { names.split(' ').map(|name| [prefix, name].concat()).collect() };
     let architectures = if Arch::host() == Some(Arch::X86_64) {
         "X86_64 X86"
     } else {

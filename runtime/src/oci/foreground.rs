@@ -19,7 +19,8 @@ pub(super) struct Foreground {
 }
 
 impl Foreground {
-    /// Blocks all signals for the rest of this program. Call it before the process starts, so that it misses none.
+    /// Blocks all signals for the rest of this program. Call it before the process starts, so that every signal from
+    /// then on is forwarded. `master` is the master of the process's terminal, if this program must relay it.
     pub(super) fn new(master: Option<OwnedFd>) -> Result<Self> {
         sys::block_signals().context("block signals")?;
         let signals = SignalFd::new();
@@ -48,7 +49,9 @@ impl Foreground {
                 PollFd::new(&process.pidfd, PollFlags::IN),
                 PollFd::new(&self.signals, PollFlags::IN),
             ];
-            watched.extend(self.terminal.iter().flat_map(Relay::watched));
+            if let Some(terminal) = &self.terminal {
+                watched.extend(terminal.watched());
+            }
             rustix::io::retry_on_intr(|| poll(&mut watched, None))?;
             while let Some(number) = self.signals.take_pending()? {
                 self.forward(process, number);
@@ -64,6 +67,8 @@ impl Foreground {
         }
     }
 
+    /// Forwards a signal to the process. SIGCHLD and SIGPIPE concern only this program, and SIGWINCH resizes a relayed
+    /// terminal instead.
     fn forward(&self, process: &Launched, number: i32) {
         match (number, &self.terminal) {
             (libc::SIGCHLD | libc::SIGPIPE, _) => {}

@@ -14,7 +14,9 @@ use crate::wire::send_all;
 
 impl Handoff {
     /// Returns how many descriptors the process inherits after the standard streams: `activated` sockets from systemd,
-    /// then those of `--preserve-fds`. Must be called before this program opens any, since those would fill the gaps.
+    /// then those of `--preserve-fds`. Fails if one of them is not open.
+    ///
+    /// Call it before this program opens a file, which could take the number of a missing descriptor and pass for it.
     pub(super) fn inherited_descriptors(&self, activated: u16) -> Result<u32> {
         let count = u32::from(activated) + u32::from(self.preserve_fds);
         match (3..3 + count).find(|number| !Path::new(&format!("/proc/self/fd/{number}")).is_symlink()) {
@@ -35,7 +37,8 @@ impl Handoff {
         Ok(())
     }
 
-    /// Returns `master` unless it was sent to the console socket.
+    /// Sends the terminal's master and the pidfd to their sockets, and writes the PID file, each if the command line
+    /// asks for it. Returns `master` unless it was sent.
     pub(super) fn deliver(&self, process: &Launched, mut master: Option<OwnedFd>) -> Result<Option<OwnedFd>> {
         if let Some(socket) = &self.console_socket
             && let Some(master) = master.take()

@@ -34,6 +34,10 @@ pub(super) fn start(global: &Global, id: ContainerId) -> Result<()> {
     Ok(())
 }
 
+/// Sends a signal to the init process or, with `all`, to every process. SIGKILL always ends every process.
+///
+/// Fails with `NotRunning` if the init process has exited, unless `all` is set or the signal is SIGKILL for a container
+/// that shares its PID namespace.
 pub(super) fn kill(container: &Container, signal: &str, all: bool) -> Result<()> {
     let is_alive = container.init.is_some();
     // Signal 0 only asks whether the process exists.
@@ -43,7 +47,7 @@ pub(super) fn kill(container: &Container, signal: &str, all: bool) -> Result<()>
     };
     let may_have_processes = is_alive || !container.record.own_pid_namespace;
     match signal {
-        // In a shared PID namespace, other processes can outlive the init process.
+        // In a shared PID namespace, other processes can outlive the init process, so there may be some to kill.
         Some(Signal::KILL) if !container.record.own_pid_namespace => return container.kill(),
         Some(Signal::KILL) => container.kill()?,
         Some(signal) if all && may_have_processes => {
@@ -73,7 +77,7 @@ pub(super) fn pause(global: &Global, id: ContainerId) -> Result<()> {
                 "unable to freeze: a process is blocked in the kernel; try again later",
             ));
         }
-        // Cgroup v1 has no notification for this.
+        // Poll, because cgroup v1 does not notify when a cgroup has become frozen.
         std::thread::sleep(Duration::from_millis(1));
     }
     Ok(())
@@ -88,28 +92,30 @@ pub(super) fn resume(global: &Global, id: ContainerId) -> Result<()> {
 }
 
 pub(super) fn delete(global: &Global, id: ContainerId, force: bool) -> Result<()> {
-    let delete = || {
-        if force && let Ok(container) = Container::open(&global.root, id.clone()) {
-            // A command that holds the lock may be waiting for the container.
-            container.kill()?;
-        }
-        let directory = StateDirectory::open(&global.root, &id)?;
-        directory.lock()?;
-        let container = match directory.read_record() {
-            // `create` was killed before it did anything else.
-            Err(Error::NotFound) => return directory.remove(),
-            record => Container::new(id, directory, record?)?,
-        };
-        match container.status() {
-            status @ (Status::Running | Status::Paused) if !force => Err(Error::refused(format!(
-                "cannot delete container {} that is not stopped: {status}",
-                container.id
-            ))),
-            _ => container.destroy(global),
-        }
-    };
-    match delete() {
+    match delete_existing(global, id, force) {
         Err(Error::NotFound) if force => Ok(()),
         outcome => outcome,
+    }
+}
+
+/// Like [`delete`], but fails with `NotFound` for a missing container even with `force`.
+fn delete_existing(global: &Global, id: ContainerId, force: bool) -> Result<()> {
+    if force && let Ok(container) = Container::open(&global.root, id.clone()) {
+        // Kill before locking, because the command that holds the lock may be waiting for the container.
+        container.kill()?;
+    }
+    let directory = StateDirectory::open(&global.root, &id)?;
+    directory.lock()?;
+    let container = match directory.read_record() {
+        // `create` was killed before it wrote the record, so only the directory exists.
+        Err(Error::NotFound) => return directory.remove(),
+        record => Container::new(id, directory, record?)?,
+    };
+    match container.status() {
+        status @ (Status::Running | Status::Paused) if !force => Err(Error::refused(format!(
+            "cannot delete container {} that is not stopped: {status}",
+            container.id
+        ))),
+        _ => container.destroy(global),
     }
 }

@@ -26,6 +26,10 @@ pub(super) fn state(container: &Container) -> Result<()> {
     print(format_args!("{:#}", describe(container)))
 }
 
+/// The fields of a container's state that `list` shows as columns. Their names in uppercase are the headings.
+const TABLE_FIELDS: [&str; 6] = ["id", "pid", "status", "bundle", "created", "owner"];
+
+/// Returns a container's state as `state` prints it. `list` shows the same object, or some of its fields.
 fn describe(container: &Container) -> Value {
     let record = &container.record;
     let mut state = json!({
@@ -54,18 +58,28 @@ pub(super) fn list(global: &Global, format: Format, quiet: bool) -> Result<()> {
             Err(error) => global.warn(error),
         }
     }
-    let cell = |value: &Value| value.as_str().map_or_else(|| value.to_string(), printable);
+    if quiet {
+        return states.iter().try_for_each(|state| print(field_text(state, "id")));
+    }
     match format {
-        _ if quiet => states.iter().try_for_each(|state| print(cell(&state["id"]))),
-        Format::Json => print(if states.is_empty() { Value::Null } else { states.into() }),
+        // runc prints `null` instead of an empty array.
+        Format::Json if states.is_empty() => print(Value::Null),
+        Format::Json => print(Value::Array(states)),
         Format::Table => {
-            let keys = ["id", "pid", "status", "bundle", "created", "owner"];
-            let mut rows = vec![keys.map(str::to_uppercase)];
+            let mut rows = vec![TABLE_FIELDS.map(str::to_uppercase)];
             for state in &states {
-                rows.push(keys.map(|key| cell(&state[key])));
+                rows.push(TABLE_FIELDS.map(|field| field_text(state, field)));
             }
             print_table(&rows)
         }
+    }
+}
+
+/// Returns one field of a state from [`describe`] as text for a terminal, without JSON's quotes.
+fn field_text(state: &Value, field: &str) -> String {
+    match &state[field] {
+        Value::String(text) => printable(text),
+        other => other.to_string(),
     }
 }
 
@@ -111,11 +125,13 @@ pub(super) fn processes(global: &Global, format: Format, words: &[String]) -> Re
     if format == Format::Json {
         return print(json!(pids));
     }
-    let output = Command::new("ps")
-        .args(options)
-        .args(options.is_empty().then_some("-ef"))
-        .output()
-        .context("run ps")?;
+    let mut ps = Command::new("ps");
+    if options.is_empty() {
+        ps.arg("-ef");
+    } else {
+        ps.args(options);
+    }
+    let output = ps.output().context("run ps")?;
     if !output.status.success() {
         return Err(Error::refused(format!(
             "ps failed: {}",
@@ -128,10 +144,10 @@ pub(super) fn processes(global: &Global, format: Format, words: &[String]) -> Re
     let column = column.ok_or(Error::refused(
         "couldn't find PID field in ps output: select a PID column",
     ))?;
-    let pid = |line: &str| line.split_whitespace().nth(column)?.parse::<u32>().ok();
+    let pid_of = |line: &str| line.split_whitespace().nth(column)?.parse::<u32>().ok();
     print(printable(header))?;
     for line in text.lines() {
-        if pid(line).is_some_and(|pid| pids.contains(&pid)) {
+        if pid_of(line).is_some_and(|pid| pids.contains(&pid)) {
             print(printable(line))?;
         }
     }

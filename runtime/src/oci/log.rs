@@ -14,7 +14,7 @@ use crate::oci::arguments::{Global, LogFormat};
 impl Global {
     pub(super) fn error(&self, message: impl Display) {
         if self.append("error", &message) {
-            // An engine that did not find the error in the log would show this.
+            // Also print the bare message: an engine that does not find the error in the log shows standard error.
             print_to_stderr(&printable(&message.to_string()));
         } else {
             self.print("error", &message);

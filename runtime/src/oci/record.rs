@@ -24,7 +24,8 @@ pub(super) struct Record {
     pub(super) annotations: BTreeMap<String, String>,
     pub(super) cgroup: CgroupLocation,
     pub(super) scope: Option<Scope>,
-    /// If so, the kernel kills all other processes when the init process exits.
+    /// Whether the container has a PID namespace of its own. If so, the kernel kills all other processes when the init
+    /// process exits.
     pub(super) own_pid_namespace: bool,
     /// The configuration has poststart or poststop hooks.
     pub(super) has_late_hooks: bool,
@@ -43,7 +44,8 @@ pub(super) struct ProcessIdentity {
 
 impl ProcessIdentity {
     pub(super) fn of(pid: u32) -> io::Result<Self> {
-        // The second field is the name in parentheses, which may contain any byte. The start time is field 22.
+        // The second field is the name in parentheses, which may contain any byte. The start time is field 22,
+        // which has index 19 among the fields after the name.
         let stat = fs::read(format!("/proc/{pid}/stat"))?;
         let stat = String::from_utf8_lossy(&stat);
         let start_time = stat
@@ -62,17 +64,17 @@ impl ProcessIdentity {
     pub(super) fn open(&self) -> io::Result<Option<OwnedFd>> {
         let pid = Pid::from_raw(self.pid.cast_signed()).ok_or(io::ErrorKind::InvalidData)?;
         let pidfd = match pidfd_open(pid, PidfdFlags::empty()) {
-            // The last two mean that the number now belongs to a thread.
+            // ESRCH means that the PID is unused. EINVAL and ENOENT mean that it now belongs to a thread.
             Err(Errno::SRCH | Errno::INVAL | Errno::NOENT) => return Ok(None),
             opened => opened?,
         };
-        // If the process of the pidfd is alive after the comparison, it is the one that was compared.
+        // Read the identity first, and then check that the pidfd's process is still alive. If it is, the PID cannot
+        // have been reused in between, so the identity is that of the pidfd's process.
         let current = Self::of(self.pid);
         if wait_for_exit(&pidfd, Duration::ZERO)? {
-            Ok(None)
-        } else {
-            Ok((current? == *self).then_some(pidfd))
+            return Ok(None);
         }
+        if current? == *self { Ok(Some(pidfd)) } else { Ok(None) }
     }
 }
 

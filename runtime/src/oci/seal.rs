@@ -25,10 +25,16 @@ pub(super) fn run_read_only(single: &SingleThread) -> io::Result<()> {
     if sys::switch_program_file(single, &mount).is_ok() {
         return Ok(());
     }
-    let c_string = |text: OsString| CString::new(text.into_vec());
-    let arguments: Vec<CString> = std::env::args_os().map(c_string).collect::<Result<_, _>>()?;
-    let variable = |(name, value): (OsString, OsString)| c_string([name, "=".into(), value].into_iter().collect());
-    let environment: Vec<CString> = std::env::vars_os().map(variable).collect::<Result<_, _>>()?;
+    let mut arguments = Vec::new();
+    for argument in std::env::args_os() {
+        arguments.push(CString::new(argument.into_vec())?);
+    }
+    let mut environment = Vec::new();
+    for (name, value) in std::env::vars_os() {
+        let pair = OsString::from_iter([name, OsString::from("="), value]);
+        environment.push(CString::new(pair.into_vec())?);
+    }
+    // This returns only if it fails. After a success, the new program finds its file read-only and returns above.
     Err(sys::execute_file(&mount, &arguments, &environment))
 }
 

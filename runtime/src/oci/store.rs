@@ -28,16 +28,7 @@ impl StateDirectory {
     /// Creates and locks the directory.
     pub(super) fn create(root: &Path, id: &ContainerId) -> Result<Self> {
         let path = root.join(id.as_str());
-        let create = || DirBuilder::new().mode(0o700).create(&path);
-        let created = create().or_else(|error| match error.kind() {
-            ErrorKind::NotFound => DirBuilder::new()
-                .mode(0o700)
-                .recursive(true)
-                .create(root)
-                .and_then(|()| create()),
-            _ => Err(error),
-        });
-        match created {
+        match create_in_root(root, &path) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => return Err(Error::Exists),
             created => created.context(format_args!("create {}", path.display()))?,
         }
@@ -60,8 +51,9 @@ impl StateDirectory {
     /// Waits for the lock. Fails with `NotFound` if the container was deleted meanwhile.
     pub(super) fn lock(&self) -> Result<()> {
         flock(&self.handle, FlockOperation::LockExclusive).context("lock the state directory")?;
-        let own = self.handle.metadata().context("examine the state directory")?;
-        if fs::metadata(&self.path).is_ok_and(|named| named.ino() == own.ino()) {
+        let locked = self.handle.metadata().context("examine the state directory")?;
+        // The path may by now lead to nothing, or to the directory of a new container with the same ID.
+        if fs::metadata(&self.path).is_ok_and(|at_path| at_path.ino() == locked.ino()) {
             Ok(())
         } else {
             Err(Error::NotFound)
@@ -69,7 +61,7 @@ impl StateDirectory {
     }
 
     pub(super) fn unlock(&self) {
-        // Exiting releases the lock too.
+        // A failure is harmless, because exiting releases the lock too.
         let _held = flock(&self.handle, FlockOperation::Unlock);
     }
 
@@ -91,7 +83,7 @@ impl StateDirectory {
 
     pub(super) fn write_record(&self, record: &Record) -> Result<()> {
         let bytes = serde_json::to_vec(record).context("encode the container's state")?;
-        // No container outlives a power failure.
+        // The record is not synced, because no container outlives a power failure.
         write_atomic(
             &self.path.join("state.new"),
             &self.path.join(RECORD),
@@ -115,7 +107,8 @@ impl StateDirectory {
         UnixStream::connect(self.file(GATE)).context("connect to the created container")
     }
 
-    /// Returns whether the init process still listens for `start`. It ignores a connection that sends nothing.
+    /// Returns whether the init process still listens for `start`. The test connects without sending anything,
+    /// which does not start the container.
     pub(super) fn waits_for_start(&self) -> bool {
         let probe = || {
             let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
@@ -136,18 +129,31 @@ impl StateDirectory {
                 self.path.display()
             )));
         }
-        // A file that remains makes the last step fail.
+        // Errors are ignored here: some of the files may not exist, and one that remains makes `remove_dir` fail.
         for name in names {
             let _removed = fs::remove_file(self.path.join(name));
         }
         fs::remove_dir(&self.path).context(what)
     }
 
-    /// Returns a path through the descriptor. It fits a socket address, and cannot lead to a later container's file.
+    /// Returns the path of a file in the directory, by way of the directory's open descriptor in `/proc`. That path is
+    /// short enough for a socket address, and cannot lead to the file of a later container with the same ID.
     fn file(&self, name: &str) -> PathBuf {
         descriptor_path(&self.handle).join(name)
     }
 }
 
+/// Creates the directory `path`, and first its parent `root` if that is missing. Fails if `path` exists.
+fn create_in_root(root: &Path, path: &Path) -> std::io::Result<()> {
+    match DirBuilder::new().mode(0o700).create(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            DirBuilder::new().mode(0o700).recursive(true).create(root)?;
+            DirBuilder::new().mode(0o700).create(path)
+        }
+        outcome => outcome,
+    }
+}
+
 const RECORD: &str = "state.json";
+/// The socket on which a created container's init process waits for `start`.
 const GATE: &str = "start.sock";

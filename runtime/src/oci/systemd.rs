@@ -22,6 +22,7 @@ pub(super) fn start(scope: &Scope, location: &CgroupLocation, pid: u32, limits: 
     let accounting = ["CPU", "Memory", "Tasks", if location.v2 { "IO" } else { "BlockIO" }];
     properties.extend(accounting.map(|kind| property(&format!("{kind}Accounting"), "b", [true])));
     properties.extend_from_slice(limits);
+    // The arguments are the unit's name, the job mode, the properties, and an empty array of auxiliary units.
     let words = [
         vec![scope.unit.clone(), "fail".to_owned()],
         array(&properties),
@@ -39,15 +40,14 @@ pub(super) fn start(scope: &Scope, location: &CgroupLocation, pid: u32, limits: 
             outcome => break outcome.context(&what)?,
         }
     }
-    // The call only queues a job. systemd moves the process after it has written the limits.
-    let owned = location
-        .directory("name=systemd")
-        .map(|directory| (directory.to_owned(), Vec::new()));
-    let owned = CgroupLocation {
-        directories: owned.into_iter().collect(),
-        ..location.clone()
+    // The call only queues a job. systemd moves the process after it has written the limits, so the scope is ready
+    // once the process appears in the hierarchy that systemd itself manages.
+    let mut systemd_cgroup = location.clone();
+    systemd_cgroup.directories = match location.directory("name=systemd") {
+        Some(directory) => vec![(directory.to_owned(), Vec::new())],
+        None => Vec::new(),
     };
-    while !cgroup::all_pids(&owned).contains(&pid) {
+    while !cgroup::all_pids(&systemd_cgroup).contains(&pid) {
         if Instant::now() > deadline {
             return Err(io::Error::other("it did not start in time; see systemd's journal")).context(what);
         }
@@ -56,7 +56,9 @@ pub(super) fn start(scope: &Scope, location: &CgroupLocation, pid: u32, limits: 
     Ok(())
 }
 
+/// Changes the properties of a running scope.
 pub(super) fn set_properties(scope: &Scope, properties: &[Property]) -> Result<()> {
+    // `true` is the argument `runtime`: the change is not kept across a reboot.
     let words = [vec![scope.unit.clone(), "true".to_owned()], array(properties)].concat();
     call("SetUnitProperties", "sba(sv)", &words).context(format_args!("update the systemd unit {}", scope.unit))
 }
@@ -69,10 +71,12 @@ pub(super) fn stop(scope: &Scope) -> Result<()> {
     }
 }
 
+/// Returns the words of a D-Bus array as `busctl` takes it: the number of items, and then the items.
 fn array(properties: &[Property]) -> Vec<String> {
     [vec![properties.len().to_string()], properties.concat()].concat()
 }
 
+/// Calls a method of systemd's manager. `signature` gives the D-Bus types of the arguments that `words` spell out.
 fn call(method: &str, signature: &str, words: &[String]) -> io::Result<()> {
     let output = Command::new("busctl")
         .args([

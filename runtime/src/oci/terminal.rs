@@ -16,16 +16,19 @@ use crate::limits::TERMINAL_DRAIN_READS_MAX;
 pub(super) struct Relay {
     master: OwnedFd,
     stdin: Stdin,
+    /// The mode to restore on the caller's terminal, or `None` if standard input is not a terminal.
     saved_mode: Option<Termios>,
     /// Input that the pseudo-terminal has not accepted yet. No more is read meanwhile.
     pending: Vec<u8>,
+    /// Standard input has not ended or failed.
     has_input: bool,
+    /// The last read of the master found the terminal still open, so more output may come.
     has_output: bool,
 }
 
 impl Relay {
     pub(super) fn new(master: OwnedFd) -> io::Result<Self> {
-        // A blocking write would deadlock with a process that is blocked on its own output.
+        // Make the master non-blocking. A blocking write would deadlock with a process that is blocked on its output.
         rustix::io::ioctl_fionbio(&master, true)?;
         // Only a terminal needs a carriage return at the end of each line.
         if !isatty(stdout()) {
@@ -67,14 +70,19 @@ impl Relay {
         master.into_iter().chain(self.input())
     }
 
+    /// Returns the event of standard input becoming readable, unless it has ended or earlier input is still pending.
     fn input(&self) -> Option<PollFd<'_>> {
-        (self.has_input && self.pending.is_empty()).then(|| PollFd::new(&self.stdin, PollFlags::IN))
+        if self.has_input && self.pending.is_empty() {
+            Some(PollFd::new(&self.stdin, PollFlags::IN))
+        } else {
+            None
+        }
     }
 
     /// Copies what is available, without waiting for more.
     pub(super) fn transfer(&mut self) {
         self.copy_output();
-        // Standard input is shared with the caller, so it cannot be made non-blocking.
+        // Standard input is shared with the caller, so it cannot be made non-blocking. Poll it before reading.
         let is_readable = |input| poll(&mut [input], Some(&Timespec::default())) == Ok(1);
         if self.input().is_some_and(is_readable) {
             let mut buffer = [0; BUFFER_BYTES];
@@ -104,7 +112,7 @@ impl Relay {
     fn copy_output(&mut self) -> bool {
         let mut buffer = [0; BUFFER_BYTES];
         let outcome = read(&self.master, &mut buffer);
-        // EIO means that no process has the terminal open.
+        // Any other outcome ends the output. The usual one is EIO, once no process has the terminal open.
         self.has_output = matches!(outcome, Ok(1..) | Err(Errno::AGAIN));
         let Ok(count @ 1..) = outcome else { return false };
         let mut rest = &buffer[..count];

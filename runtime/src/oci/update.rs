@@ -17,7 +17,7 @@ pub(super) fn update(global: &Global, options: &Update) -> Result<()> {
         return Err(Error::NotRunning);
     }
     if let Some(devices) = resources.devices().as_ref().filter(|devices| !devices.is_empty()) {
-        // Some engines send the whole of linux.resources again.
+        // Device rules cannot change. Unchanged ones are accepted, because some engines resend all of linux.resources.
         let config = container.config()?;
         let configured = config
             .linux()
@@ -34,16 +34,17 @@ pub(super) fn update(global: &Global, options: &Update) -> Result<()> {
     let settings = cgroup::oci_limits(&host, location, &resources, Some(cgroup::current_limits(location)))?;
     let steps = settings.iter().map(|setting| &setting.step);
     let apply = || cgroup::apply_or_revert(steps.clone()).map_err(|error| in_field(&settings, error));
-    // The kernel validates the values, and systemd does not.
+    // Write to the kernel before telling systemd, because only the kernel rejects invalid values.
     apply()?;
     let Some(scope) = &container.record.scope else {
         return Ok(());
     };
     systemd::set_properties(scope, &cgroup::limit_properties(&settings, location.v2))?;
-    // systemd has written rounded values.
+    // systemd has overwritten the cgroup's files with rounded values, so write the exact ones again.
     apply()
 }
 
+/// Returns the limits from the `--resources` file, overridden by those of the other options.
 fn requested(options: &Update) -> Result<LinuxResources> {
     let base: LinuxResources = match &options.resources {
         Some(path) => bundle::parse(path, &bundle::read(path)?, &mut Vec::new())?,

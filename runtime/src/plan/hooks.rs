@@ -46,7 +46,7 @@ impl HookPlan {
         }))
     }
 
-    /// Returns the plan for hooks that find the bundle and the root file system at other paths.
+    /// Returns a copy of the plan that gives the hooks these paths for the bundle and the root file system.
     pub(crate) fn with_paths(&self, bundle: &str, root: &str) -> serde_json::Result<Self> {
         let mut plan = Self {
             root: Some(root.into()),
@@ -94,6 +94,7 @@ impl HookPlan {
             HookStage::Poststart => "running",
             HookStage::Poststop => "stopped",
         };
+        // The init process has exited by `Poststop`, which the state shows as PID 0.
         let pid = if stage == HookStage::Poststop { 0 } else { pid };
         let mut state = oci_state(&self.id, &self.hooks.bundle, &self.hooks.annotations, status, pid);
         if let Some(root) = &self.root {
@@ -103,6 +104,7 @@ impl HookPlan {
     }
 }
 
+/// Returns a container's state in the format of the OCI runtime specification.
 pub(super) fn oci_state(
     id: &str,
     bundle: &Path,

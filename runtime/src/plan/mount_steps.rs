@@ -60,7 +60,7 @@ pub(crate) struct PlannedBind {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct IdMap {
-    /// Defaults to those of the container's user namespace.
+    /// `None` selects the mappings of the container's user namespace.
     pub(crate) mappings: Option<IdMappings>,
     pub(crate) recursive: bool,
 }
@@ -121,48 +121,49 @@ impl PlannedFilesystem {
 
 /// Plans bind mounts of a cgroup: on v2 its directory, and on v1 a tmpfs with a directory for each hierarchy.
 pub(super) fn cgroup_mounts(target: &Path, cgroup: &CgroupLocation, writable: bool) -> Vec<PlannedMount> {
-    let (read_only, attribute) = if writable {
-        (0, 0)
-    } else {
-        (libc::MS_RDONLY, sys::ATTR_RDONLY)
-    };
-    let bind = |target: PathBuf, source: &Path| {
-        let change = MountAttributes {
-            set: attribute | sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC,
-            // Under systemd the source is shared, and mounts on top of the copy would appear on the host.
-            propagation: Some(Propagate::Private),
-            ..MountAttributes::default()
-        };
-        let bind = PlannedBind {
-            source: source.to_owned(),
-            changes: vec![change],
-            ..PlannedBind::default()
-        };
-        PlannedMount::new(target, PlannedKind::Bind(bind))
-    };
+    let read_only_flag = if writable { 0 } else { libc::MS_RDONLY };
     if cgroup.v2 {
         return cgroup
             .directories
             .iter()
-            .map(|(directory, _)| bind(target.to_owned(), directory))
+            .map(|(directory, _)| bind_cgroup_directory(target.to_owned(), directory, writable))
             .collect();
     }
     let mut mounts = vec![PlannedMount::filesystem(
         target,
-        PlannedFilesystem::new("tmpfs", HARDENED | read_only, "mode=755"),
+        PlannedFilesystem::new("tmpfs", HARDENED | read_only_flag, "mode=755"),
     )];
-    for (directory, names) in &cgroup.directories {
-        let joined = names.join(",");
+    for (directory, controllers) in &cgroup.directories {
+        // A hierarchy's directory is named after its controllers, as in `cpu,cpuacct`. `name=systemd` is `systemd`.
+        let joined = controllers.join(",");
         let name = joined.strip_prefix("name=").unwrap_or(&joined);
-        mounts.push(bind(target.join(name), directory));
-        for single in name.split(',').filter(|single| *single != name) {
+        mounts.push(bind_cgroup_directory(target.join(name), directory, writable));
+        // Each controller of a shared hierarchy gets a symlink, such as `cpu` to `cpu,cpuacct`.
+        for controller in name.split(',').filter(|controller| *controller != name) {
             mounts.push(PlannedMount::new(
-                target.join(single),
+                target.join(controller),
                 PlannedKind::Symlink(name.to_owned()),
             ));
         }
     }
     mounts
+}
+
+/// Plans a bind mount of the host's cgroup directory `source`.
+fn bind_cgroup_directory(target: PathBuf, source: &Path, writable: bool) -> PlannedMount {
+    let read_only = if writable { 0 } else { sys::ATTR_RDONLY };
+    let change = MountAttributes {
+        set: read_only | sys::ATTR_NOSUID | sys::ATTR_NODEV | sys::ATTR_NOEXEC,
+        // Under systemd the source is shared. Unless the copy is private, mounts on top of it appear on the host.
+        propagation: Some(Propagate::Private),
+        ..MountAttributes::default()
+    };
+    let bind = PlannedBind {
+        source: source.to_owned(),
+        changes: vec![change],
+        ..PlannedBind::default()
+    };
+    PlannedMount::new(target, PlannedKind::Bind(bind))
 }
 
 /// Returns the nodes to create, one for each path. A bind mount shows the host's files, so none is created there.
@@ -195,10 +196,10 @@ pub(super) fn is_in_bind(path: &Path, mounts: &[PlannedMount]) -> bool {
         };
         filesystem.flags & libc::MS_REMOUNT != 0
     };
-    let top = mounts
+    let visible_mount = mounts
         .iter()
         .rfind(|mount| path.starts_with(&mount.target) && !is_remount(mount));
-    top.is_some_and(|mount| matches!(mount.kind, PlannedKind::Bind(_)))
+    visible_mount.is_some_and(|mount| matches!(mount.kind, PlannedKind::Bind(_)))
 }
 
 /// Rejects mounts on or under /proc, except over a few harmless files. The runtime and the container must be able to
@@ -214,7 +215,7 @@ pub(super) fn check_proc(field: &str, target: &Target) -> Result<(), Failure> {
 impl fmt::Display for PlannedMount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.target.display())?;
-        let mut detached: &[MountAttributes] = &[];
+        let mut bind_changes: &[MountAttributes] = &[];
         match &self.kind {
             PlannedKind::Filesystem(PlannedFilesystem { kind, flags, data, .. }) => {
                 write!(f, "{kind} {flags:#x} {data:?}")?
@@ -226,11 +227,11 @@ impl fmt::Display for PlannedMount {
                     if bind.recursive { "rbind" } else { "bind" },
                     bind.source.display()
                 )?;
-                detached = &bind.changes;
+                bind_changes = &bind.changes;
             }
             other => write!(f, "{other:?}")?,
         }
-        for change in detached.iter().chain(&self.changes).chain(&self.last_changes) {
+        for change in bind_changes.iter().chain(&self.changes).chain(&self.last_changes) {
             write!(f, ", {}", if change.recursive { "recursively " } else { "" })?;
             match change.propagation {
                 Some(propagation) if change.set == 0 => write!(f, "{propagation:?}")?,
@@ -241,6 +242,7 @@ impl fmt::Display for PlannedMount {
     }
 }
 
+/// The flags of a file system that must not provide setuid files, device nodes or programs.
 pub(super) const HARDENED: u64 = libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC;
 
 /// The files under /proc that may be mounted over, for tools such as lxcfs. The list is runc's.

@@ -32,27 +32,33 @@ pub(super) fn plan_mounts(spec: &ContainerSpec, cgroup: &CgroupLocation) -> Resu
         requested.push(planned);
     }
     requested.sort_by_key(|mount| mount.target.components().count());
-    for index in 0..requested.len() {
-        if let [outer, deeper @ ..] = &mut requested[index..]
-            && let PlannedKind::Overlay(overlay) = &mut outer.kind
-            && !overlay.writable
-            && deeper.iter().any(|inner| inner.target.starts_with(&outer.target))
-        {
-            // The image may lack their mount points, so it becomes read-only once those exist.
-            overlay.writable = true;
-            outer.last_changes.push(MountAttributes {
-                set: sys::ATTR_RDONLY,
-                ..MountAttributes::default()
-            });
-        }
-    }
-    let replaced = |target: &Path| requested.iter().any(|mount| target.starts_with(&mount.target));
+    defer_read_only_overlays(&mut requested);
+    let is_replaced = |target: &Path| requested.iter().any(|mount| target.starts_with(&mount.target));
     let mut all: Vec<PlannedMount> = default_mounts(spec, cgroup)
         .into_iter()
-        .filter(|mount| !replaced(&mount.target))
+        .filter(|mount| !is_replaced(&mount.target))
         .collect();
     all.extend(requested);
     Ok(all)
+}
+
+/// Keeps each read-only overlay that has submounts writable until all mounts exist, because its image may lack their
+/// mount points. `mounts` must list each parent before its submounts.
+fn defer_read_only_overlays(mounts: &mut [PlannedMount]) {
+    let mut remaining = mounts;
+    while let [mount, later_mounts @ ..] = remaining {
+        if let PlannedKind::Overlay(overlay) = &mut mount.kind {
+            let has_submount = later_mounts.iter().any(|later| later.target.starts_with(&mount.target));
+            if has_submount && !overlay.writable {
+                overlay.writable = true;
+                mount.last_changes.push(MountAttributes {
+                    set: sys::ATTR_RDONLY,
+                    ..MountAttributes::default()
+                });
+            }
+        }
+        remaining = later_mounts;
+    }
 }
 
 /// Returns the mounts that every container gets by default.
@@ -88,21 +94,27 @@ fn default_mounts(spec: &ContainerSpec, cgroup: &CgroupLocation) -> Vec<PlannedM
     ));
     // An mqueue mount shows the queues of the mounting process's IPC namespace, which may be the host's.
     mounts.push(mount("/dev/mqueue", "mqueue", HARDENED, ""));
-    mounts.extend(match spec.namespaces.ipc {
-        Namespace::New if spec.shm_size == 0 => None,
-        Namespace::New => Some(mount(
-            "/dev/shm",
-            "tmpfs",
-            HARDENED,
-            &format!("mode=1777,size={}", spec.shm_size),
-        )),
-        Namespace::Host => Some(PlannedMount::new(
-            "/dev/shm",
-            plan_bind(&BindMount::new("/dev/shm", false), false),
-        )),
-        Namespace::Container(_) => Some(PlannedMount::new("/dev/shm", PlannedKind::JoinedShm)),
-    });
+    if let Some(shm) = shm_mount(spec) {
+        mounts.push(shm);
+    }
     mounts
+}
+
+/// Plans the `/dev/shm` that belongs to the container's IPC namespace. A new namespace gets none if its size is zero.
+fn shm_mount(spec: &ContainerSpec) -> Option<PlannedMount> {
+    match spec.namespaces.ipc {
+        Namespace::New if spec.shm_size == 0 => None,
+        Namespace::New => {
+            let tmpfs = PlannedFilesystem::new("tmpfs", HARDENED, format!("mode=1777,size={}", spec.shm_size));
+            Some(PlannedMount::filesystem("/dev/shm", tmpfs))
+        }
+        Namespace::Host => {
+            let host_shm = BindMount::new("/dev/shm", false);
+            let has_user_namespace = spec.namespaces.user.is_some();
+            Some(PlannedMount::new("/dev/shm", plan_bind(&host_shm, has_user_namespace)))
+        }
+        Namespace::Container(_) => Some(PlannedMount::new("/dev/shm", PlannedKind::JoinedShm)),
+    }
 }
 
 pub(super) fn plan_device(node: &DeviceNode) -> PlannedDevice {
@@ -220,7 +232,9 @@ fn plan_bind(bind: &BindMount, has_user_namespace: bool) -> PlannedKind {
 fn plan_tmpfs(tmpfs: &TmpfsMount) -> Result<PlannedFilesystem, Failure> {
     let mut flags = HARDENED;
     let mut data = vec![format!("mode={:o}", tmpfs.mode.unwrap_or(0o1777) & 0o7777)];
-    data.extend(tmpfs.size.map(|size| format!("size={size}")));
+    if let Some(size) = tmpfs.size {
+        data.push(format!("size={size}"));
+    }
     for word in tmpfs
         .options
         .iter()
@@ -242,8 +256,9 @@ fn plan_tmpfs(tmpfs: &TmpfsMount) -> Result<PlannedFilesystem, Failure> {
             "nostrictatime" => flags &= !libc::MS_STRICTATIME,
             "nodiratime" => flags |= libc::MS_NODIRATIME,
             "diratime" => flags &= !libc::MS_NODIRATIME,
-            // These describe a new mount already. As with mount(2), `norelatime` alone leaves the kernel's default.
+            // These ask for what a new mount has anyway. As with mount(2), `norelatime` alone changes nothing.
             "relatime" | "norelatime" | "nomand" | "defaults" => {}
+            // `plan_mount` turns these into changes of the attached mount.
             _ if propagation(word).is_some() => {}
             "noswap" | "sync" | "async" | "dirsync" => data.push(word.to_owned()),
             _ => match word.split_once('=') {
@@ -258,6 +273,7 @@ fn plan_tmpfs(tmpfs: &TmpfsMount) -> Result<PlannedFilesystem, Failure> {
     Ok(PlannedFilesystem::new("tmpfs", flags, data.join(",")))
 }
 
+/// The `NAME=value` options that are passed on to tmpfs. A later value replaces an earlier one.
 const TMPFS_OPTIONS: &[&str] = &[
     "size",
     "mode",

@@ -15,7 +15,8 @@ use crate::spec::{ContainerId, IdMappings, IdRange, Namespace, Namespaces, Netwo
 pub(crate) struct NamespacePlan {
     pub(crate) new: i32,
     pub(crate) joins: Vec<(i32, JoinSource)>,
-    /// The namespaces whose settings the plan changes. A path to the runtime's own is refused for these.
+    /// The namespaces whose settings, such as sysctls, the plan changes. Joining one of these by a path that leads to
+    /// the runtime's own namespace is refused, because the change would affect the host.
     pub(crate) modified: i32,
     /// The user namespace, which is in neither `new` nor `joins`. It owns the new namespaces.
     pub(crate) user: Option<UserPlan>,
@@ -69,10 +70,12 @@ impl NamespacePlan {
                 Namespace::Container(id) => plan.joins.push((flag, JoinSource::Container(id.clone()))),
             }
         }
-        // The root of a user namespace could not mount /proc, /dev/mqueue or /sys for the host's namespaces of these kinds.
-        let needed = [libc::CLONE_NEWPID, libc::CLONE_NEWIPC, libc::CLONE_NEWNET];
+        // The root of a user namespace cannot mount /proc, /dev/mqueue or /sys for the host's PID, IPC or network
+        // namespace. A container in a user namespace therefore cannot share those three with the host.
+        let required = [libc::CLONE_NEWPID, libc::CLONE_NEWIPC, libc::CLONE_NEWNET];
+        let shared_with_host = required.into_iter().find(|flag| plan.entered() & flag == 0);
         if plan.user.is_some()
-            && let Some(shared) = needed.into_iter().find(|flag| plan.entered() & flag == 0)
+            && let Some(shared) = shared_with_host
         {
             return Err(Failure::invalid(
                 format!("namespaces.{}", namespace_name(shared)),
@@ -94,7 +97,7 @@ impl NamespacePlan {
         if self.user.is_some() { 0 } else { self.new & at_clone }
     }
 
-    /// Returns the PID namespace to clone the child in.
+    /// Returns the existing PID namespace to clone the child in, if the container joins one and has no user namespace.
     pub(crate) fn clone_in(&self) -> Option<&JoinSource> {
         if self.user.is_some() {
             return None;
@@ -141,17 +144,20 @@ pub(super) fn check_mappings(field: &str, mappings: &IdMappings) -> Result<(), F
         }
         for (index, range) in ranges.iter().enumerate() {
             let fits = range.size > 0 && range.container.max(range.host).checked_add(range.size).is_some();
-            let overlaps = |earlier: &IdRange| {
-                let overlap = |own: u32, other: u32| own < other + earlier.size && other < own + range.size;
-                overlap(range.container, earlier.container) || overlap(range.host, earlier.host)
-            };
-            if !fits || ranges[..index].iter().any(overlaps) {
+            if !fits || ranges[..index].iter().any(|earlier| ranges_overlap(range, earlier)) {
                 let remedy = "use ranges that are not empty, do not overlap and end below 4294967295";
                 return Err(Failure::invalid(field, id_map(&[*range]).trim(), remedy));
             }
         }
     }
     Ok(())
+}
+
+/// Returns whether two ranges share an ID in the container or on the host. Both must end within `u32`.
+fn ranges_overlap(a: &IdRange, b: &IdRange) -> bool {
+    let in_container = a.container < b.container + b.size && b.container < a.container + a.size;
+    let on_host = a.host < b.host + b.size && b.host < a.host + a.size;
+    in_container || on_host
 }
 
 /// Returns the content of `uid_map` or `gid_map`.
@@ -185,6 +191,7 @@ impl fmt::Display for NamespacePlan {
     }
 }
 
+/// Every kind of namespace but the user namespace, which a plan holds separately.
 const NAMES: [(i32, &str); 7] = [
     (libc::CLONE_NEWPID, "pid"),
     (libc::CLONE_NEWIPC, "ipc"),

@@ -83,19 +83,21 @@ pub(crate) struct ExecPlan {
     pub(crate) namespaces: i32,
     /// The host's UID and GID of the user namespace's root.
     pub(crate) root_ids: Option<(u32, u32)>,
-    /// The PID of the init process, if its root is not that of its mount namespace.
+    /// The PID of the init process, if it entered its root with chroot(2). Joining its mount namespace does not lead to
+    /// that root, so the new process takes its root from this PID.
     pub(crate) root_of: Option<u32>,
-    /// The CPU affinity before and after entering the cgroup. Without either, it is that of the cgroup.
+    /// The CPU affinity before and after entering the cgroup. If both are empty, the affinity is that of the cgroup.
     pub(crate) initial_cpus: Vec<usize>,
     pub(crate) final_cpus: Vec<usize>,
 }
 
 impl ExecPlan {
-    /// `container` are the namespaces that the container was started with.
+    /// Plans a process that joins the namespaces of a container. `container` is the plan that it was started with.
     pub(crate) fn new(cgroup: CgroupLocation, process: ProcessPlan, container: &NamespacePlan) -> Self {
         let always =
             libc::CLONE_NEWNS | libc::CLONE_NEWNET | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS | libc::CLONE_NEWCGROUP;
-        // Not every kernel has time namespaces, and a process cannot join its own user namespace.
+        // The user and time namespaces are joined only if the container has its own. A process cannot join the user
+        // namespace that it is already in, and not every kernel has time namespaces.
         let user = if container.user.is_some() {
             libc::CLONE_NEWUSER
         } else {
@@ -156,6 +158,7 @@ impl ProcessPlan {
             .into_iter()
             .filter(|pair| !overridden.contains(&name(pair)))
             .collect();
+        // A bare `NAME` only unsets the variable, so it is not added.
         env.extend(exec.env.iter().filter(|pair| pair.contains('=')).cloned());
         let plan = Self {
             args: exec.args.clone(),
@@ -193,6 +196,7 @@ pub(super) fn check_profile_name(name: &str) -> Result<String, Failure> {
     Ok(name.to_owned())
 }
 
+/// Validates a planned process. An error names its field as `PREFIX.FIELD`.
 pub(super) fn check_process(prefix: &str, plan: &ProcessPlan) -> Result<(), Failure> {
     let reject = |field: &str, value: &str, remedy: &str| {
         Err(Failure::Invalid {

@@ -50,18 +50,20 @@ impl SeccompCache {
             kernel: host.kernel,
             apparmor_filters_sockets,
         };
-        if let Some(at) = self
+        let cached_index = self
             .entries
             .iter()
-            .position(|entry| entry.profile == *profile && entry.target == target)
-        {
-            let found = self.entries.remove(at);
+            .position(|entry| entry.profile == *profile && entry.target == target);
+        if let Some(index) = cached_index {
+            let found = self.entries.remove(index);
             let program = found.program.clone();
             self.entries.push(found);
             return Ok(Some(program));
         }
         let compiled = compile(profile, &target).map_err(|error| invalid("custom", error.to_string()))?;
-        let program: Vec<u64> = compiled.into_iter().flatten().map(Instruction::to_word).collect();
+        // `compile` returns `None` only for an unconfined profile, which was handled above.
+        let instructions = compiled.unwrap_or_default();
+        let program: Vec<u64> = instructions.into_iter().map(Instruction::to_word).collect();
         if self.entries.len() >= SECCOMP_CACHE_MAX {
             self.entries.remove(0);
         }

@@ -59,7 +59,7 @@ pub(crate) struct StartPlan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RootOptions {
     pub(crate) propagation: MountAttributes,
-    /// Moves the root over the host's instead of calling pivot_root, which a host that runs from its initramfs cannot.
+    /// Moves the root over the host's instead of calling pivot_root, which fails if the host runs from its initramfs.
     pub(crate) no_pivot: bool,
     /// The IDs in the layers are those of the user namespace, not the host's.
     pub(crate) id_mapped: bool,
@@ -159,6 +159,7 @@ fn check_apparmor(profile: &AppArmorProfile, enabled: bool) -> Result<Option<Str
     check_profile_name(name).map(Some)
 }
 
+/// Validates a host or domain name, which needs a UTS namespace other than the host's. An empty name counts as unset.
 pub(super) fn check_uts_name(field: &str, name: Option<&str>, has_uts: bool) -> Result<Option<String>, Failure> {
     let reject = |value: &str, remedy: &str| {
         Err(Failure::Invalid {

@@ -43,8 +43,8 @@ pub(super) fn check_sysctl(name: &str, value: &str, namespaces: i32) -> Result<(
 /// Converts a sysctl name to a path. In `net.ipv4.conf.eth0/1.x`, dots separate components and a slash stands for a
 /// literal dot. A name such as `net/ipv4/...` is already a path.
 fn to_path(name: &str) -> String {
-    let first = name.find(['.', '/']).map(|at| name.as_bytes()[at]);
-    if first == Some(b'/') {
+    let first_separator = name.find(['.', '/']).map(|at| name.as_bytes()[at]);
+    if first_separator == Some(b'/') {
         return name.to_owned();
     }
     name.chars()

@@ -45,16 +45,17 @@ impl Abi {
 
 /// Returns the native call that does the same as a call of a 32-bit ABI, such as `chown` for `chown32`.
 pub(super) fn native_equivalent(name: &str) -> &str {
-    let renamed = RENAMED.iter().find(|(old, _)| *old == name).map(|(_, native)| *native);
-    let stripped = || {
-        ["_time64", "32", "64"]
-            .into_iter()
-            .find_map(|suffix| name.strip_suffix(suffix))
-    };
-    renamed.or_else(stripped).unwrap_or(name)
+    if let Some((_, native)) = RENAMED.iter().find(|(compat, _)| *compat == name) {
+        return native;
+    }
+    let without_suffix = ["_time64", "32", "64"]
+        .into_iter()
+        .find_map(|suffix| name.strip_suffix(suffix));
+    without_suffix.unwrap_or(name)
 }
 
-/// Returns the calls that an i386 multiplexer offers, by the value of its first argument.
+/// Returns the calls that i386's socketcall(2) or ipc(2) stands for, each with the value of the first argument that
+/// selects it. Returns none for any other call.
 pub(super) fn multiplexed(name: &str) -> &'static [(&'static str, u32)] {
     match name {
         "socketcall" => SOCKETCALL,
@@ -66,6 +67,7 @@ pub(super) fn multiplexed(name: &str) -> &'static [(&'static str, u32)] {
 /// Calls whose arguments a 32-bit ABI passes in memory, where a filter cannot read them.
 pub(super) const INDIRECT_ARGUMENTS: &[&str] = &["mmap", "select"];
 
+/// Each 32-bit call whose native equivalent differs by more than a suffix, and that equivalent.
 #[rustfmt::skip]
 const RENAMED: &[(&str, &str)] = &[
     ("_llseek", "lseek"), ("_newselect", "select"), ("arm_fadvise64_64", "fadvise64"),

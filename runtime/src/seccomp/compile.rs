@@ -56,6 +56,7 @@ pub(crate) fn compile(
 /// # Errors
 /// Fails as `compile` does.
 pub(crate) fn compile_oci(profile: &Profile, arch: Arch, has_compat: bool) -> Result<Vec<Instruction>, CompileError> {
+    // These two are placeholders: only a rule's `includes` and `excludes` read them, and OCI rules have neither.
     let capabilities = CapabilitySet::EMPTY;
     let kernel = KernelVersion(0, 0);
     assemble(
@@ -74,17 +75,20 @@ fn compile_profile(profile: &Profile, target: &FilterTarget) -> Result<Vec<Instr
     assemble(profile, target, true)
 }
 
+/// Returns the whole program: a section for native calls, with `has_compat` one for 32-bit calls, and a last
+/// instruction that kills the process for a call of any other architecture.
 fn assemble(profile: &Profile, target: &FilterTarget, has_compat: bool) -> Result<Vec<Instruction>, CompileError> {
     check_arguments(profile, target)?;
     let leaves = Leaves::new(profile, target);
     let mut program = vec![load(ARCH)];
     program.extend(section(&leaves, &Abi::native(target.arch)));
-    // A profile that fits only once still confines native programs, and 32-bit programs are killed.
     let compat = if has_compat {
         section(&leaves, &Abi::compat(target.arch))
     } else {
         Vec::new()
     };
+    // If both sections together exceed the kernel's limit, the 32-bit one is left out. The profile then still confines
+    // native programs, and 32-bit programs are killed.
     if program.len() + compat.len() < SECCOMP_INSTRUCTIONS_MAX {
         program.extend(compat);
     }
@@ -120,6 +124,7 @@ fn check_arguments(profile: &Profile, target: &FilterTarget) -> Result<(), Compi
 fn section(leaves: &Leaves<'_>, abi: &Abi) -> Vec<Instruction> {
     let mut code = vec![jump_if_equal(abi.audit_arch, 1, 0), jump(0), load(NUMBER)];
     search(&runs(leaves, abi), &mut code);
+    // Now that its length is known, make the second instruction skip the rest of the section.
     code[1] = jump(code.len() as u32 - 2);
     code
 }
@@ -135,34 +140,38 @@ fn runs(leaves: &Leaves<'_>, abi: &Abi) -> Vec<Run> {
     let by_number = leaves.of(abi);
     let default = leaves.default;
     let enosys = RET_ERRNO | libc::ENOSYS.unsigned_abs();
-    let allows = [Action::Allow, Action::Log]
+    let allows_by_default = [Action::Allow, Action::Log]
         .iter()
         .any(|action| verdict(*action, None) == default);
+    let unknown_call_verdict = if allows_by_default { default } else { enosys };
     let mut runs: Vec<Run> = Vec::new();
-    let mut add = |first: u32, code: Vec<Instruction>| {
-        if runs.last().is_none_or(|last| last.code != code) {
-            runs.push(Run { first, code });
-        }
-    };
+    // ARM's private calls are far above the ordinary ones, so each of the two ranges has its own newest call.
     for range in [0..ARM_PRIVATE_FIRST, ARM_PRIVATE_FIRST..X32_FIRST] {
         let numbers = abi.calls.iter().map(|(_, number)| *number);
         let Some(newest) = numbers.filter(|number| range.contains(number)).max() else {
             continue;
         };
         for number in range.start..=newest {
-            add(
-                number,
-                code(by_number.get(&number).unwrap_or(&Leaf::default()), default, abi),
-            );
+            let code = leaf_code(by_number.get(&number).unwrap_or(&Leaf::default()), default, abi);
+            extend_runs(&mut runs, number, code);
         }
-        add(newest + 1, vec![return_verdict(if allows { default } else { enosys })]);
+        extend_runs(&mut runs, newest + 1, vec![return_verdict(unknown_call_verdict)]);
     }
     // Reject all x32 calls, because their numbers would bypass a deny list. No other ABI has numbers this high.
-    add(X32_FIRST, vec![return_verdict(enosys)]);
+    extend_runs(&mut runs, X32_FIRST, vec![return_verdict(enosys)]);
     runs
 }
 
-fn code(leaf: &Leaf, default: u32, abi: &Abi) -> Vec<Instruction> {
+/// Starts a new run at the number `first`, unless the last run has the same code and can cover that number too.
+fn extend_runs(runs: &mut Vec<Run>, first: u32, code: Vec<Instruction>) {
+    if runs.last().is_none_or(|last| last.code != code) {
+        runs.push(Run { first, code });
+    }
+}
+
+/// Returns the code that decides one system call. An alternative whose conditions fail skips one instruction, its
+/// verdict, and so reaches the next alternative.
+fn leaf_code(leaf: &Leaf, default: u32, abi: &Abi) -> Vec<Instruction> {
     let mut code = Vec::new();
     for (rules, verdict) in &leaf.alternatives {
         code.extend(if abi.is_32_bit() {

@@ -21,6 +21,7 @@ pub(super) struct Call {
 
 /// Returns the program's verdict. Panics on instructions that the kernel's verifier would reject.
 pub(super) fn evaluate(program: &[Instruction], call: &Call) -> u32 {
+    // The kernel's `struct seccomp_data`: the number, the architecture, the instruction pointer and the arguments.
     let mut data = Vec::new();
     data.extend_from_slice(&call.number.to_le_bytes());
     data.extend_from_slice(&call.arch.to_le_bytes());

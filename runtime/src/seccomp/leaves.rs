@@ -1,4 +1,5 @@
-//! Decides the verdict for each system call of an ABI.
+//! Decides the verdict for each system call of an ABI. A verdict is the filter's return value. The decision for one
+//! call is a leaf, because the compiled program's binary search ends there.
 //!
 //! A 32-bit call that the profile does not name gets the rules of the native call that does the same, so a profile that
 //! was written for 64-bit programs restricts 32-bit programs equally.
@@ -13,6 +14,7 @@ use crate::seccomp::{ArgumentRule, Comparison, Profile};
 /// The verdict for one system call: that of the first alternative whose conditions all hold, or else `otherwise`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Leaf {
+    /// Conditions on the arguments, each set with the verdict that it leads to.
     pub(super) alternatives: Vec<(Vec<ArgumentRule>, u32)>,
     /// `None` stands for the profile's default.
     pub(super) otherwise: Option<u32>,
@@ -33,6 +35,7 @@ impl<'a> Leaves<'a> {
             for name in rule.names.iter().chain(&rule.name) {
                 let leaf = by_name.entry(name.as_str()).or_default();
                 match leaf.otherwise {
+                    // An earlier rule without conditions always matches, so this rule is never reached.
                     Some(_) => {}
                     None if rule.args.is_empty() => leaf.otherwise = Some(verdict),
                     None => leaf.alternatives.push((rule.args.clone(), verdict)),
@@ -62,6 +65,7 @@ impl<'a> Leaves<'a> {
             .collect()
     }
 
+    /// Returns the leaf of a call of the 32-bit ABI, or `None` if the default applies.
     fn compat_leaf(&self, name: &str) -> Option<Leaf> {
         match self.find(name) {
             Some(leaf) if INDIRECT_ARGUMENTS.contains(&name) => Some(Leaf {
@@ -69,27 +73,36 @@ impl<'a> Leaves<'a> {
                 otherwise: Some(self.strictest(leaf)),
             }),
             Some(leaf) => Some(leaf.clone()),
-            None => {
-                let alternative = |(call, selector): &(&str, u32)| {
-                    // ipc(2) takes a version in the upper 16 bits.
-                    let value_two = u64::from(*selector);
-                    let selected = ArgumentRule {
-                        index: 0,
-                        value: 0xffff,
-                        value_two,
-                        op: Comparison::MaskedEqual,
-                    };
-                    Some((vec![selected], self.strictest(self.find(call)?)))
-                };
-                let alternatives: Vec<_> = multiplexed(name).iter().filter_map(alternative).collect();
-                (!alternatives.is_empty()).then_some(Leaf {
-                    alternatives,
-                    otherwise: None,
-                })
-            }
+            None => self.multiplexer_leaf(name),
         }
     }
 
+    /// Returns the leaf of socketcall(2) or ipc(2), with an alternative for each call that it stands for and that the
+    /// profile has rules for. Returns `None` if there is no such call, or `name` is not a multiplexer.
+    fn multiplexer_leaf(&self, name: &str) -> Option<Leaf> {
+        let mut alternatives = Vec::new();
+        for (call, selector) in multiplexed(name) {
+            let Some(leaf) = self.find(call) else { continue };
+            // Only the low 16 bits select the call, because ipc(2) takes a version in the upper ones.
+            let selects_call = ArgumentRule {
+                index: 0,
+                value: 0xffff,
+                value_two: u64::from(*selector),
+                op: Comparison::MaskedEqual,
+            };
+            // The selected call's own arguments are not where its rules expect them.
+            alternatives.push((vec![selects_call], self.strictest(leaf)));
+        }
+        if alternatives.is_empty() {
+            return None;
+        }
+        Some(Leaf {
+            alternatives,
+            otherwise: None,
+        })
+    }
+
+    /// Returns the profile's rules for a 32-bit call: its own if the profile names it, or else its native equivalent's.
     fn find(&self, name: &str) -> Option<&Leaf> {
         if let Some(leaf) = self.by_name.get(name) {
             return Some(leaf);

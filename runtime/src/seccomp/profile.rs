@@ -19,6 +19,7 @@ pub enum SeccompProfile {
 impl SeccompProfile {
     /// Parses a profile in Docker's JSON format.
     pub fn parse(json: &str) -> Result<Self, ProfileError> {
+        // Docker matches keys regardless of their case, so respell them as these before deserializing.
         let fields = "defaultAction defaultErrnoRet syscalls names name action errnoRet args index value valueTwo op \
                       includes excludes caps arches minKernel";
         let mut profile = serde_json::from_str(json)?;

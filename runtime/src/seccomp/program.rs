@@ -86,8 +86,11 @@ pub(super) fn verdict(action: Action, errno: Option<u32>) -> u32 {
 /// The symbolic target of a conditional jump.
 #[derive(Clone, Copy)]
 enum JumpTarget {
+    /// The next instruction of this comparison.
     Next,
+    /// The end of this comparison, because it holds.
     Pass,
+    /// Past all comparisons of the rule, because this one does not hold.
     Fail,
 }
 
@@ -106,12 +109,13 @@ pub(super) fn conditions(rules: &[ArgumentRule], on_fail: usize) -> Vec<Instruct
     for block in blocks {
         block_end += block.len();
         for step in block {
-            let after = code.len() + 1;
+            // A jump's distance counts from the instruction that follows it.
+            let next = code.len() + 1;
             // The compiler limits the conditions of a rule, so every distance fits in eight bits.
             let distance = |target: JumpTarget| match target {
                 JumpTarget::Next => 0,
-                JumpTarget::Pass => (block_end - after) as u8,
-                JumpTarget::Fail => (total + on_fail - after) as u8,
+                JumpTarget::Pass => (block_end - next) as u8,
+                JumpTarget::Fail => (total + on_fail - next) as u8,
             };
             let (jt, jf) = step.targets.map_or((0, 0), |(yes, no)| (distance(yes), distance(no)));
             code.push(Instruction {
@@ -134,6 +138,7 @@ pub(super) fn conditions_32_bit(rules: &[ArgumentRule], on_fail: usize) -> Vec<I
         ..*rule
     };
     let mut code = conditions(&rules.iter().map(narrow).collect::<Vec<_>>(), on_fail);
+    // Replace each load of an upper half by a load of zero, which keeps all jump distances.
     for instruction in &mut code {
         if rules.iter().any(|rule| *instruction == load_high(rule.index)) {
             *instruction = Instruction {

@@ -29,7 +29,8 @@ impl AppArmorProfile {
         }
     }
 
-    /// Returns the profile to apply on a host that has AppArmor `enabled` or not.
+    /// Returns the name of the profile to apply, or `None` to run unconfined. `enabled` says whether the host has
+    /// AppArmor.
     pub fn name(&self, enabled: bool) -> Option<&str> {
         match self {
             Self::Default => enabled.then_some(Self::DEFAULT_NAME),
@@ -38,6 +39,7 @@ impl AppArmorProfile {
         }
     }
 
+    /// Serde's default for a stored spec without the field, whose container was started without a profile.
     pub(super) fn unconfined() -> Self {
         Self::Unconfined
     }

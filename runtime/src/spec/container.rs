@@ -189,12 +189,12 @@ impl ContainerId {
     /// Fails if it is empty, too long or contains an invalid character.
     pub fn new(value: impl Into<String>) -> Result<Self, ContainerIdError> {
         let value = value.into();
-        let ok = (1..=128).contains(&value.len())
+        let is_valid = (1..=128).contains(&value.len())
             && value.as_bytes()[0].is_ascii_alphanumeric()
             && value
                 .bytes()
                 .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-'));
-        if ok {
+        if is_valid {
             Ok(Self(value))
         } else {
             Err(ContainerIdError {

@@ -99,30 +99,32 @@ impl FromStr for DeviceRule {
     type Err = DeviceRuleError;
 
     fn from_str(text: &str) -> Result<Self, DeviceRuleError> {
-        let number = |word: &str| match word {
-            "*" => Some(None),
-            // Cgroup v1 would read the largest number as a wildcard.
-            _ => word.parse::<u32>().ok().filter(|number| *number != u32::MAX).map(Some),
-        };
-        let parse = || {
-            let (kind, rest) = text.split_once(' ')?;
-            let (numbers, access) = rest.split_once(' ')?;
-            let (major, minor) = numbers.split_once(':')?;
-            let kind = match kind {
-                "a" => None,
-                "b" => Some(DeviceKind::Block),
-                "c" => Some(DeviceKind::Character),
-                _ => return None,
-            };
-            Some(Self {
-                kind,
-                major: number(major)?,
-                minor: number(minor)?,
-                access: DeviceAccess::parse(access)?,
-            })
-        };
-        parse().ok_or_else(|| DeviceRuleError(text.to_owned()))
+        parse_rule(text).ok_or_else(|| DeviceRuleError(text.to_owned()))
     }
+}
+
+/// Parses `TYPE MAJOR:MINOR ACCESS`, as in `c 189:* rwm`.
+fn parse_rule(text: &str) -> Option<DeviceRule> {
+    let (kind, rest) = text.split_once(' ')?;
+    let (numbers, access) = rest.split_once(' ')?;
+    let (major, minor) = numbers.split_once(':')?;
+    let kind = match kind {
+        "a" => None,
+        "b" => Some(DeviceKind::Block),
+        "c" => Some(DeviceKind::Character),
+        _ => return None,
+    };
+    Some(DeviceRule {
+        kind,
+        major: if major == "*" { None } else { Some(parse_number(major)?) },
+        minor: if minor == "*" { None } else { Some(parse_number(minor)?) },
+        access: DeviceAccess::parse(access)?,
+    })
+}
+
+/// Parses a major or minor number. `u32::MAX` is rejected, because cgroup v1 would read it as a wildcard.
+fn parse_number(word: &str) -> Option<u32> {
+    word.parse::<u32>().ok().filter(|number| *number != u32::MAX)
 }
 
 impl fmt::Display for DeviceRule {

@@ -27,8 +27,9 @@ fn one() -> u32 {
 }
 
 impl LogSpec {
-    /// The extended attribute of a rotated file. Its eight bytes equal the next file's [`Self::START_ATTRIBUTE`].
+    /// The extended attribute that a rotation sets on the old file. Its eight bytes equal the new file's
+    /// [`Self::START_ATTRIBUTE`], so a reader that finds different values knows that a file between the two is missing.
     pub const END_ATTRIBUTE: &str = "user.shoal.end";
-    /// The extended attribute of a file that a rotation has created.
+    /// The extended attribute that a rotation sets on the new file.
     pub const START_ATTRIBUTE: &str = "user.shoal.start";
 }

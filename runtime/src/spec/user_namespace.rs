@@ -30,13 +30,18 @@ pub struct IdRange {
 impl IdMappings {
     /// Returns the host's UID and GID for those in the namespace, or `None` if either is not mapped.
     pub fn to_host(&self, uid: u32, gid: u32) -> Option<(u32, u32)> {
-        let map = |ranges: &[IdRange], id: u32| {
-            ranges.iter().find_map(|range| {
-                range
-                    .host
-                    .checked_add(id.checked_sub(range.container).filter(|offset| *offset < range.size)?)
-            })
-        };
-        map(&self.uids, uid).zip(map(&self.gids, gid))
+        Some((host_id(&self.uids, uid)?, host_id(&self.gids, gid)?))
     }
+}
+
+/// Returns the host's ID for `id` in the namespace, or `None` if no range maps it.
+fn host_id(ranges: &[IdRange], id: u32) -> Option<u32> {
+    ranges.iter().find_map(|range| {
+        let offset = id.checked_sub(range.container)?;
+        if offset < range.size {
+            range.host.checked_add(offset)
+        } else {
+            None
+        }
+    })
 }

@@ -1,5 +1,5 @@
-//! The IDs of processes: file system IDs, sessions and the peer of a socket. rustix lacks the first, and cannot represent
-//! the 0 that the kernel returns for a process in another PID namespace.
+//! Wraps the system calls for a process's file system IDs, its session and the peer of a socket. rustix has no call for
+//! file system IDs, and cannot represent the PID 0 that the kernel returns for a process in another PID namespace.
 #![expect(unsafe_code, reason = "raw system calls; each block says why it is sound")]
 
 use std::io;

@@ -22,23 +22,31 @@ pub(crate) fn set_command_line(line: &'static [u8]) -> io::Result<()> {
 /// one. After a failure the process can still run, but its relocated data may have become writable.
 pub(crate) fn switch_program_file(single: &SingleThread, mount: impl AsFd) -> io::Result<()> {
     let file = File::open(shoal_fs::descriptor_path(mount))?;
-    let new = file.metadata()?;
-    let old = std::fs::metadata("/proc/self/exe")?;
+    let mounted = file.metadata()?;
+    let running = std::fs::metadata("/proc/self/exe")?;
     // SAFETY: getauxval has no preconditions.
-    let [loader, address, count, page] =
-        [libc::AT_BASE, libc::AT_PHDR, libc::AT_PHNUM, libc::AT_PAGESZ].map(|key| unsafe { libc::getauxval(key) });
-    // If the dynamic loader was run as a command, the headers are not those of /proc/self/exe.
-    if loader == 0 || (new.dev(), new.ino()) != (old.dev(), old.ino()) {
+    let auxiliary_value = |key| unsafe { libc::getauxval(key) };
+    let address = auxiliary_value(libc::AT_PHDR);
+    let count = auxiliary_value(libc::AT_PHNUM);
+    let page = auxiliary_value(libc::AT_PAGESZ);
+    // The kernel gives no loader address if the dynamic loader was run as a command. The program headers are then not
+    // those of /proc/self/exe.
+    let has_loader = auxiliary_value(libc::AT_BASE) != 0;
+    let is_same_file = (mounted.dev(), mounted.ino()) == (running.dev(), running.ino());
+    if !has_loader || !is_same_file {
         return Err(io::ErrorKind::Unsupported.into());
     }
     // SAFETY: the kernel has mapped the program headers there. They are copied, because that mapping is replaced.
     let headers = unsafe { std::slice::from_raw_parts(address as *const Elf64_Phdr, count as usize) }.to_vec();
     let of_type = |kind| headers.iter().filter(move |header| header.p_type == kind);
+    // The address at which the program is loaded, to which each segment's `p_vaddr` is relative.
     let base = address - of_type(libc::PT_PHDR).next().ok_or(io::ErrorKind::Unsupported)?.p_vaddr;
     for segment in of_type(libc::PT_LOAD).filter(|segment| segment.p_filesz > 0) {
+        // A mapping starts at a page boundary, which is this many bytes before the segment.
         let skipped = segment.p_vaddr % page;
         let start = (base + segment.p_vaddr - skipped) as *mut c_void;
         let length = (skipped + segment.p_filesz).next_multiple_of(page) as usize;
+        // A writable segment has changed since it was loaded, so it is copied instead of being mapped from the file.
         if segment.p_flags & libc::PF_W != 0 {
             // SAFETY: the loader has mapped these pages, privately and readably.
             unsafe { make_anonymous(single, start, length) }?;
@@ -54,8 +62,10 @@ pub(crate) fn switch_program_file(single: &SingleThread, mount: impl AsFd) -> io
         // SAFETY: a read-only segment is replaced in one step by the same bytes of the same file.
         mapped(unsafe { libc::mmap(start, length, protection, flags, file.as_raw_fd(), offset) })?;
     }
+    // The copies are writable, so protect the relocated data again. Like the loader, round both ends down to a page.
     for relocated in of_type(libc::PT_GNU_RELRO) {
-        let [start, end] = [0, relocated.p_memsz].map(|offset| (base + relocated.p_vaddr + offset) / page * page);
+        let start = (base + relocated.p_vaddr) / page * page;
+        let end = (base + relocated.p_vaddr + relocated.p_memsz) / page * page;
         // SAFETY: the loader had made exactly these pages read-only.
         check(unsafe { libc::mprotect(start as *mut c_void, (end - start) as usize, PROT_READ) })?;
     }
@@ -90,6 +100,7 @@ unsafe fn make_anonymous(_single: &SingleThread, start: *mut c_void, length: usi
     }
 }
 
+/// Converts the return value of mmap(2) or mremap(2) to a result.
 fn mapped(address: *mut c_void) -> io::Result<*mut c_void> {
     if address == MAP_FAILED {
         Err(io::Error::last_os_error())
@@ -98,7 +109,8 @@ fn mapped(address: *mut c_void) -> io::Result<*mut c_void> {
     }
 }
 
-/// Changes the values that are given, and keeps all others.
+/// Sets the command line, the program file, or both. The call replaces the whole `struct prctl_mm_map`, so the current
+/// values of its other fields are read from `/proc/self/stat`, by the field numbers of proc_pid_stat(5).
 fn set_memory_map(line: Option<&'static [u8]>, program: Option<&File>) -> io::Result<()> {
     #[repr(C)]
     struct MemoryMap {
@@ -131,9 +143,11 @@ fn set_memory_map(line: Option<&'static [u8]>, program: Option<&File>) -> io::Re
         brk: program_break.cast_unsigned(),
         start_stack: field(28),
         arguments: line.unwrap_or([field(48), field(49)]),
+        // With a new command line, an empty range hides the environment.
         environment: line.map_or([field(50), field(51)], |[_, end]| [end, end]),
         auxiliary: std::ptr::null(),
         auxiliary_size: 0,
+        // `u32::MAX` keeps the current program file.
         executable: program.map_or(u32::MAX, |file| file.as_raw_fd().cast_unsigned()),
     };
     let size: libc::c_ulong = size_of_val(&map) as libc::c_ulong;

@@ -1,5 +1,5 @@
-//! Thin wrappers for the system calls that rustix does not provide safely. They contain no policy. This is the only module in
-//! the crate with unsafe code.
+//! Thin wrappers for the system calls that rustix does not provide safely. They contain no policy. This is the only
+//! module in the crate with unsafe code.
 
 mod bpf;
 mod clock;

@@ -65,7 +65,9 @@ pub fn make_read_only(mount: impl AsFd) -> io::Result<()> {
 
 /// Applies `attributes` with mount_setattr(2). The descriptor must refer to the root of the mount.
 pub(crate) fn set_attributes(mount: impl AsFd, attributes: MountAttributes) -> io::Result<()> {
-    mount_setattr(mount.as_fd(), attributes, 0)
+    // The kernel reads the user namespace only with `ATTR_IDMAP`.
+    let no_user_namespace = 0;
+    mount_setattr(mount.as_fd(), attributes, no_user_namespace)
 }
 
 /// Makes a mount that was never attached show the IDs on disk as those of a user namespace.

@@ -27,7 +27,7 @@ pub(crate) fn clone_process(_single: &SingleThread, flags: u64, cgroup: Option<B
         pidfd: (&raw mut pidfd) as u64,
         child_tid: 0,
         parent_tid: 0,
-        // A sibling has the exit signal of this process.
+        // With CLONE_PARENT the child gets the exit signal of this process, and clone3 requires this field to be zero.
         exit_signal: if flags & libc::CLONE_PARENT as u64 == 0 {
             libc::SIGCHLD as u64
         } else {
@@ -47,9 +47,9 @@ pub(crate) fn clone_process(_single: &SingleThread, flags: u64, cgroup: Option<B
         Err(error) if cgroup.is_none() && matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) => {
             // An enclosing seccomp filter may block clone3, so fall back to clone. On x86_64 and aarch64 its first
             // argument is the flags and its third is where to store the pidfd.
-            let old = (flags | CLONE_PIDFD | libc::SIGCHLD as u64) as libc::c_ulong;
+            let clone_flags = (flags | CLONE_PIDFD | libc::SIGCHLD as u64) as libc::c_ulong;
             // SAFETY: as above; a null stack means a copy of the parent's, as with fork.
-            check(unsafe { libc::syscall(libc::SYS_clone, old, 0, &raw mut pidfd, 0, 0) })?
+            check(unsafe { libc::syscall(libc::SYS_clone, clone_flags, 0, &raw mut pidfd, 0, 0) })?
         }
         other => other?,
     };
@@ -74,12 +74,13 @@ pub(crate) fn clone_in(
     let Some(namespace) = pid_namespace else {
         return clone_process(single, flags, cgroup);
     };
-    // Joining a PID namespace affects only the children that are created afterwards.
-    let own = std::fs::File::open("/proc/self/ns/pid")?;
+    // Joining a PID namespace affects only the children that are created afterwards. So join it, clone, and then
+    // return to the original namespace in the parent.
+    let original_namespace = std::fs::File::open("/proc/self/ns/pid")?;
     join_namespaces(single, namespace, libc::CLONE_NEWPID)?;
     let cloned = clone_process(single, flags, cgroup);
     if !matches!(cloned, Ok(Cloned::Child)) {
-        join_namespaces(single, &own, libc::CLONE_NEWPID)?;
+        join_namespaces(single, &original_namespace, libc::CLONE_NEWPID)?;
     }
     cloned
 }
@@ -233,7 +234,8 @@ fn null_terminated(strings: &[impl AsRef<CStr>]) -> Vec<*const libc::c_char> {
 /// was started with. SIGPIPE stays ignored.
 pub(crate) fn default_signals() {
     for number in (1..=64).filter(|number| ![libc::SIGKILL, libc::SIGSTOP, libc::SIGPIPE].contains(number)) {
-        // libc refuses to change the two signals that it reserves, although its posix_spawn leaves them ignored.
+        // Use the raw system call. libc's wrapper refuses to change the two signals that libc reserves, but those need
+        // a reset too, because its posix_spawn leaves them ignored.
         let default = [0u64; 4];
         let old = std::ptr::null_mut::<u64>();
         // SAFETY: the kernel's struct sigaction has at most four words, and all zeros mean SIG_DFL.
@@ -347,13 +349,16 @@ pub(crate) fn reap_any() -> Option<(u32, WaitStatus)> {
     let mut status = 0;
     // SAFETY: the status outlives the call.
     let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
-    let pid = u32::try_from(pid).ok().filter(|pid| *pid != 0)?;
+    // waitpid returns 0 if no child has exited, and -1 if there are no children.
+    if pid <= 0 {
+        return None;
+    }
     let wait_status = if libc::WIFEXITED(status) {
         WaitStatus::Exited(libc::WEXITSTATUS(status))
     } else {
         WaitStatus::Killed(libc::WTERMSIG(status))
     };
-    Some((pid, wait_status))
+    Some((pid.cast_unsigned(), wait_status))
 }
 
 fn close_range(first: u32, flags: libc::c_ulong) -> io::Result<()> {
@@ -392,6 +397,7 @@ pub(crate) fn set_domain_name(name: &str) -> io::Result<()> {
     check(unsafe { libc::setdomainname(name.as_ptr().cast(), name.len()) }).map(drop)
 }
 
+/// Converts a system call's return value to a result. If it is negative, the error is taken from errno.
 pub(super) fn check(outcome: impl Into<i64>) -> io::Result<i64> {
     let outcome = outcome.into();
     if outcome < 0 {

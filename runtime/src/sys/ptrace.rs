@@ -46,6 +46,7 @@ impl Tracee {
         self.transfer(libc::PTRACE_SETREGSET.into(), &mut registers)
     }
 
+    /// Reads or writes the general-purpose registers, depending on `request`.
     fn transfer(&self, request: i64, registers: &mut Registers) -> io::Result<()> {
         let mut vector = libc::iovec {
             iov_base: registers.0.as_mut_ptr().cast(),
@@ -68,6 +69,8 @@ impl Tracee {
         if !libc::WIFSTOPPED(status) {
             return Err(io::Error::other("the process exited"));
         }
+        // PTRACE_O_TRACESYSGOOD marks a system call stop with 0x80, and a ptrace event is in the upper half of the
+        // status. Any other stop is for a real signal, which must be delivered when the process continues.
         let is_system_call = libc::WSTOPSIG(status) == libc::SIGTRAP | 0x80;
         let is_event = status >> 16 != 0;
         self.signal = if is_system_call || is_event {

@@ -5,7 +5,7 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
-/// The first version of the kernel's `struct sched_attr`, with the utilization limits of the second.
+/// The kernel's `struct sched_attr`, up to and including the utilization limits; see sched_setattr(2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[repr(C)]
 pub(crate) struct Scheduler {

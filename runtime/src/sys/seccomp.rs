@@ -45,6 +45,6 @@ pub(crate) fn install_filter(program: &[Instruction], flags: u64, listen: bool) 
     if outcome < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: with that flag, the kernel has returned a new descriptor, so nothing else owns it.
+    // SAFETY: with the listener flag, the kernel has returned a new descriptor, so nothing else owns it.
     Ok(listen.then(|| unsafe { OwnedFd::from_raw_fd(outcome as RawFd) }))
 }

@@ -1,4 +1,7 @@
-//! The protocol messages. Increment `PROTOCOL_VERSION` for any change that an older peer would misinterpret.
+//! The messages between a client and the keeper.
+//!
+//! There are two version numbers. `PROTOCOL_VERSION` is in every frame and must match. The keeper's format version, in
+//! its `Welcome`, tells a client which requests it knows. "Version N" in a request's description is the format version.
 
 use serde::{Deserialize, Serialize};
 
@@ -73,8 +76,8 @@ pub(crate) enum KeeperRequest {
     Stats {
         id: ContainerId,
     },
-    /// Returns a container's terminal master, which an earlier keeper stored with the client. The descriptor is
-    /// attached.
+    /// Gives the keeper a container's terminal master, which an earlier keeper stored with the client. The descriptor
+    /// is attached.
     Restore {
         id: ContainerId,
     },
@@ -162,7 +165,7 @@ pub(crate) struct Welcome {
     pub(crate) pid: u32,
     /// The version of the keeper's binary.
     pub(crate) version: String,
-    /// The keeper's format version, or 0 for versions 1 and 2.
+    /// The keeper's format version. Keepers of versions 1 and 2 do not send the field, which then reads as 0.
     #[serde(default)]
     pub(crate) format_version: u32,
 }

@@ -27,6 +27,7 @@ pub(crate) struct Received {
 /// # Errors
 /// Fails with `WouldBlock` if a non-blocking socket has no data, or as recvmsg(2) does.
 pub(crate) fn receive(socket: impl AsFd, buffer: &mut [u8]) -> io::Result<Received> {
+    // The kernel closes descriptors that do not fit, so leave room for those of several messages.
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MESSAGE_DESCRIPTORS_MAX * 16))];
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
     let message = rustix::io::retry_on_intr(|| {

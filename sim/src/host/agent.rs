@@ -18,20 +18,23 @@ pub(crate) struct AgentProcess {
     pub(crate) write_queue: WriteQueue,
     /// The record being written.
     pub(crate) saving: Option<StateUpdate>,
+    /// The operations in progress, by the number that [`Self::begin`] gave them.
     pub(crate) operations: BTreeMap<u64, Action>,
     pub(crate) operations_started: u64,
     /// The state of moves that is lost with the process.
     pub(crate) transfers: super::moves::Transfers,
-    /// The data jobs that have not been cancelled, each with the snapshot that it took when it began.
+    /// The data jobs that have not been cancelled, each with the snapshot that it took when it began. The snapshot is
+    /// `None` if one of the job's volumes was missing or had been replaced.
     pub(crate) data_jobs: BTreeMap<shoal_proto::model::DataJobId, Option<super::moves::Copies>>,
+    /// Which other nodes may fetch which images from this one.
     pub(crate) grants: BTreeSet<ImageGrant>,
-    /// The fetches for which the source has had a grant.
+    /// This worker's image fetches that their source has accepted, because it held a grant for them at some point.
     pub(crate) admitted_fetches: BTreeSet<PullId>,
     /// The last timer that the core requested, by the host's clock.
     pub(crate) timer: Option<Timestamp>,
     /// When each renewal that has not been granted was requested, by the host's clock.
     pub(crate) lease_requests: BTreeMap<u64, Timestamp>,
-    /// The latest of those times among the granted renewals.
+    /// When the newest of the granted renewals was requested. The lease counts from this time.
     pub(crate) lease_start: Timestamp,
     pub(crate) leader_search: LeaderSearch,
     pub(crate) session: Option<LiveSession>,
@@ -46,7 +49,9 @@ pub(crate) struct LeaderSearch {
     pub(crate) attempt: u64,
     /// The leader's address, from a manager that redirected the worker.
     pub(crate) hint: Option<String>,
+    /// The position of the manager to try next, modulo the number of known managers.
     pub(crate) next_manager: usize,
+    /// How many redirects in a row have been followed.
     pub(crate) redirects: u32,
     /// The pauses between attempts, before jitter.
     pub(crate) pauses: Delays,
@@ -136,7 +141,8 @@ impl LeaderSearch {
         self.next_manager = self.next_manager.wrapping_sub(1);
     }
 
-    /// Returns whether `leader` is tried next, which it is until the redirect limit is reached.
+    /// Makes `leader` the manager to try next, and returns `true`. Returns `false` if no leader was named or the
+    /// redirect limit is reached.
     pub(crate) fn redirect(&mut self, leader: Option<String>) -> bool {
         if leader.is_none() || self.redirects >= REDIRECTS {
             self.redirects = 0;

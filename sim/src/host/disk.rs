@@ -69,7 +69,8 @@ impl Disk {
                 self.snapshot_index()
             )));
         }
-        if !rng.chance(300) {
+        let segment_survives = rng.chance(300);
+        if !segment_survives {
             self.durable.entries.retain(|entry| entry.index > through);
         }
         Ok(())
@@ -82,6 +83,7 @@ impl Disk {
             return;
         };
         match rng.number(0..4) {
+            // The whole write reached the disk.
             0 => self.apply(write, deferred),
             // The snapshot file was renamed into place, but its record was not written.
             1 if write.snapshot.is_some() => self.keep_snapshot_alone(write.snapshot.take()),
@@ -107,6 +109,8 @@ impl Disk {
             .max(self.snapshot_index())
     }
 
+    /// Rejects overlapping writes and gaps in the log. The first entry may overwrite the log's end, as Raft does after
+    /// a conflict.
     fn check(&self, write: &Persist) -> Result<(), DiskMisuse> {
         if self.in_progress.is_some() {
             return Err(DiskMisuse("two writes in progress".to_owned()));
@@ -135,6 +139,7 @@ impl Disk {
             self.durable.snapshot = Some(snapshot);
         }
         if let Some(first) = write.entries.first().map(|entry| entry.index) {
+            // The new entries replace all stored ones from their first index on.
             let held = &mut self.durable.entries;
             let oldest = held.first().map_or(first, |entry: &LogEntry| entry.index);
             held.truncate(usize::try_from(first.saturating_sub(oldest)).unwrap_or(usize::MAX));
@@ -145,6 +150,8 @@ impl Disk {
         }
     }
 
+    /// Stores a snapshot without the rest of its write. The log's entries survive only if they include the snapshot's
+    /// last entry, with the same term.
     fn keep_snapshot_alone(&mut self, snapshot: Option<SnapshotRecord>) {
         let Some(snapshot) = snapshot else { return };
         let covered = self.durable.entries.iter().find(|entry| entry.index == snapshot.index);

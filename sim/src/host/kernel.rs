@@ -36,6 +36,7 @@ pub(crate) struct Kernel {
     pub(crate) lease: Timestamp,
     /// The data that moves transfer, and their records.
     pub(crate) data: super::moves::HostData,
+    /// How many containers have been started on this host.
     starts: u64,
 }
 
@@ -57,6 +58,7 @@ pub(crate) struct Container {
     pub(crate) has_health_check: bool,
     /// The service name if this is an at-most-one task, which needs a lease.
     pub(crate) at_most_one_service: Option<String>,
+    /// The tasks whose namespaces it joins.
     pub(crate) joined: shoal_worker_core::JoinedTasks,
 }
 
@@ -101,10 +103,11 @@ impl Kernel {
 
     /// Removes endpoints that have no live container, and returns what a starting worker finds.
     pub(crate) fn adopt(&mut self) -> (Vec<NetworkId>, Vec<AdoptedContainer>) {
-        let lives =
+        let is_live =
             |container: &Container| matches!(container.state, AdoptedState::Running { .. } | AdoptedState::Created);
         let containers = &self.containers;
-        self.endpoints.retain(|task, _| containers.get(task).is_some_and(lives));
+        self.endpoints
+            .retain(|task, _| containers.get(task).is_some_and(is_live));
         let found = self.containers.iter().map(|(task, container)| AdoptedContainer {
             task: *task,
             container: Self::container_id(*task),
@@ -177,13 +180,13 @@ impl Kernel {
         Ok(())
     }
 
-    pub(crate) fn create_container(&mut self, task: TaskId, image: &str, endpoint: bool) -> Effect<()> {
+    pub(crate) fn create_container(&mut self, task: TaskId, image: &str, needs_endpoint: bool) -> Effect<()> {
         if !self.images.contains(image) {
             return Err(Misuse(format!(
                 "container of task {task} created from image {image}, which was not pulled"
             )));
         }
-        if endpoint && !self.endpoints.contains_key(&task) {
+        if needs_endpoint && !self.endpoints.contains_key(&task) {
             return Ok(Err(temporary("the task's network namespace is gone".to_owned())));
         }
         let fresh = Container {
@@ -238,7 +241,8 @@ impl Kernel {
         let AdoptedState::Running { started_at, .. } = container.state else {
             return None;
         };
-        let signal = (code > 128).then_some(code - 128);
+        // As in Docker, a process that a signal killed has the code 128 plus that signal.
+        let signal = if code > 128 { Some(code - 128) } else { None };
         let exit = TaskExit {
             code,
             oom_killed: false,
@@ -295,6 +299,7 @@ impl ToEndpointInfo for EndpointPlan {
     }
 }
 
+/// Returns the fixed host ports that an endpoint occupies. A published port of 0 is dynamic, and never conflicts.
 fn host_ports(plan: &EndpointPlan) -> impl Iterator<Item = (u16, PortProtocol)> {
     let fixed = plan
         .host_ports

@@ -30,6 +30,7 @@ pub(crate) struct ManagerProcess {
     /// Since when leaders have continuously rejected it as a non-member.
     pub(crate) rejected_since: Option<Timestamp>,
     pub(crate) leadership: Leadership,
+    /// How many requests the control plane has received, which is also the next request's ID.
     pub(crate) requests: u64,
     pub(crate) pending: BTreeMap<RequestId, PendingRequest>,
     /// The workers' streams, each with the swarm information last sent on it.
@@ -69,7 +70,7 @@ pub(crate) enum Requester {
 }
 
 impl ManagerProcess {
-    pub(crate) fn new(plane: ControlPlane, own: Member, eager: bool) -> Self {
+    pub(crate) fn new(plane: ControlPlane, this_member: Member, eager: bool) -> Self {
         let members = plane.tables().members();
         let mut process = Self {
             plane,
@@ -80,7 +81,7 @@ impl ManagerProcess {
             performing: false,
             syncing: None,
             members: Vec::new(),
-            address_book: AddressBook::new(own),
+            address_book: AddressBook::new(this_member),
             reachable: BTreeSet::new(),
             was_member: false,
             rejected_since: None,
@@ -98,8 +99,8 @@ impl ManagerProcess {
 
     /// Updates the set of managers.
     pub(crate) fn set_members(&mut self, members: Vec<Member>) {
-        let own = self.plane.config().raft_id;
-        self.was_member |= members.iter().any(|member| member.raft_id == own);
+        let own_raft_id = self.plane.config().raft_id;
+        self.was_member |= members.iter().any(|member| member.raft_id == own_raft_id);
         self.address_book.set_members(&members, &self.reachable);
         self.members = members;
         self.swarm_info_changed = true;

@@ -90,7 +90,8 @@ impl SimHost {
 
     /// Returns the host's IP address.
     pub(crate) fn ip(&self) -> IpAddr {
-        // The first addresses are in the documentation range (RFC 5737). A large swarm continues beyond it.
+        // The first host is 192.0.2.1, in the documentation range (RFC 5737), and a large swarm continues with
+        // 192.0.3.0. The second octet counts address changes, so the last two always identify the host.
         let [third, last] = u16::try_from(self.id.0 + 1).unwrap_or(u16::MAX).to_be_bytes();
         IpAddr::V4(Ipv4Addr::new(192, self.address_changes, 2 + third, last))
     }
@@ -108,9 +109,10 @@ impl SimHost {
     /// Returns the simulated time at which its own clock reads `at`.
     pub(crate) fn world_time(&self, at: Timestamp) -> Timestamp {
         let passed = at.0 - self.clock_offset;
-        // Round up, so that an event scheduled for that time finds its deadline reached.
-        let late = if self.clock_rate == 0 { 0 } else { 2_000 };
-        Timestamp(passed - passed / (1_000 + self.clock_rate) * self.clock_rate + late)
+        // The divisions here and in `clock` round. Add two microseconds to cover that, so that an event scheduled for
+        // the result finds its deadline reached.
+        let margin = if self.clock_rate == 0 { 0 } else { 2_000 };
+        Timestamp(passed - passed / (1_000 + self.clock_rate) * self.clock_rate + margin)
     }
 }
 

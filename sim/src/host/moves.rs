@@ -1,5 +1,8 @@
 //! The local volumes and the state of moves on a simulated host. The data of a standalone container is one volume, named
 //! after the subject of its moves.
+//!
+//! A volume's *identity* is a number that stays with its data when that is copied, and tells it from other data under
+//! the same name. A *staged* copy is on a host's disk, but is not yet a volume that tasks can use.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +16,19 @@ use crate::network::HostId;
 /// The content of a volume: for each slot, the number of its last write. The key [`IDENTITY`] holds its identity.
 pub(crate) type Content = BTreeMap<u64, u64>;
 
+/// The key of a volume's identity in its [`Content`], so that copying the content copies the identity. No slot has it.
 pub(crate) const IDENTITY: u64 = u64::MAX;
 
+/// Returns the identity of each volume that has one.
 pub(crate) fn identities(copies: &Copies) -> DataIdentities {
-    let identity =
-        |(name, content): (&String, &Content)| Some((name.clone(), DataIdentity(*content.get(&IDENTITY)? as i64)));
-    copies.iter().filter_map(identity).collect()
+    copies
+        .iter()
+        .filter_map(|(name, content)| Some((name.clone(), identity_of(content)?)))
+        .collect()
+}
+
+fn identity_of(content: &Content) -> Option<DataIdentity> {
+    content.get(&IDENTITY).map(|identity| DataIdentity(*identity as i64))
 }
 
 /// Volumes by name.
@@ -29,7 +39,8 @@ pub(crate) type Copies = BTreeMap<String, Content>;
 pub(crate) struct HostData {
     /// The visible volumes.
     pub(crate) copies: Copies,
-    /// What the daemon still reports of volumes that have changed since it examined them.
+    /// The former identities of volumes that were changed behind the daemon's back. It keeps reporting them until it
+    /// examines those volumes again.
     pub(crate) unnoticed: DataIdentities,
     /// The volumes that were removed on purpose.
     pub(crate) removed: Vec<DataIdentity>,
@@ -63,6 +74,7 @@ impl HostData {
             if let MountKind::Volume { source, .. } = &mount.kind
                 && !source.is_empty()
             {
+                // A new volume's identity only has to be unique, so derive it from the task and the mount's position.
                 let identity = task.id.bits() as u64 ^ mounts.len() as u64;
                 self.copies
                     .entry(source.clone())
@@ -82,18 +94,20 @@ impl HostData {
         }
     }
 
-    /// Returns a volume's identity, or `None` if it is missing.
+    /// Makes the daemon look at a volume, which corrects what it reports about it. Returns the volume's identity, or
+    /// `None` if it is missing.
     pub(crate) fn examine(&mut self, name: &str) -> Option<DataIdentity> {
         self.unnoticed.remove(name);
-        let identity = DataIdentity(*self.copies.get(name)?.get(&IDENTITY)? as i64);
+        let identity = identity_of(self.copies.get(name)?)?;
         self.removed.retain(|removed| *removed != identity);
         Some(identity)
     }
 
     /// Removes a volume on purpose.
     pub(crate) fn remove(&mut self, name: &str) -> Option<Content> {
-        let identity = self.examine(name);
-        self.removed.extend(identity);
+        if let Some(identity) = self.examine(name) {
+            self.removed.push(identity);
+        }
         self.copies.remove(name)
     }
 
@@ -106,11 +120,13 @@ impl HostData {
     }
 }
 
+/// Returns the names of the volumes that a move transfers.
 pub(crate) fn volume_names(subject: &MoveSubject) -> Vec<String> {
-    if subject.slot().is_some() {
-        subject.volumes().to_vec()
-    } else {
+    let is_standalone = subject.slot().is_none();
+    if is_standalone {
         vec![subject.to_string()]
+    } else {
+        subject.volumes().to_vec()
     }
 }
 
@@ -118,7 +134,7 @@ pub(crate) fn volume_names(subject: &MoveSubject) -> Vec<String> {
 #[derive(Debug, Clone)]
 pub(crate) struct StoredMove {
     pub(crate) record: MoveRecord,
-    /// What is in the target's staging.
+    /// On the target: the volumes that it has received, and that publishing makes visible.
     pub(crate) staged: Copies,
 }
 
@@ -131,6 +147,6 @@ pub(crate) struct Transfer {
     pub(crate) subject: MoveSubject,
     /// On the target: the source, until the transfer is cancelled.
     pub(crate) source: Option<HostId>,
-    /// On the source: what the final pass has read.
+    /// On the source: the volumes as they were read in the final pass, after the subject had stopped.
     pub(crate) final_pass: Option<Copies>,
 }

@@ -17,7 +17,7 @@ impl Runner {
     /// Forms a swarm and deploys the stack. Returns the runner and the deployment's report.
     pub(super) fn deployed(config: &StackSimConfig) -> Result<(Self, PhaseReport), StackSimError> {
         let mut runner = Self::formed(config)?;
-        runner.label(config)?;
+        runner.label_nodes(config)?;
         runner.begin_phase();
         for network in &config.networks {
             let spec = Box::new(network.clone());
@@ -45,7 +45,7 @@ impl Runner {
         Ok((runner, report))
     }
 
-    fn label(&mut self, config: &StackSimConfig) -> Result<(), StackSimError> {
+    fn label_nodes(&mut self, config: &StackSimConfig) -> Result<(), StackSimError> {
         for (number, node) in config
             .nodes
             .iter()
@@ -78,7 +78,7 @@ impl Runner {
                 let stored = tables.service(id).filter(|service| !service.spec.mode.is_job())?;
                 let mut spec = Box::new(stored.spec.clone());
                 spec.task.container.image = newer(&spec.task.container.image);
-                // There is no traffic to judge a canary.
+                // The simulation has no traffic by which to judge a canary, so update without one.
                 spec.labels.remove(CANARY);
                 let version = stored.meta.version;
                 let rollback = Rollback::No;
@@ -96,7 +96,7 @@ impl Runner {
     /// Loses hosts simultaneously and permanently.
     pub(super) fn lose(mut self, loss: &Loss) -> Result<LossReport, StackSimError> {
         let (domain, hosts) = match loss {
-            Loss::Nodes(count) => (String::new(), self.choose(*count)),
+            Loss::Nodes(count) => (String::new(), self.choose_random_hosts(*count)),
             Loss::Domain(label) => self.worst_domain(label)?,
         };
         self.begin_phase();
@@ -105,7 +105,8 @@ impl Runner {
         let voters = self.tables().members();
         let managers = voters.iter().filter(|voter| self.lost.contains(&voter.node)).count();
         for host in hosts.iter() {
-            self.world.kill_daemon(*host, true);
+            let loses_power = true;
+            self.world.kill_daemon(*host, loses_power);
         }
         let report = self.finish_phase()?;
         Ok(LossReport {
@@ -121,7 +122,7 @@ impl Runner {
         })
     }
 
-    fn choose(&mut self, count: usize) -> Vec<HostId> {
+    fn choose_random_hosts(&mut self, count: usize) -> Vec<HostId> {
         let mut left: Vec<HostId> = self.world.hosts.iter().map(|host| host.id).collect();
         let mut chosen: Vec<HostId> = (0..count.min(left.len()))
             .map(|_| left.remove(self.rng.index(left.len())))
@@ -131,7 +132,8 @@ impl Runner {
     }
 
     /// Picks the worst failure domain from the managers' own analysis: first by loss of quorum, then by tasks lost
-    /// permanently, then by volumes lost, then by running tasks.
+    /// permanently, then by volumes lost, then by running tasks. Returns the domain's name and its hosts, which
+    /// are empty if there is no domain.
     fn worst_domain(&mut self, label: &str) -> Result<(String, Vec<HostId>), StackSimError> {
         let reply = self.send_request("the failure domains", |_| {
             Some(ControlRequest::Survive { by: label.to_owned() })
@@ -140,7 +142,7 @@ impl Runner {
             return Ok(Default::default());
         };
         let host_ids: BTreeMap<NodeId, HostId> = self.world.hosts.iter().map(|host| (host.node, host.id)).collect();
-        let hosts = |domain: &DomainSurvival| -> Vec<HostId> {
+        let hosts_in = |domain: &DomainSurvival| -> Vec<HostId> {
             let mut hosts: Vec<HostId> = domain
                 .hosts
                 .iter()
@@ -150,18 +152,18 @@ impl Runner {
             hosts.sort();
             hosts
         };
-        let weight = |domain: &&DomainSurvival| {
+        let impact = |domain: &&DomainSurvival| {
             let lost: u64 = domain.losses.iter().map(|loss| loss.before - loss.after).sum();
-            let running: usize = hosts(domain)
+            let running: usize = hosts_in(domain)
                 .iter()
                 .map(|host| self.world.hosts[host.0].kernel.running().count())
                 .sum();
             (domain.loses_quorum, lost, domain.volumes.len(), running)
         };
-        // Ties go to the first by name.
-        let worst = survival.domains.iter().rev().max_by_key(weight);
+        // `max_by_key` returns the last of equals, so reverse the domains to give a tie to the first by name.
+        let worst = survival.domains.iter().rev().max_by_key(impact);
         Ok(worst
-            .map(|domain| (domain.name.clone(), hosts(domain)))
+            .map(|domain| (domain.name.clone(), hosts_in(domain)))
             .unwrap_or_default())
     }
 
@@ -185,23 +187,11 @@ impl Runner {
         let tables = self.tables();
         let service = tables.service(id)?;
         let explanation = explain::service(tables, service, self.world.now());
-        // A global service needs no task on a lost node.
-        let is_excused =
-            |node: Option<NodeId>| service.spec.mode.is_global() && node.is_some_and(|node| self.lost.contains(&node));
-        // The managers already exclude the nodes that they marked down, but that requires a quorum.
-        let counts = |node: NodeId| {
-            tables
-                .node(node)
-                .is_some_and(|node| node.status.state != NodeState::Down)
-        };
-        let excused = |task: &&std::sync::Arc<Task>| {
-            task.desired == TaskState::Running && is_excused(task.node) && task.node.is_some_and(counts)
-        };
-        let excused = tables.service_tasks(id).filter(excused).count() as u64;
+        let still_desired = self.desired_on_lost_nodes(service);
         let completed = completed(service, tables.service_tasks(id).map(AsRef::as_ref));
         Some(ServiceReport {
             name: service.spec.name.clone(),
-            desired: explanation.desired.saturating_sub(excused + completed),
+            desired: explanation.desired.saturating_sub(still_desired + completed),
             before: task_counts.before,
             fewest: task_counts.fewest,
             running: task_counts.now,
@@ -215,11 +205,34 @@ impl Runner {
             waiting: explanation
                 .tasks
                 .into_iter()
-                .filter(|task| task.stage != Stage::Running && !is_excused(task.node))
+                .filter(|task| task.stage != Stage::Running && !self.is_global_on_lost_node(service, task.node))
                 .collect(),
         })
     }
 
+    /// Returns whether the service is global and `node` is lost. The report expects no task of the service there.
+    fn is_global_on_lost_node(&self, service: &Service, node: Option<NodeId>) -> bool {
+        service.spec.mode.is_global() && node.is_some_and(|node| self.lost.contains(&node))
+    }
+
+    /// Counts the tasks of a global service that the managers still want to run on lost nodes. They stop counting a
+    /// node once they have marked it down, but without a quorum they cannot do that.
+    fn desired_on_lost_nodes(&self, service: &Service) -> u64 {
+        let tables = self.tables();
+        let is_considered_up = |node: NodeId| {
+            tables
+                .node(node)
+                .is_some_and(|node| node.status.state != NodeState::Down)
+        };
+        let tasks = tables
+            .service_tasks(service.id)
+            .filter(|task| task.desired == TaskState::Running)
+            .filter(|task| self.is_global_on_lost_node(service, task.node))
+            .filter(|task| task.node.is_some_and(is_considered_up));
+        tasks.count() as u64
+    }
+
+    /// Returns how many running containers of the service each host has, by hostname.
     fn hosts_of(&self, service: ServiceId) -> BTreeMap<String, u64> {
         let mut hosts = BTreeMap::new();
         for host in &self.world.hosts {
@@ -244,6 +257,7 @@ fn duration(status: &UpdateStatus) -> Duration {
         .map_or(Duration::ZERO, |at| at.since(status.started_at))
 }
 
+/// Returns how many tasks of a job have completed, or zero for any other service.
 fn completed<'a>(service: &Service, tasks: impl Iterator<Item = &'a Task>) -> u64 {
     let is_job = matches!(
         service.spec.mode,
@@ -260,8 +274,11 @@ fn completed<'a>(service: &Service, tasks: impl Iterator<Item = &'a Task>) -> u6
 fn newer(image: &str) -> String {
     let name = image.split('@').next().unwrap_or_default();
     // A colon before the last slash belongs to a port.
-    let path = name.rfind('/').map_or(0, |slash| slash + 1);
-    let name = name[path..].find(':').map_or(name, |colon| &name[..path + colon]);
+    let last_component = name.rfind('/').map_or(0, |slash| slash + 1);
+    let name = match name[last_component..].find(':') {
+        Some(colon) => &name[..last_component + colon],
+        None => name,
+    };
     format!("{name}:newer")
 }
 

@@ -30,6 +30,7 @@ pub(super) struct Runner {
     pub(super) rng: SimRng,
     /// In creation order.
     pub(super) services: Vec<(ServiceId, TaskCounts)>,
+    /// The nodes that the loss phase has powered off.
     pub(super) lost: BTreeSet<NodeId>,
     /// The store at the start of the current phase.
     last_tables: Tables,
@@ -44,6 +45,7 @@ pub(super) struct Runner {
 /// The scenario. It records events until the runner consumes them.
 #[derive(Debug, Default)]
 pub(super) struct Observer {
+    /// The number of the runner's latest request. Responses to earlier ones are ignored.
     attempt: u64,
     response: Option<Outcome>,
     violation: Option<(&'static str, String)>,
@@ -56,6 +58,7 @@ pub(super) struct Observer {
 /// The number of a service's running tasks during the current phase.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct TaskCounts {
+    /// The count at the start of the phase.
     pub(super) before: u64,
     pub(super) fewest: u64,
     pub(super) now: u64,
@@ -112,13 +115,11 @@ impl Runner {
         };
         let hosts = config.nodes.iter().enumerate().map(host).collect();
         let scenario = Observer::default();
-        let managers = config.managers;
-        let pace = latencies(config.times);
         let world = World::new(WorldParts {
             scenario,
             hosts,
-            initial_managers: managers,
-            latencies: pace,
+            initial_managers: config.managers,
+            latencies: latencies(config.times),
             eager: false,
             rng,
             trace: Trace::new(false),
@@ -160,10 +161,11 @@ impl Runner {
             .world
             .leader()
             .and_then(|leader| self.world.hosts[leader.0].manager.as_ref());
-        let any = || self.world.hosts.iter().find_map(|host| host.manager.as_ref());
-        leader
-            .or_else(any)
-            .map_or(&self.last_tables, |process| process.plane.tables())
+        let manager = leader.or_else(|| self.world.hosts.iter().find_map(|host| host.manager.as_ref()));
+        match manager {
+            Some(process) => process.plane.tables(),
+            None => &self.last_tables,
+        }
     }
 
     /// Runs the next event and processes what the scenario recorded.
@@ -257,6 +259,7 @@ impl Runner {
         let is_settled = |task: &Task| match task.status.state {
             state if state.is_terminal() || is_lost(task.node) => true,
             TaskState::Running => task.desired == TaskState::Running,
+            // A task that has no node, and an error that says why, cannot get any further.
             state => state < TaskState::Assigned && !task.status.error.is_empty(),
         };
         self.world.leader().is_some()
@@ -271,7 +274,8 @@ impl Runner {
     }
 
     /// Sends the request that `request` builds from the leader's store. It is rebuilt for each retry, because the store
-    /// may change.
+    /// may change. If `request` returns `None`, nothing is sent and the reply is `Done`. `subject` names the request's
+    /// object in an error.
     pub(super) fn send_request(
         &mut self,
         subject: &str,
@@ -304,15 +308,16 @@ impl Runner {
         }
     }
 
+    /// Sends a request to the leader, or else to any manager. Returns `None` if there is no manager or no response.
     fn send_once(&mut self, request: ControlRequest) -> Result<Option<Outcome>, StackSimError> {
-        let any = || {
+        let any_manager = || {
             self.world
                 .hosts
                 .iter()
                 .find(|host| host.manager.is_some())
                 .map(|host| host.id)
         };
-        let Some(to) = self.world.leader().or_else(any) else {
+        let Some(to) = self.world.leader().or_else(any_manager) else {
             return Ok(None);
         };
         self.world.scenario.attempt += 1;

@@ -21,12 +21,14 @@ impl<S: Scenario> World<S> {
     /// Starts a worker process from the state on its disk and in its kernel.
     pub(crate) fn start_agent(&mut self, host: HostId) {
         let host_state = &mut self.hosts[host.0];
+        // Whatever a starting worker finds on its disk counts as synced from now on.
         host_state.kernel.saved = host_state.kernel.written.clone();
         host_state.agent = Some(AgentProcess::new(host_state.node, host_state.kernel.written.clone()));
         let delay = self.rng.millis(1..50);
         self.schedule_daemon_event(delay, host, DaemonEvent::Adopt);
     }
 
+    /// Tells a worker that has just started what exists on its host, and then begins its search for the leader.
     pub(crate) fn adopt_existing(&mut self, host: HostId) {
         let (networks, containers) = self.hosts[host.0].kernel.adopt();
         for found in &containers {
@@ -57,9 +59,10 @@ impl<S: Scenario> World<S> {
         }
         let actions = agent.core.handle(now, input);
         self.scenario.on_agent_actions(&agent.core, &actions);
-        let (recorded, ready) = agent.write_queue.submit(actions);
-        host_state.kernel.written.apply(&recorded);
-        self.begin_actions(host, ready);
+        // The write queue separates the state to be stored from the actions that need not wait for it to be synced.
+        let (state_update, ready_actions) = agent.write_queue.submit(actions);
+        host_state.kernel.written.apply(&state_update);
+        self.begin_actions(host, ready_actions);
         self.begin_save(host);
     }
 
@@ -74,6 +77,7 @@ impl<S: Scenario> World<S> {
         }
     }
 
+    /// Completes the sync of the worker's state, and sends the reports that were waiting for it.
     pub(crate) fn on_saved(&mut self, host: HostId) {
         let host_state = &mut self.hosts[host.0];
         let Some(agent) = &mut host_state.agent else { return };
@@ -125,26 +129,25 @@ impl<S: Scenario> World<S> {
                 Action::HoldLease { until } => self.hold_lease(host, until),
                 Action::SetFloating { .. } => {}
                 Action::Resync => self.end_session(host, None),
-                Action::ArmTimer { at } => {
-                    let host_state = &mut self.hosts[host.0];
-                    if let Some(agent) = &mut host_state.agent {
-                        agent.timer = Some(at);
-                    }
-                    let due = host_state.world_time(at);
-                    let generation = host_state.generation;
-                    let daemon_event = DaemonEvent::Timer { at };
-                    self.queue.schedule_at(
-                        due,
-                        Event::Daemon {
-                            host,
-                            generation,
-                            event: daemon_event,
-                        },
-                    );
-                }
+                Action::ArmTimer { at } => self.arm_agent_timer(host, at),
                 action => self.begin_operation(host, action),
             }
         }
+    }
+
+    /// Sets the worker's timer to `at` by the host's clock. The event of an earlier timer is ignored when it fires.
+    fn arm_agent_timer(&mut self, host: HostId, at: Timestamp) {
+        let host_state = &mut self.hosts[host.0];
+        if let Some(agent) = &mut host_state.agent {
+            agent.timer = Some(at);
+        }
+        let due = host_state.world_time(at);
+        let event = Event::Daemon {
+            host,
+            generation: host_state.generation,
+            event: DaemonEvent::Timer { at },
+        };
+        self.queue.schedule_at(due, event);
     }
 
     fn request_lease(&mut self, host: HostId, number: u64) {
@@ -288,13 +291,13 @@ impl<S: Scenario> World<S> {
             Down::Assign(diff) => self.feed_agent(host, Input::Assignments(*diff)),
             Down::SwarmInfo(swarm_info) => self.on_swarm_info(host, swarm_info),
             Down::Renewed(number) => {
-                agent.lease_start = agent
-                    .lease_start
-                    .max(agent.lease_requests.remove(&number).unwrap_or_default());
+                let requested_at = agent.lease_requests.remove(&number).unwrap_or_default();
+                agent.lease_start = agent.lease_start.max(requested_at);
                 self.feed_agent(host, Input::LeaseRenewed { number });
             }
             Down::ImagePlan(plan) => self.feed_agent(host, Input::ImagePlan(plan)),
             Down::HeartbeatReply => {
+                // The reply acknowledges the last report that was sent before its heartbeat, if there was one.
                 if let Some(sequence) = live.heartbeats.pop_front().flatten() {
                     self.feed_agent(host, Input::ReportsAcknowledged { sequence });
                 }
@@ -362,19 +365,20 @@ impl<S: Scenario> World<S> {
     /// Reports to a worker which hosts fail to answer its probes. During fault injection, reachable hosts occasionally
     /// answer too late.
     fn probe_peers(&mut self, host: HostId) {
-        let starved = self.scenario.is_chaos() && self.rng.chance(20);
+        let replies_are_late = self.scenario.is_chaos() && self.rng.chance(20);
         let mut unreachable = BTreeSet::new();
         let mut daemon_away = BTreeSet::new();
         for other in self.hosts.iter().filter(|other| other.id != host) {
             let daemon_answers = other.agent.is_some() && other.suspended_until <= self.queue.now();
-            if starved || !self.network.connects(host, other.id) || !(daemon_answers || other.kernel.answers_probes()) {
+            let host_answers = daemon_answers || other.kernel.answers_probes();
+            if replies_are_late || !self.network.connects(host, other.id) || !host_answers {
                 unreachable.insert(other.node);
             } else if !daemon_answers {
                 daemon_away.insert(other.node);
             }
         }
-        // A path with a low MTU affects only the reported status.
-        let low_mtu = if starved {
+        // Late replies also make every path seem to have a low MTU. That affects only the reported status.
+        let low_mtu = if replies_are_late {
             self.hosts.iter().map(|other| other.node).collect()
         } else {
             BTreeSet::new()

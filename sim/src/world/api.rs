@@ -59,7 +59,9 @@ impl<S: Scenario> World<S> {
         };
         if !process.is_leader() {
             let leader = process.leader_elsewhere().and_then(|address| host_at(&address));
-            let Some(leader) = leader.filter(|_| via.is_none()) else {
+            let was_forwarded = via.is_some();
+            let forward_to = if was_forwarded { None } else { leader };
+            let Some(leader) = forward_to else {
                 return self.send_response(at, via, requester, Err(unavailable("there is no leader")));
             };
             if self.network.connects(at, leader) {
@@ -98,6 +100,7 @@ impl<S: Scenario> World<S> {
                 address,
                 format_version: FormatVersion::CURRENT,
             },
+            // A renewal is answered from the store at once, and the control plane only learns of it.
             RequestBody::Renew { node } => {
                 let Some(role) = process.plane.tables().certificate_role(node) else {
                     let not_found = ControlError::new(ControlErrorKind::NotFound, "the node is not part of the swarm");
@@ -108,6 +111,7 @@ impl<S: Scenario> World<S> {
             }
         };
         process.requests += 1;
+        // Forget the requests whose senders gave up long ago.
         process
             .pending
             .retain(|_, pending_request| now.since(pending_request.since) < RESPONSE_TIMEOUT * 4);

@@ -1,4 +1,7 @@
-//! Simulates data jobs. A snapshot is taken when its job begins, and arrives when it ends.
+//! Simulates data jobs, which are a node's share of the work for backups, restores, standby copies and failovers.
+//!
+//! A job takes a snapshot of its volumes when it begins, and has its whole effect when it ends. The volumes of a job
+//! are called its trees. A staged copy is on a host's disk, but no task can use it until it is published.
 
 use std::sync::Arc;
 
@@ -13,6 +16,8 @@ use crate::network::HostId;
 use crate::scenario::Scenario;
 
 impl<S: Scenario> World<S> {
+    /// Takes the job's snapshot and starts its operation. There is no snapshot if a volume is missing, or does not have
+    /// the identity that the leader expects.
     pub(super) fn begin_data_job(&mut self, host: HostId, assignment: Arc<DataJobAssignment>) {
         let SimHost {
             agent: Some(agent),
@@ -36,17 +41,18 @@ impl<S: Scenario> World<S> {
 
     pub(super) fn end_data_job(&mut self, host: HostId, assignment: &DataJobAssignment) -> Input {
         let id = assignment.job.id;
-        let snapshot = self.hosts[host.0]
-            .agent
-            .as_mut()
-            .and_then(|agent| agent.data_jobs.remove(&id))
-            .ok_or("cancelled");
-        let result = snapshot.and_then(|snapshot| {
-            self.perform_data_job(host, assignment, snapshot.ok_or("a volume is missing or was replaced"))
-        });
+        let agent = self.hosts[host.0].agent.as_mut();
+        let result = match agent.and_then(|agent| agent.data_jobs.remove(&id)) {
+            Some(snapshot) => {
+                let snapshot = snapshot.ok_or("a volume is missing or was replaced");
+                self.perform_data_job(host, assignment, snapshot)
+            }
+            None => Err("cancelled"),
+        };
         Input::DataJob(id, DataJobInput::Done(result.map_err(str::to_owned)))
     }
 
+    /// Applies a job's effect on the host `id`. An error in `snapshot` fails only the jobs that read the volumes.
     fn perform_data_job(
         &mut self,
         id: HostId,
@@ -56,9 +62,9 @@ impl<S: Scenario> World<S> {
         let DataJobAssignment { job, subject, .. } = assignment;
         let host = &mut self.hosts[id.0];
         let mut success = DataJobSuccess::default();
-        if host.description.format_version >= FormatVersion::V12
-            && matches!(job.work, DataWork::Backup { .. } | DataWork::Sync { .. })
-        {
+        // A node of an earlier format version does not report the identities of the volumes that it copies.
+        let reports_identities = host.description.format_version >= FormatVersion::V12;
+        if reports_identities && matches!(job.work, DataWork::Backup { .. } | DataWork::Sync { .. }) {
             success.identities = snapshot.as_ref().map(identities).unwrap_or_default();
         }
         match &job.work {
@@ -66,6 +72,7 @@ impl<S: Scenario> World<S> {
                 return Err("the copy is missing");
             }
             DataWork::Check | DataWork::Verify | DataWork::Prepare { .. } => {}
+            // This only checks that the original volumes still exist, which the snapshot shows.
             DataWork::Confirm { .. } => drop(snapshot?),
             DataWork::Backup { .. } => {
                 host.kernel
@@ -77,18 +84,18 @@ impl<S: Scenario> World<S> {
                 let accepts = |other: &&mut SimHost| {
                     other.node == to.node && has_job(other, job.id) && self.network.connects(id, other.id)
                 };
-                self.hosts
+                let standby = self
+                    .hosts
                     .iter_mut()
                     .find(accepts)
-                    .ok_or("the standby is unreachable")?
-                    .kernel
-                    .data
-                    .staged
-                    .insert(to.id, snapshot?);
+                    .ok_or("the standby is unreachable")?;
+                standby.kernel.data.staged.insert(to.id, snapshot?);
             }
             DataWork::Restore { copy, at } => {
-                let all = self.hosts.iter().flat_map(|host| &host.kernel.data.backups);
-                let matching = all.filter(|(of, time, _)| of == subject && at.is_none_or(|at| *time <= at));
+                // Take the subject's newest backup up to `at`, whichever host made it.
+                let backups = self.hosts.iter().flat_map(|host| &host.kernel.data.backups);
+                let matching =
+                    backups.filter(|(backed_up, time, _)| backed_up == subject && at.is_none_or(|at| *time <= at));
                 let (_, time, mut volumes) = matching.max().cloned().ok_or("no such backup")?;
                 let missing = select_trees(&mut volumes, assignment)?;
                 self.hosts[id.0].kernel.data.staged.insert(*copy, volumes);
@@ -98,7 +105,6 @@ impl<S: Scenario> World<S> {
                     ..Default::default()
                 });
             }
-
             DataWork::Publish { copy, .. } => {
                 let volumes = host
                     .kernel
@@ -107,6 +113,7 @@ impl<S: Scenario> World<S> {
                     .get(copy)
                     .cloned()
                     .ok_or("the copy is missing")?;
+                // Publishing leaves the staged copy empty, so that a repeated job changes nothing.
                 if !volumes.is_empty() {
                     set_aside(host, job)?;
                     host.kernel.data.copies.extend(volumes);
@@ -148,15 +155,17 @@ fn has_job(host: &SimHost, id: DataJobId) -> bool {
 
 /// Keeps the volumes of a backup that a restore asks for, and returns the names of those that it lacks.
 fn select_trees(volumes: &mut Copies, assignment: &DataJobAssignment) -> Result<Vec<String>, &'static str> {
-    let mut missing: Vec<String> = assignment.job.trees.iter().map(|tree| tree.name().to_owned()).collect();
-    volumes.retain(|name, _| missing.contains(name));
-    missing.retain(|name| !volumes.contains_key(name));
-    if volumes.is_empty() || !(missing.is_empty() || assignment.allows_missing) {
+    let wanted: Vec<String> = assignment.job.trees.iter().map(|tree| tree.name().to_owned()).collect();
+    volumes.retain(|name, _| wanted.contains(name));
+    let missing: Vec<String> = wanted.into_iter().filter(|name| !volumes.contains_key(name)).collect();
+    let lacks_required = !missing.is_empty() && !assignment.allows_missing;
+    if volumes.is_empty() || lacks_required {
         return Err("the backup lacks a volume");
     }
     Ok(missing)
 }
 
+/// Takes the job's volumes out of use but keeps their content. Fails if a running container or a move uses one.
 fn set_aside(host: &mut SimHost, job: &DataJob) -> Result<(), &'static str> {
     let data = &host.kernel.data;
     let is_affected = |name: &String| job.trees.iter().any(|tree| tree.name() == name);
@@ -166,19 +175,19 @@ fn set_aside(host: &mut SimHost, job: &DataJob) -> Result<(), &'static str> {
         .filter_map(|task| data.mounts.get(&task))
         .flatten()
         .any(|mount| is_affected(&mount.name));
-    if is_mounted
-        || data
-            .records
-            .values()
-            .flat_map(|stored| stored.record.subject.volumes())
-            .any(is_affected)
-    {
+    let is_moving = data
+        .records
+        .values()
+        .flat_map(|stored| stored.record.subject.volumes())
+        .any(is_affected);
+    if is_mounted || is_moving {
         return Err("a container or a move uses the volume");
     }
     let data = &mut host.kernel.data;
     for name in job.trees.iter().map(Tree::name) {
-        let content = data.remove(name);
-        data.set_aside.extend(content.map(|content| (name.to_owned(), content)));
+        if let Some(content) = data.remove(name) {
+            data.set_aside.push((name.to_owned(), content));
+        }
     }
     Ok(())
 }

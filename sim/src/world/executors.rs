@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use shoal_proto::model::{LEASE, Listening, TaskId, Timestamp};
 use shoal_worker_core::{Action, DataJobInput, Input, NetworkNamespace, Operation};
@@ -12,9 +13,14 @@ use crate::host::{Effect, Kernel, Misuse, fatal, temporary};
 use crate::network::HostId;
 use crate::scenario::Scenario;
 
+/// The exit code of a process that SIGKILL ended.
+const EXIT_KILLED: i32 = 137;
+/// The exit code of a process that SIGTERM ended.
+const EXIT_TERMINATED: i32 = 143;
+
 impl<S: Scenario> World<S> {
+    /// Starts a worker operation, and schedules the event that completes it.
     pub(crate) fn begin_operation(&mut self, host: HostId, action: Action) {
-        let now = self.queue.now();
         let Some(agent) = &mut self.hosts[host.0].agent else {
             return;
         };
@@ -30,7 +36,7 @@ impl<S: Scenario> World<S> {
             Action::StopContainer { task, grace, .. } => Some((*task, *grace)),
             _ => None,
         };
-        let latency = match action {
+        let special_latency = match action {
             Action::BeginDataJob(_) => Some(self.rng.millis(20..600)),
             _ => self.begin_download(host, &action),
         };
@@ -39,39 +45,45 @@ impl<S: Scenario> World<S> {
         }
         let host_state = &mut self.hosts[host.0];
         let Some(agent) = &mut host_state.agent else { return };
-        let latency = latency.unwrap_or_else(|| self.rng.micros(self.latencies.micros(&action)));
+        let latency = special_latency.unwrap_or_else(|| self.rng.micros(self.latencies.micros(&action)));
         let operation = agent.begin(action);
-        if let Some((task, grace)) = stop
-            && let Some(container) = host_state
-                .kernel
-                .containers
-                .get_mut(&task)
-                .filter(|container| container.is_running())
-        {
-            // The stop operation completes when the container exits.
-            container.stopping = true;
-            let start = container.start;
-            let ignores_stop = self.rng.chance(self.latencies.ignores_stop);
-            let after = if ignores_stop {
-                grace
-            } else {
-                self.rng.millis(self.latencies.stop_millis.clone()).min(grace)
-            };
-            let code = if ignores_stop { 137 } else { 143 };
-            if !self.fault_rates.operation_fails(&mut self.rng) {
-                self.queue.schedule_at(
-                    now + after,
-                    Event::ContainerExits {
-                        host,
-                        task,
-                        start,
-                        code,
-                    },
-                );
+        if let Some((task, grace)) = stop {
+            let will_exit = self.signal_container(host, task, grace);
+            if will_exit {
+                // The stop operation completes when the container exits.
                 return;
             }
         }
         self.schedule_daemon_event(latency, host, DaemonEvent::Done { operation });
+    }
+
+    /// Sends a task's container its stop signal, and schedules its exit within `grace`. Returns `false` if no exit was
+    /// scheduled, because the container is not running or a fault was injected.
+    fn signal_container(&mut self, host: HostId, task: TaskId, grace: Duration) -> bool {
+        let container = self.hosts[host.0].kernel.containers.get_mut(&task);
+        let Some(container) = container.filter(|container| container.is_running()) else {
+            return false;
+        };
+        container.stopping = true;
+        let start = container.start;
+        let ignores_stop = self.rng.chance(self.latencies.ignores_stop);
+        let after = if ignores_stop {
+            grace
+        } else {
+            self.rng.millis(self.latencies.stop_millis.clone()).min(grace)
+        };
+        let code = if ignores_stop { EXIT_KILLED } else { EXIT_TERMINATED };
+        if self.fault_rates.operation_fails(&mut self.rng) {
+            return false;
+        }
+        let exit = Event::ContainerExits {
+            host,
+            task,
+            start,
+            code,
+        };
+        self.queue.schedule(after, exit);
+        true
     }
 
     /// Handles the exit of a container's process.
@@ -106,6 +118,7 @@ impl<S: Scenario> World<S> {
             return;
         };
         if self.move_step_waits(host, &action) || self.hosts[host.0].data_job_waits(&action) {
+            // The operation is waiting for another host, so start it again to check later.
             return self.begin_operation(host, action);
         }
         let fails = self.fault_rates.operation_fails(&mut self.rng);
@@ -236,10 +249,11 @@ impl<S: Scenario> World<S> {
         let leased: Vec<(TaskId, u64)> = leased.map(|(task, container)| (*task, container.start)).collect();
         self.fault_rates.stats.lease_expiries += leased.len() as u64;
         for (task, start) in leased {
-            self.on_container_exit(host, task, start, 137);
+            self.on_container_exit(host, task, start, EXIT_KILLED);
         }
     }
 
+    /// Returns the input that reports an injected failure of the operation, or `None` if it has no such input.
     fn fail_operation(&mut self, action: &Action) -> Option<Input> {
         self.fault_rates.stats.failures += 1;
         let is_fatal = self.rng.chance(100);
@@ -347,6 +361,7 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
                 kernel.data.create_volumes(task);
                 container.service = Some(task.service);
                 container.joined.clone_from(joined);
+                // The first word of a test is its kind, so a test of one word, such as `NONE`, runs no command.
                 container.has_health_check = task
                     .spec
                     .container
@@ -385,6 +400,8 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
             failure: None,
         },
         Action::StopContainer { task, .. } => {
+            // A successful stop of a running container ends in `on_container_exit`. So if the container still runs
+            // here, the stop has failed.
             if kernel
                 .containers
                 .get(task)
@@ -407,6 +424,7 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
     }))
 }
 
+/// Converts an operation's effect to the input that reports it. `done` builds the input for a success.
 fn result_input<T>(
     task: TaskId,
     operation: Operation,

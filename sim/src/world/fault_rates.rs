@@ -26,6 +26,7 @@ pub(crate) struct FaultRates {
 /// Statistics of a run, for display only.
 #[derive(Debug, Default)]
 pub(crate) struct RunStats {
+    /// Calls of a control plane.
     pub(crate) handled: u64,
     pub(crate) leaders: u64,
     pub(crate) crashes: u64,
@@ -56,6 +57,7 @@ impl FaultRates {
         }
     }
 
+    /// Stops all failures, and keeps the statistics.
     pub(crate) fn clear(&mut self) {
         *self = Self {
             stats: std::mem::take(&mut self.stats),

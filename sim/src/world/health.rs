@@ -39,9 +39,12 @@ impl<S: Scenario> World<S> {
                 },
             );
         }
-        if !std::mem::replace(healthy, true) {
+        let was_healthy = *healthy;
+        *healthy = true;
+        if !was_healthy {
             self.feed_agent(host, Input::Healthy { task });
         }
+        // Only an injected fault can fail a later check, so checks repeat only while faults are injected.
         if self.scenario.is_chaos() {
             self.schedule_health_check(host, task);
         }

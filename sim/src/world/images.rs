@@ -2,6 +2,10 @@
 //!
 //! A host takes part in image distribution if its description has a peer address. Otherwise it only pulls, like a node
 //! of an earlier release.
+//!
+//! An image is *pinned* if its reference has a digest. A *pull* downloads from the registry, and a *fetch* from another
+//! host. That host serves the fetch only with a *grant*, in which the leader names the image and the fetching node. A
+//! *spare copy* is an extra copy of an image that the registry lacks.
 
 #[cfg(test)]
 mod tests;
@@ -24,6 +28,7 @@ use crate::scenario::Scenario;
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     is_down: bool,
+    /// The images that were built on a host, and never pushed.
     lacks: BTreeSet<ImageDigest>,
     /// How many downloads of each pinned image have begun.
     downloads: BTreeMap<ImageDigest, u32>,
@@ -32,25 +37,37 @@ pub(crate) struct Registry {
 impl Registry {
     /// Describes a grant in these outputs of the leader that is neither for a task nor for a spare copy.
     pub(super) fn unjustified_grant(&self, outputs: &[Output], tables: &Tables) -> Option<String> {
-        let is_justified = |ImageGrant { digest, node }: &ImageGrant| {
-            let uses = |spec: &TaskSpec| ImageDigest::of_reference(&spec.container.image) == Some(*digest);
-            let needs = |service: &Service| {
-                uses(&service.spec.task) || service.previous_spec.as_ref().is_some_and(|spec| uses(&spec.task))
-            };
-            tables
-                .node_tasks(*node)
-                .any(|task| task.desired < TaskState::Shutdown && uses(&task.spec))
-                || (self.lacks.contains(digest) && tables.services().any(|service| needs(service)))
-        };
         let plans = outputs.iter().filter_map(|output| match output {
             Output::ImagePlan { plan, .. } => Some(plan),
             _ => None,
         });
         plans
             .flat_map(|plan| &plan.grants)
-            .find(|grant| !is_justified(grant))
+            .find(|grant| !self.is_justified(grant, tables))
             .map(|grant| format!("{grant:?}"))
     }
+
+    /// Returns whether the grant's node has a live task with the image, or the image deserves a spare copy because the
+    /// registry lacks it and a service's current or previous spec uses it.
+    fn is_justified(&self, grant: &ImageGrant, tables: &Tables) -> bool {
+        let is_for_task = tables
+            .node_tasks(grant.node)
+            .any(|task| task.desired < TaskState::Shutdown && uses_image(&task.spec, grant.digest));
+        if is_for_task {
+            return true;
+        }
+        self.lacks.contains(&grant.digest) && tables.services().any(|service| may_run_image(service, grant.digest))
+    }
+}
+
+fn uses_image(spec: &TaskSpec, digest: ImageDigest) -> bool {
+    ImageDigest::of_reference(&spec.container.image) == Some(digest)
+}
+
+/// Returns whether the service uses the image now, or would after a rollback.
+fn may_run_image(service: &Service, digest: ImageDigest) -> bool {
+    let previous = service.previous_spec.as_ref();
+    uses_image(&service.spec.task, digest) || previous.is_some_and(|spec| uses_image(&spec.task, digest))
 }
 
 impl<S: Scenario> World<S> {
@@ -67,7 +84,8 @@ impl<S: Scenario> World<S> {
     pub(super) fn grant_images(&mut self, host: HostId, grants: BTreeSet<ImageGrant>) {
         let source = self.hosts[host.0].node;
         for other in &mut self.hosts {
-            let (node, Some(agent)) = (other.node, &mut other.agent) else {
+            let node = other.node;
+            let Some(agent) = &mut other.agent else {
                 continue;
             };
             let fetches = agent.operations.values().filter_map(fetch_of);
@@ -80,17 +98,21 @@ impl<S: Scenario> World<S> {
         }
     }
 
-    /// Begins a pull or a fetch. Returns its duration unless that is the usual one.
+    /// Begins a pull or a fetch. Returns a special duration if the image is already present or the source is
+    /// unreachable. Returns `None` for a download of the usual duration, and for any other action.
     pub(super) fn begin_download(&mut self, host: HostId, action: &Action) -> Option<Duration> {
         let host_state = &self.hosts[host.0];
         if let Action::Pull { image, .. } = action {
             let digest = ImageDigest::of_reference(image);
-            if host_state.kernel.images.contains(image)
-                || digest.is_some_and(|digest| host_state.images.contains_key(&digest))
-            {
+            let is_present = host_state.kernel.images.contains(image)
+                || digest.is_some_and(|digest| host_state.images.contains_key(&digest));
+            if is_present {
                 return Some(self.rng.micros(500..3_000));
             }
-            *self.registry.downloads.entry(digest?).or_default() += 1;
+            if let Some(digest) = digest {
+                *self.registry.downloads.entry(digest).or_default() += 1;
+            }
+            return None;
         }
         let (pull, digest, from) = fetch_of(action)?;
         let grant = ImageGrant {
@@ -106,7 +128,7 @@ impl<S: Scenario> World<S> {
         } else {
             admitted.remove(&pull);
         }
-        (!is_reachable).then_some(PEER_CONNECT_TIMEOUT)
+        if is_reachable { None } else { Some(PEER_CONNECT_TIMEOUT) }
     }
 
     /// Ends a pull or a fetch of a pinned image. Returns `None` for any other action.

@@ -48,11 +48,11 @@ impl<S: Scenario> World<S> {
             address: host_state.address(),
         };
         host_state.manager = Some(ManagerProcess::new(plane, own, self.eager));
-        let first = self.rng.micros(0..50_000).min(tick);
+        let first_tick = self.rng.micros(0..50_000).min(tick);
         self.trace.record(self.queue.now(), "manager", host.0 as u64, || {
             format!("{host:?} starts as {raft_id:x}")
         });
-        self.schedule_daemon_event(first, host, DaemonEvent::Tick);
+        self.schedule_daemon_event(first_tick, host, DaemonEvent::Tick);
     }
 
     /// Queues an input for a control plane, which handles it shortly afterwards.
@@ -80,8 +80,8 @@ impl<S: Scenario> World<S> {
         let Some(process) = &mut self.hosts[host.0].manager else {
             return;
         };
-        let free = process.eager || !process.performing;
-        if free && !process.woken && !process.inbox.is_empty() {
+        let accepts_inputs = process.eager || !process.performing;
+        if accepts_inputs && !process.woken && !process.inbox.is_empty() {
             process.woken = true;
             let soon = self.rng.micros(self.latencies.wake.clone());
             self.schedule_daemon_event(soon, host, DaemonEvent::Wake);
@@ -111,7 +111,8 @@ impl<S: Scenario> World<S> {
     fn advance_wall_clock(&mut self, host: HostId) {
         let host_state = &mut self.hosts[host.0];
         let now = self.queue.now();
-        let at = Timestamp(now.0.saturating_mul(3600) + host_state.clock(now).0 - now.0);
+        let clock_skew = host_state.clock(now).0 - now.0;
+        let at = Timestamp(now.0.saturating_mul(3600) + clock_skew);
         if self.scenario.is_chaos()
             && let Some(process) = &mut host_state.manager
         {
@@ -120,12 +121,13 @@ impl<S: Scenario> World<S> {
         }
     }
 
+    /// Passes all queued inputs to the control plane, and queues its outputs.
     pub(crate) fn wake(&mut self, host: HostId) {
         let host_state = &mut self.hosts[host.0];
         let now = host_state.clock(self.queue.now());
         let Some(process) = &mut host_state.manager else { return };
         process.woken = false;
-        let inputs = std::mem::take(&mut process.inbox);
+        let mut inputs = std::mem::take(&mut process.inbox);
         let count = inputs.len() as u64;
         if self.trace.prints() {
             for input in inputs
@@ -137,15 +139,18 @@ impl<S: Scenario> World<S> {
                 });
             }
         }
-        let mut inputs = Some(inputs);
+        // One call does a bounded amount of work, so call again, without inputs, until none is left.
         let mut outputs = Vec::new();
-        while inputs.is_some() || process.plane.has_more() {
-            let new = process.plane.handle_all(now, inputs.take().unwrap_or_default());
+        loop {
+            let new = process.plane.handle_all(now, std::mem::take(&mut inputs));
             if let Some(found) = self.registry.unjustified_grant(&new, process.plane.tables()) {
                 self.scenario
                     .violate("an image is granted only for a task or a spare copy", found);
             }
             outputs.extend(new);
+            if !process.plane.has_more() {
+                break;
+            }
         }
         self.fault_rates.stats.handled += 1;
         self.trace
@@ -190,6 +195,7 @@ impl<S: Scenario> World<S> {
         self.continue_outputs(host, pause);
     }
 
+    /// Schedules the next output after `pause`, if there is one.
     fn continue_outputs(&mut self, host: HostId, pause: Duration) {
         let Some(process) = &mut self.hosts[host.0].manager else {
             return;
@@ -220,6 +226,7 @@ impl<S: Scenario> World<S> {
         let number = persist.number;
         let host_state = &mut self.hosts[host.0];
         match host_state.disk.begin(persist) {
+            // The write must be synced, and further outputs wait for that.
             Ok(true) => {
                 if let Some(process) = &mut host_state.manager {
                     process.syncing = Some(number);
@@ -251,6 +258,7 @@ impl<S: Scenario> World<S> {
         let mut pause = Duration::from_micros(2);
         let disk = &mut self.hosts[host.0].disk;
         match output {
+            // `perform_next_output` handles this one.
             Output::Persist(_) => {}
             Output::SaveSnapshot(snapshot) => {
                 self.fault_rates.stats.snapshots += 1;
@@ -274,6 +282,7 @@ impl<S: Scenario> World<S> {
             Output::Assign { node, session, diff } => self.send_assignments(host, node, session, diff),
             Output::Renewed { session, number, .. } => self.send_if_open(host, session, Down::Renewed(number)),
             Output::ImagePlan { session, plan, .. } => self.send_if_open(host, session, Down::ImagePlan(plan)),
+            // The simulated secret driver answers with the secret's name as its value.
             Output::AskDriver(request) => {
                 let fails = self.fault_rates.operation_fails(&mut self.rng);
                 let data = request.secret.spec.name.clone().into_bytes().into();
@@ -373,20 +382,15 @@ impl<S: Scenario> World<S> {
             let reported_after = arrivals.iter().max().copied().unwrap_or_default() + self.rng.micros(100..300_000);
             self.schedule_daemon_event(reported_after, host, DaemonEvent::SnapshotSent { raft_id, outcome });
         }
+        let Some(to) = to else { return };
         for after in arrivals {
-            if let Some(to) = to {
-                let message = message.clone();
-                let snapshot = snapshot.clone();
-                self.queue.schedule(
-                    after,
-                    Event::Message {
-                        from: host,
-                        to,
-                        message,
-                        snapshot,
-                    },
-                );
-            }
+            let arrival = Event::Message {
+                from: host,
+                to,
+                message: message.clone(),
+                snapshot: snapshot.clone(),
+            };
+            self.queue.schedule(after, arrival);
         }
     }
 
@@ -417,7 +421,8 @@ impl<S: Scenario> World<S> {
         let Some(process) = &mut self.hosts[host.0].manager else {
             return;
         };
-        if now.since(*process.rejected_since.get_or_insert(now)) >= REMOVAL_TIMEOUT {
+        let rejected_since = *process.rejected_since.get_or_insert(now);
+        if now.since(rejected_since) >= REMOVAL_TIMEOUT {
             self.on_demoted(host);
         }
     }

@@ -1,5 +1,9 @@
 //! Simulates the steps of moves, and the reports of volumes. The steps check nothing that the cores must guarantee, so a
 //! wrong decision loses data.
+//!
+//! A move copies its *subject*, a slot's volumes or a standalone container, from a source host to a target. The source
+//! offers the subject, *fences* it so that it cannot run there, and sends the *final pass*, which is the data after the
+//! stop. The target holds that in its *staging* until the leader commits the move, and then *publishes* it as volumes.
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
@@ -40,7 +44,9 @@ impl<S: Scenario> World<S> {
         let host = &mut self.hosts[host.0];
         let session = host.agent.as_mut().and_then(|agent| agent.session.as_mut());
         let Some(session) = session else { return };
-        if !S::REPORTS_VOLUMES || host.description.format_version < FormatVersion::V6 {
+        // Like a real node, a node of an earlier format version has no such report.
+        let knows_report = host.description.format_version >= FormatVersion::V6;
+        if !S::REPORTS_VOLUMES || !knows_report {
             return;
         }
         let report = volume_report(&host.kernel.data, host.description.format_version);
@@ -149,6 +155,7 @@ impl<S: Scenario> World<S> {
         Ok(())
     }
 
+    /// Performs `Fence`, `SendFinal` or `Cancel`, the steps that act on an open transfer.
     fn change_transfer(&mut self, host: HostId, id: MoveId, step: &MoveStep) -> Result<(), &'static str> {
         let host = &mut self.hosts[host.0];
         let transfer = host
@@ -165,12 +172,14 @@ impl<S: Scenario> World<S> {
                 data.standalone.remove(&name);
             }
             MoveStep::SendFinal => transfer.final_pass = data.copies_of(&transfer.subject),
+            // `Cancel` disconnects the target from its source.
             _ => transfer.source = None,
         }
         Ok(())
     }
 
-    /// Performs a step that follows the commit or the outcome.
+    /// Performs a step that comes after the transfer, once the leader has committed the move or given it up. Every such
+    /// step but `Publish` and `Start` is the host's last, and deletes its record of the move.
     fn change_record(&mut self, host: HostId, id: MoveId, step: &MoveStep) {
         let host = &mut self.hosts[host.0];
         if let Some(agent) = &mut host.agent {
@@ -214,13 +223,17 @@ fn stored(id: MoveId, subject: &MoveSubject, stage: MoveStage) -> StoredMove {
     }
 }
 
-/// Returns the input that answers a step, if it gets one.
+/// Returns the input that answers a step. `Cancel` gets no answer, because the step that it interrupts gets one.
 pub(super) fn result(id: MoveId, step: &MoveStep, result: Result<(), String>) -> Option<Input> {
-    (*step != MoveStep::Cancel).then_some(Input::Move(MoveInput::Done { id, result }))
+    if *step == MoveStep::Cancel {
+        return None;
+    }
+    Some(Input::Move(MoveInput::Done { id, result }))
 }
 
 impl SimHost {
-    /// Examines the recorded volumes of a task whose container is to be created. Returns the failure if it must wait.
+    /// Examines a task's volumes before its container is created. If one is missing, or is not the data that the leader
+    /// has recorded, returns the input that fails the creation.
     pub(super) fn check_volumes(&mut self, task: &Task) -> Option<Input> {
         let Self {
             agent: Some(agent),
@@ -238,8 +251,9 @@ impl SimHost {
                 fault = recorded.fault(kernel.data.examine(source)).or(fault);
             }
         }
+        let fault = fault?;
         let failure = Failure {
-            message: format!("a volume {}", fault?),
+            message: format!("a volume {fault}"),
             kind: FailureKind::Early,
         };
         Some(Input::OperationFailed {
@@ -257,6 +271,7 @@ fn volume_report(data: &HostData, version: FormatVersion) -> VolumeReport {
         volumes,
         ..VolumeReport::default()
     };
+    // A node of an earlier format version reports only the names of its volumes, and not their identities.
     if version >= FormatVersion::V12 {
         report.removed.extend(&data.removed);
         for (name, identity) in identities(&data.copies).iter().chain(&data.unnoticed) {

@@ -18,9 +18,11 @@ impl<S: Scenario> World<S> {
     pub(crate) fn bootstrap_swarm(&mut self) {
         let first = HostId(0);
         let swarm = self.new_swarm();
+        // A random Raft ID of 63 bits. It is odd, so that it is never 0, which Raft reserves.
         self.hosts[first.0].raft_id = Some(self.rng.bits() >> 1 | 1);
         self.start_manager(first);
         let now = self.queue.now();
+        // Register the bootstrap as the node's pending request, so that its answer reaches `on_node_response`.
         if let Some(process) = &mut self.hosts[first.0].manager {
             let requester = Requester::Node {
                 host: first,
@@ -129,15 +131,16 @@ impl<S: Scenario> World<S> {
         }
     }
 
+    /// Handles the response to the bootstrap, or to a request from [`Self::reconcile_node`].
     pub(crate) fn on_node_response(&mut self, host: HostId, outcome: Outcome) {
-        let role = self.hosts[host.0].certificate;
+        let held_role = self.hosts[host.0].certificate;
         let answer = match outcome {
             Ok(Reply::Certificate(role)) => {
-                let before = self.hosts[host.0].certificate.replace(role);
+                self.hosts[host.0].certificate = Some(role);
                 if role == Role::Worker && self.hosts[host.0].manager.is_some() {
                     self.on_demoted(host);
                 }
-                if before != Some(role) {
+                if held_role != Some(role) {
                     // Presenting the new certificate takes a new session.
                     self.end_session(host, None);
                 }
@@ -168,7 +171,7 @@ impl<S: Scenario> World<S> {
                 self.start_agent(host);
                 self.schedule_daemon_event(Duration::from_millis(1), host, DaemonEvent::Node);
             }
-            Answer::Joined { raft_id, members } if role == Some(Role::Manager) => {
+            Answer::Joined { raft_id, members } if held_role == Some(Role::Manager) => {
                 let host_state = &mut self.hosts[host.0];
                 if host_state.raft_id.is_none() {
                     host_state.raft_id = Some(raft_id);
@@ -191,7 +194,10 @@ impl<S: Scenario> World<S> {
         self.trace
             .record(self.queue.now(), "demoted", host.0 as u64, || format!("{host:?}"));
         self.fail_pending_requests(host);
-        self.break_streams(host, false, false);
+        // The node's worker keeps running, and the other workers learn that their streams have closed.
+        let agents_too = false;
+        let silently = false;
+        self.break_streams(host, agents_too, silently);
         let host_state = &mut self.hosts[host.0];
         host_state.manager = None;
         host_state.raft_id = None;
@@ -222,7 +228,8 @@ impl<S: Scenario> World<S> {
             format!("{host:?}{}", if loses_power { " loses power" } else { "" })
         });
         self.fail_pending_requests(host);
-        self.break_streams(host, true, loses_power);
+        let agents_too = true;
+        self.break_streams(host, agents_too, loses_power);
         self.interrupt_operations(host);
         let host_state = &mut self.hosts[host.0];
         host_state.up = false;
@@ -257,6 +264,7 @@ impl<S: Scenario> World<S> {
         }
     }
 
+    /// Starts a host's daemon, unless it is running.
     pub(crate) fn boot(&mut self, host: HostId) {
         let host_state = &mut self.hosts[host.0];
         if host_state.up {

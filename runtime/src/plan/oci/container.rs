@@ -16,7 +16,7 @@ use crate::cgroup::CgroupPlan;
 use crate::failure::Failure;
 use crate::limits::GRACE_MAX;
 use crate::plan::hooks::{HookPlan, oci_state};
-use crate::plan::mount_steps::{is_in_bind, plan_devices, propagation};
+use crate::plan::mount_steps::{PlannedDevice, PlannedMount, is_in_bind, plan_devices, propagation};
 use crate::plan::namespaces::NamespacePlan;
 use crate::plan::path::require_absolute;
 use crate::plan::process::{ExecPlan, PlannedUser, ProcessPlan};
@@ -28,6 +28,9 @@ use crate::sys::Propagate;
 /// The execution domains of personality(2).
 const PER_LINUX: u32 = 0;
 const PER_LINUX32: u32 = 8;
+
+/// The PID in the OCI state of a container whose init process does not exist yet.
+const NO_PID: u32 = 0;
 
 /// Plans the start of a container in `cgroup`.
 ///
@@ -42,59 +45,42 @@ pub(crate) fn start_plan(
     check_supported(spec)?;
     let linux = spec.linux().as_ref();
     let mut namespaces = plan_namespaces(linux)?;
-    let (rootfs, root) = plan_root(spec, options)?;
+    let rootfs = plan_rootfs(spec, options)?;
+    let root_options = plan_root_options(linux, options)?;
     let context = MountContext {
         bundle: options.bundle,
         root: &rootfs.mountpoint,
-        root_propagation: root.propagation.propagation.unwrap_or(Propagate::Slave),
+        root_propagation: root_options.propagation.propagation.unwrap_or(Propagate::Slave),
         namespaces: &namespaces,
         cgroup: &cgroup.location,
     };
-    let mut mounts = Vec::new();
-    for (index, mount) in spec.mounts().iter().flatten().enumerate() {
-        mounts.extend(context.plan(index, mount)?);
-    }
+    let mounts = plan_mounts(spec, &context)?;
     let mut process = match spec.process() {
         Some(process) => container_process(spec, process, options, &namespaces, warnings)?,
         None => no_process(),
     };
     if let Some(seccomp) = linux.and_then(|linux| linux.seccomp().as_ref()) {
-        add_filter(&mut process, seccomp, state(spec, options, "creating", 0))?;
+        let state = listener_state(spec, options, "creating", NO_PID);
+        add_filter(&mut process, seccomp, state)?;
     }
-    // The runtime provides these two from the container's own devpts.
-    let is_own =
-        |path: &Path| path == Path::new("/dev/ptmx") || (process.terminal && path == Path::new("/dev/console"));
-    let devices = linux.into_iter().flat_map(|linux| linux.devices().iter().flatten());
-    let devices = devices
-        .filter(|device| !is_own(device.path()))
-        .map(plan_device)
-        .collect::<Result<Vec<_>, _>>()?;
-    let mut sysctls = Vec::new();
-    for (name, value) in BTreeMap::from_iter(linux.into_iter().flat_map(|linux| linux.sysctl().iter().flatten())) {
-        let (path, namespace) = check_sysctl(name, value, namespaces.entered())?;
-        namespaces.modified |= namespace;
-        sysctls.push((path, value.clone()));
-    }
-    let has_uts = namespaces.entered() & libc::CLONE_NEWUTS != 0;
-    let hostname = check_uts_name("hostname", spec.hostname().as_deref(), has_uts)?;
-    let domainname = check_uts_name("domainname", spec.domainname().as_deref(), has_uts)?;
-    if hostname.is_some() || domainname.is_some() {
-        namespaces.modified |= libc::CLONE_NEWUTS;
-    }
+    let devices = configured_devices(linux, process.terminal)?;
+    let sysctls = plan_sysctls(linux, &mut namespaces)?;
+    let hostname = plan_uts_name("hostname", spec.hostname().as_deref(), &mut namespaces)?;
+    let domainname = plan_uts_name("domainname", spec.domainname().as_deref(), &mut namespaces)?;
     Ok(StartPlan {
         cgroup,
         namespaces,
         rootfs,
-        root,
+        root: root_options,
         devices: plan_devices("linux.devices.path", devices, &mounts)?,
         default_devices: !is_in_bind(Path::new("/dev"), &mounts),
         mounts,
         hooks: hook_plan(spec, options.id, options.bundle)?,
-        masked: paths(
+        masked: absolute_paths(
             "linux.maskedPaths",
             linux.and_then(|linux| linux.masked_paths().as_deref()),
         )?,
-        readonly: paths(
+        readonly: absolute_paths(
             "linux.readonlyPaths",
             linux.and_then(|linux| linux.readonly_paths().as_deref()),
         )?,
@@ -104,6 +90,55 @@ pub(crate) fn start_plan(
         process,
         init: false,
     })
+}
+
+/// Plans the configuration's mounts, in their order.
+fn plan_mounts(spec: &Spec, context: &MountContext<'_>) -> Result<Vec<PlannedMount>, Failure> {
+    let mut mounts = Vec::new();
+    for (index, mount) in spec.mounts().as_deref().unwrap_or_default().iter().enumerate() {
+        mounts.extend(context.plan(index, mount)?);
+    }
+    Ok(mounts)
+}
+
+/// Returns the nodes of `linux.devices`. It omits `/dev/ptmx` and, for a process with a terminal, `/dev/console`,
+/// because the runtime provides those from the container's own devpts.
+fn configured_devices(linux: Option<&Linux>, has_terminal: bool) -> Result<Vec<PlannedDevice>, Failure> {
+    let listed = linux.and_then(|linux| linux.devices().as_deref()).unwrap_or_default();
+    let mut devices = Vec::new();
+    for device in listed {
+        let path: &Path = device.path();
+        let is_from_devpts = path == Path::new("/dev/ptmx") || (has_terminal && path == Path::new("/dev/console"));
+        if !is_from_devpts {
+            devices.push(plan_device(device)?);
+        }
+    }
+    Ok(devices)
+}
+
+/// Returns the path below `/proc/sys` and the value of each sysctl, in the order of their names. Marks the namespaces
+/// that they belong to as modified.
+fn plan_sysctls(linux: Option<&Linux>, namespaces: &mut NamespacePlan) -> Result<Vec<(String, String)>, Failure> {
+    let Some(listed) = linux.and_then(|linux| linux.sysctl().as_ref()) else {
+        return Ok(Vec::new());
+    };
+    let mut sysctls = Vec::new();
+    for (name, value) in BTreeMap::from_iter(listed) {
+        let (path, namespace) = check_sysctl(name, value, namespaces.entered())?;
+        namespaces.modified |= namespace;
+        sysctls.push((path, value.clone()));
+    }
+    Ok(sysctls)
+}
+
+/// Validates a host or domain name. If one is set, marks the UTS namespace as modified.
+fn plan_uts_name(field: &str, name: Option<&str>, namespaces: &mut NamespacePlan) -> Result<Option<String>, Failure> {
+    let has_uts = namespaces.entered() & libc::CLONE_NEWUTS != 0;
+    let name = check_uts_name(field, name, has_uts)?;
+    if name.is_some() {
+        namespaces.modified |= libc::CLONE_NEWUTS;
+    }
+    Ok(name)
 }
 
 /// Plans a process in the container that `spec` created. It has the container's filter and personality, and also its
@@ -125,11 +160,16 @@ pub(crate) fn exec_plan(
     let namespaces = plan_namespaces(spec.linux().as_ref())?;
     let mut planned = container_process(spec, &process, options, &namespaces, warnings)?;
     if let Some(seccomp) = spec.linux().as_ref().and_then(|linux| linux.seccomp().as_ref()) {
-        add_filter(&mut planned, seccomp, state(spec, options, "running", target.pid))?;
+        let state = listener_state(spec, options, "running", target.pid);
+        add_filter(&mut planned, seccomp, state)?;
     }
+    // A container without a new mount namespace entered its root with chroot(2), so joining its namespaces does not
+    // lead there. The new process must take its root from the init process.
+    let is_chrooted = namespaces.new & libc::CLONE_NEWNS == 0;
+    let root_of = if is_chrooted { Some(target.pid) } else { None };
     let affinity = process.exec_cpu_affinity().as_ref();
     Ok(ExecPlan {
-        root_of: (namespaces.new & libc::CLONE_NEWNS == 0).then_some(target.pid),
+        root_of,
         initial_cpus: cpu_list(affinity.and_then(|cpus| cpus.initial().as_deref()))?,
         final_cpus: cpu_list(affinity.and_then(|cpus| cpus.cpu_affinity_final().as_deref()))?,
         ..ExecPlan::new(target.cgroup, planned, &namespaces)
@@ -170,8 +210,8 @@ pub(crate) fn hook_plan(spec: &Spec, id: &str, bundle: &Path) -> Result<Option<H
         (HookStage::Poststop, listed.poststop()),
     ];
     let mut hooks = Vec::new();
-    for (stage, of_stage) in stages {
-        for hook in of_stage.iter().flatten() {
+    for (stage, stage_hooks) in stages {
+        for hook in stage_hooks.as_deref().unwrap_or_default() {
             hooks.push(plan_hook(stage, hook)?);
         }
     }
@@ -192,6 +232,7 @@ pub(crate) fn hook_plan(spec: &Spec, id: &str, bundle: &Path) -> Result<Option<H
 
 fn plan_hook(stage: HookStage, hook: &oci_spec::runtime::Hook) -> Result<Hook, Failure> {
     let timeout_s = match hook.timeout() {
+        // The specification sets no limit on such a hook, so avoid the keeper's default with one that is never reached.
         None => GRACE_MAX.as_secs(),
         Some(seconds @ 1..) => seconds.cast_unsigned(),
         Some(invalid) => {
@@ -211,6 +252,7 @@ fn plan_hook(stage: HookStage, hook: &oci_spec::runtime::Hook) -> Result<Hook, F
     })
 }
 
+/// Rejects another major version of the specification, and the fields that this runtime cannot honour.
 fn check_supported(spec: &Spec) -> Result<(), Failure> {
     if !spec.version().starts_with("1.") {
         return Err(Failure::invalid(
@@ -255,15 +297,21 @@ fn has_personality_flags(linux: &Linux) -> bool {
     flags.is_some_and(|flags| !flags.is_empty())
 }
 
-fn plan_root(spec: &Spec, options: &Options<'_>) -> Result<(RootFs, RootOptions), Failure> {
+/// Plans the root file system: the directory `root.path`, which is used in place.
+fn plan_rootfs(spec: &Spec, options: &Options<'_>) -> Result<RootFs, Failure> {
     let root = spec.root().as_ref().filter(|root| !root.path().as_os_str().is_empty());
     let root = root.ok_or_else(|| Failure::invalid("root.path", "", "specify the root file system's directory"))?;
     let path = require_absolute("root.path", &options.bundle.join(root.path()))?;
-    let named = spec
-        .linux()
-        .as_ref()
-        .and_then(|linux| linux.rootfs_propagation().as_deref());
-    let name = named.filter(|name| !name.is_empty()).unwrap_or("rslave");
+    Ok(RootFs {
+        read_only: root.readonly() == Some(true),
+        ..RootFs::new(Layers::Directory(path.clone()), path)
+    })
+}
+
+/// Plans how the root file system is mounted and entered.
+fn plan_root_options(linux: Option<&Linux>, options: &Options<'_>) -> Result<RootOptions, Failure> {
+    let configured = linux.and_then(|linux| linux.rootfs_propagation().as_deref());
+    let name = configured.filter(|name| !name.is_empty()).unwrap_or("rslave");
     let propagation = propagation(name).ok_or_else(|| {
         Failure::invalid(
             "linux.rootfsPropagation",
@@ -271,22 +319,15 @@ fn plan_root(spec: &Spec, options: &Options<'_>) -> Result<(RootFs, RootOptions)
             "use private, slave, shared or unbindable",
         )
     })?;
-    let read_only = root.readonly() == Some(true);
-    Ok((
-        RootFs {
-            read_only,
-            ..RootFs::new(Layers::Directory(path.clone()), path)
-        },
-        RootOptions {
-            propagation,
-            no_pivot: options.no_pivot,
-            id_mapped: false,
-            creates_link_targets: true,
-        },
-    ))
+    Ok(RootOptions {
+        propagation,
+        no_pivot: options.no_pivot,
+        id_mapped: false,
+        creates_link_targets: true,
+    })
 }
 
-/// Plans a process with the settings that all processes of the container share, except for the filter.
+/// Plans a process with the settings that all processes of the container share, except for the seccomp filter.
 fn container_process(
     spec: &Spec,
     process: &Process,
@@ -300,19 +341,7 @@ fn container_process(
         options.capabilities
     };
     let mut plan = plan_process(process, available, warnings)?;
-    if let (Some(user), PlannedUser::Ids { uid, gid, groups }) = (&namespaces.user, &plan.user)
-        && namespaces.root_ids().is_some()
-        && let Some(gid) = groups
-            .iter()
-            .chain([gid])
-            .find(|gid| user.mappings.to_host(*uid, **gid).is_none())
-    {
-        return Err(Failure::invalid(
-            "process.user",
-            format!("{uid}:{gid}"),
-            "use IDs that the user namespace maps",
-        ));
-    }
+    check_ids_are_mapped(&plan.user, namespaces)?;
     let personality = spec.linux().as_ref().and_then(|linux| linux.personality().as_ref());
     plan.options.personality = personality.map(|personality| match personality.domain() {
         LinuxPersonalityDomain::PerLinux => PER_LINUX,
@@ -323,7 +352,29 @@ fn container_process(
     Ok(plan)
 }
 
-fn paths(field: &str, paths: Option<&[String]>) -> Result<Vec<PathBuf>, Failure> {
+/// Fails if the container has a user namespace that does not map the process's user or one of its groups.
+fn check_ids_are_mapped(user: &PlannedUser, namespaces: &NamespacePlan) -> Result<(), Failure> {
+    let (Some(user_namespace), PlannedUser::Ids { uid, gid, groups }) = (&namespaces.user, user) else {
+        return Ok(());
+    };
+    // The configuration need not give the mappings of a namespace that it joins, and then there is nothing to check.
+    let has_known_mappings = namespaces.root_ids().is_some();
+    if !has_known_mappings {
+        return Ok(());
+    }
+    for group in groups.iter().chain([gid]) {
+        if user_namespace.mappings.to_host(*uid, *group).is_none() {
+            return Err(Failure::invalid(
+                "process.user",
+                format!("{uid}:{group}"),
+                "use IDs that the user namespace maps",
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn absolute_paths(field: &str, paths: Option<&[String]>) -> Result<Vec<PathBuf>, Failure> {
     paths
         .unwrap_or_default()
         .iter()
@@ -335,6 +386,7 @@ fn annotations(spec: &Spec) -> BTreeMap<String, String> {
     spec.annotations().clone().into_iter().flatten().collect()
 }
 
-fn state(spec: &Spec, options: &Options<'_>, status: &str, pid: u32) -> Value {
+/// Returns the container's OCI state, which a seccomp listener receives with the notification descriptor.
+fn listener_state(spec: &Spec, options: &Options<'_>, status: &str, pid: u32) -> Value {
     oci_state(options.id, options.bundle, &annotations(spec), status, pid)
 }

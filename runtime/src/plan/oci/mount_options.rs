@@ -16,7 +16,9 @@ pub(super) struct MountOptions<'a> {
     pub(super) propagation: Vec<MountAttributes>,
     /// `Some(true)` for `ridmap` and `Some(false)` for `idmap`.
     pub(super) id_map: Option<bool>,
+    /// `tmpcopyup`: a new tmpfs starts with a copy of the files that it covers.
     pub(super) copy_up: bool,
+    /// The options that the runtime does not interpret, and passes to the file system.
     pub(super) data: Vec<&'a str>,
 }
 
@@ -57,11 +59,11 @@ impl<'a> MountOptions<'a> {
 impl Flags {
     /// Sets or clears the flag that `word` names. Returns `false` if it names none.
     fn apply(&mut self, word: &str) -> bool {
-        let Some((_, on, flag)) = FLAGS.iter().find(|(name, ..)| *name == word) else {
+        let Some((_, sets_flag, flag)) = FLAGS.iter().find(|(name, ..)| *name == word) else {
             return false;
         };
-        if *on {
-            // The access time modes exclude each other.
+        if *sets_flag {
+            // The access time modes exclude each other, so setting one clears the others.
             let replaced = if flag & ATIME_MODES == 0 { 0 } else { ATIME_MODES };
             self.set = (self.set & !replaced) | flag;
             self.clear &= !flag;
@@ -136,6 +138,7 @@ const FLAGS: &[(&str, bool, u64)] = &[
     ("silent", true, MS_SILENT), ("loud", false, MS_SILENT),
 ];
 
+/// The options that set or clear a flag on a mount and on all of its submounts.
 #[rustfmt::skip]
 const RECURSIVE: &[&str] = &[
     "rro", "rrw", "rnosuid", "rsuid", "rnodev", "rdev", "rnoexec", "rexec", "rnosymfollow", "rsymfollow", "rnoatime",

@@ -42,7 +42,8 @@ impl MountContext<'_> {
         let is_remount = flags & libc::MS_REMOUNT != 0;
         let names_bind = flags & libc::MS_BIND != 0 || kind == "bind";
         let is_bind = names_bind && !is_remount;
-        // The init process checks that the source of such a bind mount is a procfs.
+        // Only a procfs may be mounted on /proc itself. Whether a bind mount's source is one cannot be known here, so
+        // the init process checks that.
         let may_be_procfs = kind == "proc" || is_bind || is_remount;
         let is_proc_itself = target == Path::new("/proc") && may_be_procfs;
         if !is_proc_itself {
@@ -84,6 +85,7 @@ impl MountContext<'_> {
                     "specify a file system type, or the option bind",
                 ));
             }
+            // These become bind mounts of the host's cgroup directories. `cgroup2` on a v1 host is an ordinary mount.
             "cgroup" | "cgroup2" if !is_remount && (kind == "cgroup" || self.cgroup.v2) => {
                 cgroup_mounts(&target, &self.visible_cgroup(), flags & libc::MS_RDONLY == 0)
             }
@@ -108,21 +110,27 @@ impl MountContext<'_> {
                 )]
             }
         };
-        if let Some(top) = planned.first_mut() {
-            top.changes = options.propagation;
-            top.last_changes.extend(options.recursive.attributes(true));
+        // The options apply to the mount at the destination. Any further mounts of a v1 cgroup lie below that one.
+        if let Some(at_destination) = planned.first_mut() {
+            at_destination.changes = options.propagation;
+            if let Some(change) = options.recursive.attributes(true) {
+                at_destination.last_changes.push(change);
+            }
         }
         Ok(planned)
     }
 
-    /// As with mount(8), the flags and data of a file system have no effect on a bind mount.
+    /// Plans a bind mount. As with mount(8), the flags and data of a file system have no effect on it.
     fn bind(&self, source: &Path, options: &MountOptions<'_>, id_map: Option<IdMap>) -> PlannedBind {
         let source = self.bundle.join(source);
-        let inside = source
-            .strip_prefix(self.root)
-            .ok()
-            .filter(|rest| id_map.is_none() && !rest.starts_with(".."));
-        // The copy starts in the source's peer group, which it may stay in only if the root is shared.
+        // A source inside the root file system is looked up in the container, where it shows the earlier mounts. An
+        // ID-mapped mount always takes its source from the host.
+        let path_in_container = match source.strip_prefix(self.root) {
+            Ok(rest) if id_map.is_none() && !rest.starts_with("..") => Some(Path::new("/").join(rest)),
+            Ok(_) | Err(_) => None,
+        };
+        // A new bind mount is in its source's peer group, so mounts below it would propagate to the host. That is
+        // allowed only if the root is shared. Otherwise it first becomes private or a slave.
         let wants_slave = options
             .propagation
             .iter()
@@ -138,8 +146,8 @@ impl MountContext<'_> {
             options.recursive.attributes(true),
         ];
         PlannedBind {
-            in_root: inside.is_some(),
-            source: inside.map_or_else(|| source.clone(), |rest| Path::new("/").join(rest)),
+            in_root: path_in_container.is_some(),
+            source: path_in_container.unwrap_or(source),
             recursive: options.flags.set & libc::MS_REC != 0,
             beneath: None,
             changes: changes.into_iter().flatten().collect(),
@@ -147,6 +155,8 @@ impl MountContext<'_> {
         }
     }
 
+    /// Returns how a mount maps IDs: by its own mappings if it has any, or else, with the option `idmap` or `ridmap`,
+    /// by those of the container's user namespace. Returns `None` if the mount is not ID-mapped.
     fn id_map(&self, field: &str, mount: &Mount, options: &MountOptions<'_>) -> Result<Option<IdMap>, Failure> {
         let mappings = id_mappings(mount.uid_mappings().as_deref(), mount.gid_mappings().as_deref());
         let recursive = options.id_map == Some(true);
@@ -170,7 +180,8 @@ impl MountContext<'_> {
         }))
     }
 
-    /// Without a cgroup namespace, programs look for their v2 cgroup by its path from the hierarchy's root.
+    /// Returns the cgroup that a cgroup mount shows, which is normally the container's own. On v2 without a cgroup
+    /// namespace it is the hierarchy's root, because programs then look for their cgroup by its full path.
     fn visible_cgroup(&self) -> CgroupLocation {
         let mut cgroup = self.cgroup.clone();
         if cgroup.v2 && self.namespaces.entered() & libc::CLONE_NEWCGROUP == 0 {
@@ -190,27 +201,33 @@ pub(super) fn plan_device(device: &LinuxDevice) -> Result<PlannedDevice, Failure
         LinuxDeviceType::P => libc::S_IFIFO,
         LinuxDeviceType::A => return Err(Failure::invalid("linux.devices.type", "a", "use c, b, u or p")),
     };
-    let number = |name: &str, value: i64, bits: u32| {
-        u32::try_from(value)
-            .ok()
-            .filter(|number| number >> bits == 0)
-            .ok_or_else(|| {
-                Failure::invalid(
-                    format!("linux.devices.{name}"),
-                    value,
-                    format!("use 0 to {}", (1 << bits) - 1),
-                )
-            })
-    };
     Ok(PlannedDevice {
         path: device.path().clone(),
         mode: kind | (device.file_mode().unwrap_or(0o666) & 0o7777),
-        major: number("major", device.major(), 12)?,
-        minor: number("minor", device.minor(), 20)?,
+        major: device_number("major", device.major(), MAJOR_BITS)?,
+        minor: device_number("minor", device.minor(), MINOR_BITS)?,
         uid: Some(device.uid().unwrap_or(0)),
         gid: Some(device.gid().unwrap_or(0)),
         exclusive: true,
     })
 }
 
+/// Validates a major or minor device number, which must fit in `bits`.
+fn device_number(name: &str, value: i64, bits: u32) -> Result<u32, Failure> {
+    let largest: u32 = (1 << bits) - 1;
+    match u32::try_from(value) {
+        Ok(number) if number <= largest => Ok(number),
+        _ => Err(Failure::invalid(
+            format!("linux.devices.{name}"),
+            value,
+            format!("use 0 to {largest}"),
+        )),
+    }
+}
+
+// The widths of the two parts of a device number in the kernel.
+const MAJOR_BITS: u32 = 12;
+const MINOR_BITS: u32 = 20;
+
+/// mount(2) reads at most one page of data.
 const PAGE_BYTES: usize = 4096;

@@ -42,12 +42,22 @@ pub(super) fn plan_namespaces(linux: Option<&Linux>) -> Result<NamespacePlan, Fa
     match &plan.user {
         None if has_mappings => return Err(missing("linux.uidMappings", "user")),
         Some(_) if seen & libc::CLONE_NEWNS == 0 => return Err(missing("a user namespace", "mount")),
+        // A new user namespace needs mappings. One that is joined may omit them.
         Some(user) if has_mappings || user.path.is_none() => {
             check_root_mappings("linux.uidMappings and linux.gidMappings", &mappings)?;
         }
         _ => {}
     }
-    for (clock, offset) in linux.time_offsets().iter().flatten() {
+    add_time_offsets(&mut plan, linux)?;
+    Ok(plan)
+}
+
+/// Validates `linux.timeOffsets`, which need a new time namespace, and adds them to the plan.
+fn add_time_offsets(plan: &mut NamespacePlan, linux: &Linux) -> Result<(), Failure> {
+    let Some(offsets) = linux.time_offsets() else {
+        return Ok(());
+    };
+    for (clock, offset) in offsets {
         if plan.new & libc::CLONE_NEWTIME == 0 {
             return Err(missing("linux.timeOffsets", "new time"));
         }
@@ -59,7 +69,7 @@ pub(super) fn plan_namespaces(linux: Option<&Linux>) -> Result<NamespacePlan, Fa
         }
         plan.time_offsets += &format!("{clock} {seconds} {nanoseconds}\n");
     }
-    Ok(plan)
+    Ok(())
 }
 
 pub(super) fn id_mappings(uids: Option<&[LinuxIdMapping]>, gids: Option<&[LinuxIdMapping]>) -> IdMappings {
@@ -72,6 +82,7 @@ pub(super) fn id_mappings(uids: Option<&[LinuxIdMapping]>, gids: Option<&[LinuxI
     IdMappings { uids, gids }
 }
 
+/// Returns the error for a setting, `dependent`, that needs a namespace which the configuration does not list.
 fn missing(dependent: &str, namespace: &str) -> Failure {
     Failure::invalid(
         "linux.namespaces",

@@ -17,12 +17,13 @@ pub(crate) fn parse<T: DeserializeOwned>(json: &[u8], warnings: &mut Vec<String>
     };
     let original: Value = serde_json::from_slice(json)?;
     let mut document = original.clone();
+    // A `Spec` has its process under this key. A process file is the process itself.
     match document.get_mut("process") {
         Some(process) => adapt(process, warnings),
         None => adapt(&mut document, warnings),
     }
     if document == original {
-        // Only the first error has a line number.
+        // Nothing was rewritten, so parsing would fail again. Report the first error, which has a line number.
         return Err(first_error);
     }
     serde_json::from_value(document)
@@ -30,6 +31,7 @@ pub(crate) fn parse<T: DeserializeOwned>(json: &[u8], warnings: &mut Vec<String>
 
 /// Rewrites the parts of a process that the specification allows and `oci-spec` rejects.
 fn adapt(process: &mut Value, warnings: &mut Vec<String>) {
+    // `user` is optional. Only a process has `cwd`, so no other kind of document gets a user here.
     if let Some(fields) = process.as_object_mut()
         && fields.contains_key("cwd")
     {
@@ -53,6 +55,7 @@ fn adapt(process: &mut Value, warnings: &mut Vec<String>) {
         }
     }
     if let Some(Value::Object(affinity)) = process.get_mut("execCPUAffinity") {
+        // An empty list of CPUs means that the field is unset.
         affinity.retain(|_, cpus| cpus != "");
     }
 }

@@ -26,13 +26,6 @@ pub(super) fn plan_process(
     }
     let terminal = process.terminal() == Some(true);
     let console_size = if terminal { process.console_size() } else { None };
-    let size = console_size.map(|size| {
-        let too_large = |_| Failure::invalid("process.consoleSize", format!("{size:?}"), "use at most 65535");
-        Ok::<_, Failure>((
-            size.height().try_into().map_err(too_large)?,
-            size.width().try_into().map_err(too_large)?,
-        ))
-    });
     let profile = process
         .apparmor_profile()
         .as_deref()
@@ -47,7 +40,7 @@ pub(super) fn plan_process(
         rlimits: rlimits(process)?,
         oom_score_adj: process.oom_score_adj(),
         terminal,
-        terminal_size: size.transpose()?,
+        terminal_size: console_size.map(terminal_size).transpose()?,
         seccomp: None,
         apparmor: profile.map(check_profile_name).transpose()?,
         ends_with_keeper: false,
@@ -60,6 +53,18 @@ pub(super) fn plan_process(
     };
     check_process("process", &plan)?;
     Ok(plan)
+}
+
+/// Converts `process.consoleSize` to rows and columns.
+fn terminal_size(size: oci_spec::runtime::Box) -> Result<(u16, u16), Failure> {
+    match (u16::try_from(size.height()), u16::try_from(size.width())) {
+        (Ok(rows), Ok(columns)) => Ok((rows, columns)),
+        _ => Err(Failure::invalid(
+            "process.consoleSize",
+            format!("{size:?}"),
+            "use at most 65535",
+        )),
+    }
 }
 
 /// Returns the plan for a configuration without a process, whose container can be created but not started.
@@ -104,7 +109,8 @@ fn user(user: &User) -> Result<PlannedUser, Failure> {
     Ok(PlannedUser::Ids { uid, gid, groups })
 }
 
-/// The specification asks for a warning, not an error, for each capability that the kernel would refuse.
+/// Returns the five capability sets, without the capabilities that the kernel would refuse. As the specification asks,
+/// those cause a warning and not an error.
 fn capabilities(
     sets: Option<&LinuxCapabilities>,
     available: CapabilitySet,
@@ -113,6 +119,7 @@ fn capabilities(
     let Some(sets) = sets else {
         return Capabilities::same(CapabilitySet::EMPTY);
     };
+    // Returns the capabilities of the set `name` that are within `limit`, and warns with `reason` about the others.
     let mut grant = |name: &str, listed: &Option<oci_spec::runtime::Capabilities>, limit: u64, reason: &str| {
         let parsed = listed
             .iter()
@@ -145,8 +152,13 @@ fn capabilities(
         bounding.bits(),
         "not in the bounding set",
     );
-    let both = permitted.bits() & inheritable.bits();
-    let ambient = grant("ambient", sets.ambient(), both, "not both permitted and inheritable");
+    let ambient_limit = permitted.bits() & inheritable.bits();
+    let ambient = grant(
+        "ambient",
+        sets.ambient(),
+        ambient_limit,
+        "not both permitted and inheritable",
+    );
     Capabilities {
         bounding,
         effective,

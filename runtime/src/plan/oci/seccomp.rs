@@ -30,32 +30,18 @@ pub(super) fn add_filter(process: &mut ProcessPlan, seccomp: &LinuxSeccomp, stat
     for syscall in seccomp.syscalls().iter().flatten() {
         syscalls.extend(rules(syscall)?);
     }
-    let notified: Vec<&String> = syscalls
-        .iter()
-        .filter(|rule| rule.action == Action::Notify)
-        .flat_map(|rule| &rule.names)
-        .collect();
-    if default_action == Action::Notify || notified.iter().any(|name| *name == "sendmsg") {
-        let remedy = "it cannot be the default or apply to sendmsg, which passes the descriptor to the listener";
-        return Err(Failure::invalid("linux.seccomp", "SCMP_ACT_NOTIFY", remedy));
-    }
-    if !notified.is_empty() {
-        let path = seccomp.listener_path().clone().unwrap_or_default();
-        let metadata = seccomp.listener_metadata().as_deref().unwrap_or_default();
-        let message = json!({"ociVersion": OCI_VERSION, "fds": ["seccompFd"], "metadata": metadata, "state": state});
-        process.options.seccomp_listener = Some(SeccompListener {
-            path: require_absolute("linux.seccomp.listenerPath", &path)?,
-            message,
-        });
+    let listener = plan_listener(seccomp, default_action, &syscalls, state)?;
+    let has_listener = listener.is_some();
+    if has_listener {
+        process.options.seccomp_listener = listener;
     }
     for flag in seccomp.flags().iter().flatten() {
         process.options.seccomp_flags |= match flag {
             Flag::SeccompFilterFlagLog => libc::SECCOMP_FILTER_FLAG_LOG,
             Flag::SeccompFilterFlagSpecAllow => libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW,
-            Flag::SeccompFilterFlagWaitKillableRecv if !notified.is_empty() => {
-                libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV
-            }
-            // There is no notification to wait for, and no other thread to synchronize.
+            Flag::SeccompFilterFlagWaitKillableRecv if has_listener => libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV,
+            // These are dropped: without a listener there is no notification to wait for, and the process has no other
+            // thread to synchronize.
             Flag::SeccompFilterFlagWaitKillableRecv | Flag::SeccompFilterFlagTsync => 0,
         };
     }
@@ -76,7 +62,36 @@ pub(super) fn add_filter(process: &mut ProcessPlan, seccomp: &LinuxSeccomp, stat
     Ok(())
 }
 
-/// As in runc and crun, the conditions are alternatives if two of them test the same argument.
+/// Plans the listener that decides the calls with the action `SCMP_ACT_NOTIFY`. Returns `None` if no call has it.
+fn plan_listener(
+    seccomp: &LinuxSeccomp,
+    default_action: Action,
+    rules: &[Rule],
+    state: Value,
+) -> Result<Option<SeccompListener>, Failure> {
+    let notified_calls: Vec<&String> = rules
+        .iter()
+        .filter(|rule| rule.action == Action::Notify)
+        .flat_map(|rule| &rule.names)
+        .collect();
+    if default_action == Action::Notify || notified_calls.iter().any(|name| *name == "sendmsg") {
+        let remedy = "it cannot be the default or apply to sendmsg, which passes the descriptor to the listener";
+        return Err(Failure::invalid("linux.seccomp", "SCMP_ACT_NOTIFY", remedy));
+    }
+    if notified_calls.is_empty() {
+        return Ok(None);
+    }
+    let path = seccomp.listener_path().clone().unwrap_or_default();
+    let metadata = seccomp.listener_metadata().as_deref().unwrap_or_default();
+    let message = json!({"ociVersion": OCI_VERSION, "fds": ["seccompFd"], "metadata": metadata, "state": state});
+    Ok(Some(SeccompListener {
+        path: require_absolute("linux.seccomp.listenerPath", &path)?,
+        message,
+    }))
+}
+
+/// Converts one entry of `syscalls`. It normally becomes one rule, whose conditions must all hold. If two conditions
+/// test the same argument, each condition becomes a rule of its own, so that any one suffices, as in runc and crun.
 fn rules(syscall: &LinuxSyscall) -> Result<Vec<Rule>, Failure> {
     let action = action("syscalls.errnoRet", syscall.action(), syscall.errno_ret())?;
     let rule = |args| Rule {
@@ -89,20 +104,22 @@ fn rules(syscall: &LinuxSyscall) -> Result<Vec<Rule>, Failure> {
         includes: Conditions::default(),
         excludes: Conditions::default(),
     };
-    let all: Vec<ArgumentRule> = syscall.args().iter().flatten().map(condition).collect();
-    let repeats = all
-        .iter()
-        .enumerate()
-        .any(|(position, condition)| all[..position].iter().any(|earlier| earlier.index == condition.index));
-    Ok(if repeats {
-        all.into_iter().map(|condition| rule(vec![condition])).collect()
+    let conditions: Vec<ArgumentRule> = syscall.args().iter().flatten().map(condition).collect();
+    let tests_argument_twice = conditions.iter().enumerate().any(|(position, later)| {
+        conditions[..position]
+            .iter()
+            .any(|earlier| earlier.index == later.index)
+    });
+    Ok(if tests_argument_twice {
+        conditions.into_iter().map(|condition| rule(vec![condition])).collect()
     } else {
-        vec![rule(all)]
+        vec![rule(conditions)]
     })
 }
 
 fn condition(argument: &LinuxSeccompArg) -> ArgumentRule {
     ArgumentRule {
+        // An index that does not fit stays out of range, and the compiler rejects it.
         index: u32::try_from(argument.index()).unwrap_or(u32::MAX),
         value: argument.value(),
         value_two: argument.value_two().unwrap_or(0),
