@@ -1,8 +1,11 @@
 //! Keeps the WireGuard tunnel running in a helper process while this host has an encrypted network, and passes it the
 //! keys and peers that the network actor publishes.
 //!
-//! A restarted daemon adopts the process with its sessions. One from another program file, or with another configuration,
-//! is replaced, which costs each peer a handshake. Each request is a new setup, or `None`, and each reply is the status.
+//! A restarted daemon adopts the running process, so the WireGuard sessions continue. A process that runs another
+//! program file or has another configuration is replaced, which costs each peer a handshake.
+//!
+//! The daemon controls the process over a socket. A request holds a new setup, or `None` if the setup is unchanged.
+//! Each reply is the tunnel's status.
 
 mod server;
 
@@ -23,7 +26,7 @@ use crate::helper_container::Helper;
 use crate::limits::{HELPER_TIMEOUT, TUNNEL_PEERS_WAIT, TUNNEL_POLL};
 pub use server::run_tunnel;
 
-/// Below the exec root.
+/// The name of the tunnel's directory below the exec root.
 pub const TUNNEL_DIRECTORY: &str = "tunnel";
 
 /// `shoald` is the tunnel when it is started under this name.
@@ -34,8 +37,10 @@ pub(crate) struct TunnelSupervisor {
     helper: Helper,
     networks: Networks,
     current: Option<RunningTunnel>,
-    /// Only an earlier daemon's process is adopted. Any other has failed.
+    /// True until the first process is opened. Only a process that an earlier daemon left is adopted: if this daemon
+    /// has to open the tunnel again, the previous process has failed or is outdated.
     may_adopt: bool,
+    /// Why the last attempt to apply the setup failed. A repeated error is logged only once.
     error: Option<String>,
 }
 
@@ -60,7 +65,8 @@ impl TunnelSupervisor {
     /// Runs until the swarm scope is closed. The process keeps running.
     pub(crate) async fn run(mut self) {
         let mut wanted = self.networks.tunnel_setup();
-        // A running tunnel would end the sessions of the peers that are not known yet.
+        // Wait for the complete list of peers, because an adopted tunnel would end its sessions with the peers that are
+        // missing from the setup.
         let is_complete = |setup: &Option<Arc<TunnelSetup>>| setup.as_ref().is_none_or(|setup| setup.has_all_peers);
         drop(timeout(TUNNEL_PEERS_WAIT, wanted.wait_for(is_complete)).await);
         while wanted.has_changed().is_ok() {
@@ -78,6 +84,8 @@ impl TunnelSupervisor {
         }
     }
 
+    /// Applies the setup and returns the tunnel's status. After a failure, it logs the error and returns an empty
+    /// status.
     async fn reconcile(&mut self, setup: Option<Arc<TunnelSetup>>) -> TunnelStatus {
         let outcome = self.apply(setup).await.map_err(|error| shoal_fs::chain(&error));
         if let Err(error) = &outcome
@@ -123,18 +131,19 @@ impl TunnelSupervisor {
     async fn open(&mut self, config: &TunnelConfig) -> io::Result<(ContainerId, Channel)> {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(config);
         let kind = self.helper.kind(&format!("{hash:x}"))?;
-        let earlier = if self.may_adopt {
+        let earlier_processes = if self.may_adopt {
             self.may_adopt = false;
             self.helper.running().await?
         } else {
             BTreeSet::new()
         };
-        if let Some((id, channel)) = self.helper.adopt(&earlier, &kind).await {
+        if let Some((id, channel)) = self.helper.adopt(&earlier_processes, &kind).await {
+            // The process expects descriptors at the start of each connection, but an adopted one already has them.
             channel.send_descriptors(&[]).await?;
             return Ok((id, channel));
         }
         let (id, channel) = self.helper.start(&kind, None).await?;
-        let descriptors = match self.held_by(&earlier, config).await {
+        let descriptors = match self.held_by(&earlier_processes, config).await {
             Some(inherited) => inherited,
             None => {
                 // Other sockets on the port could receive the response to the first handshake.
@@ -151,7 +160,7 @@ impl TunnelSupervisor {
                 .on_keeper(&id, move |keeper, id| keeper.hold(id, &name, descriptor.as_fd()))
                 .await?;
         }
-        for old in &earlier {
+        for old in &earlier_processes {
             // A killed process stops reading at once, but its exit takes long and is not awaited. It may be gone
             // already.
             let _gone = self
@@ -178,11 +187,14 @@ impl TunnelSupervisor {
     }
 }
 
-/// The names under which the keeper holds the descriptors, for the program of a later release.
+/// Returns the names under which the keeper holds the tunnel's descriptors for a replacement process. Each name has the
+/// descriptor's position, their count and the listen address, so that `held_by` can tell whether a set is complete and
+/// fits the configuration.
 fn held_names(count: usize, config: &TunnelConfig) -> impl Iterator<Item = String> {
     (0..count).map(move |number| format!("{number}/{count} {}", config.listen))
 }
 
+/// Sends the process a new setup, or `None` to only poll it, and returns its status.
 async fn call(channel: &mut Channel, request: Option<&TunnelSetup>) -> io::Result<TunnelStatus> {
     let exchange = async {
         channel.send(&request).await?;

@@ -177,7 +177,7 @@ struct SwarmParts {
     endpoints: SwarmEndpoints,
     mover: Mover,
     /// Dropping it stops the collection of images, logs and samples, and the watch on the disks.
-    _collector: JoinSet<()>,
+    _background_tasks: JoinSet<()>,
 }
 
 impl Membership {
@@ -229,7 +229,7 @@ impl Membership {
             peers: PeerImages::serve(self.parts.images.clone(), self.config.peers.clone()),
             prefer_offline: self.config.prefer_offline_image,
         };
-        let scope = networks.actor().clone();
+        let network_actor = networks.actor().clone();
         let attachments = saved
             .assignments
             .as_ref()
@@ -274,7 +274,7 @@ impl Membership {
             health: health.subscribe(),
             load: load.clone(),
             announcer: self.parts.announcer.clone(),
-            tunnel_keys: scope.tunnel_keys(),
+            tunnel_keys: network_actor.tunnel_keys(),
             logs: containers,
             attachment_requests,
             assignments: self.parts.assignments.clone(),
@@ -282,20 +282,21 @@ impl Membership {
         };
         let (actor, driver) = Driver::new(parts, saved);
         self.driver.spawn(boxed(
-            TunnelSupervisor::new(self.parts.tunnel.clone(), scope.clone()).run(),
+            TunnelSupervisor::new(self.parts.tunnel.clone(), network_actor.clone()).run(),
         ));
         self.driver.spawn(boxed(actor.run()));
         if let Err(error) = driver.serve(session).await {
-            // This fails only if the network thread has exited, in which case the scope is already closed.
-            let _stopped = scope.close().await;
+            // Close the swarm's networks again. This fails only if the network thread has exited, in which case they
+            // are already closed.
+            let _stopped = network_actor.close().await;
             return Err(error);
         }
-        let collector = self.spawn_collector(downloaded, load, is_disk_full, health, &endpoints);
+        let background_tasks = self.spawn_background_tasks(downloaded, load, is_disk_full, health, &endpoints);
         self.swarm = Some(SwarmParts {
             driver,
             endpoints,
             mover,
-            _collector: collector,
+            _background_tasks: background_tasks,
         });
         Ok(())
     }
@@ -335,7 +336,7 @@ impl Membership {
     }
 
     /// Starts the background tasks that collect unused images and old logs, take samples, and watch the disks.
-    fn spawn_collector(
+    fn spawn_background_tasks(
         &self,
         downloaded: Arc<Notify>,
         reports: broadcast::Sender<LoadReport>,
@@ -375,10 +376,12 @@ impl Membership {
         tasks
     }
 
+    /// Stops the swarm's tasks, removes its networks and deletes what this node has stored for it.
     async fn leave(&mut self) -> Result<(), WorkerError> {
         self.parts.containers.disconnect_overlay_networks().await;
         let Some(SwarmParts { driver, mover, .. }) = &self.swarm else {
-            // A locked manager has no core to release them.
+            // No core runs outside a swarm, or on a manager that waits for its unlock key. Such a manager may still
+            // have floating addresses and saved assignments, so they are removed here.
             release_floating_addresses(&self.config.exec_root).map_err(WorkerError::Networks)?;
             self.parts.forget_swarm().await;
             abandon_moves(&self.parts.containers)
@@ -392,7 +395,8 @@ impl Membership {
         self.parts.cluster_volumes.leave();
         self.swarm = None;
 
-        // The driver stops after its reply, and the tunnel's supervisor with the networks.
+        // Wait for both tasks of the set. The driver ends after it has replied to `leave`, and the tunnel's supervisor
+        // ends once the swarm's networks are closed.
         while self.driver.join_next().await.is_some() {}
         self.parts.forget_swarm().await;
         abandon_moves(&self.parts.containers)
@@ -408,6 +412,8 @@ impl Parts {
         }
     }
 
+    /// Turns the standby copies into ordinary volumes, deletes the archived logs and the usage history, clears the
+    /// proxy and stops the tunnel.
     async fn forget_swarm(&self) {
         let copies = self.copies();
         if let Err(StepError(reason)) = blocking(move || copies.release()).await {
@@ -421,6 +427,8 @@ impl Parts {
         }
     }
 
+    /// Opens the stores, launches or finds the keeper, and adopts the existing containers. Blocks. The caller must run
+    /// the two supervisors.
     fn open(config: &WorkerConfig) -> Result<(Self, Supervisor, ProxySupervisor), WorkerError> {
         for root in [&config.data_root, &config.exec_root] {
             create_root(root)?;
@@ -469,6 +477,7 @@ impl Parts {
             defaults: container_defaults(config, user),
         });
         let (containers, supervisor) = opened.map_err(WorkerError::Containers)?;
+        // A container whose record is unreadable cannot say that it belongs to a task, so the engine is told.
         let saved_tasks = saved.assignments.iter().flat_map(|set| set.tasks.keys());
         containers.claim_unreadable(saved_tasks.copied().map(key_of));
         let cluster_volumes = ClusterVolumes::default();
@@ -538,20 +547,20 @@ fn container_defaults(config: &WorkerConfig, user_namespace: Option<UserNamespac
     }
 }
 
-async fn follow_hostname(known: &watch::Sender<String>) {
+async fn follow_hostname(hostname: &watch::Sender<String>) {
     loop {
         tokio::time::sleep(HOSTNAME_INTERVAL).await;
-        read_hostname(known);
+        read_hostname(hostname);
     }
 }
 
-/// Updates `known` from the kernel. If the name cannot be read, the previous one stays.
-fn read_hostname(known: &watch::Sender<String>) {
+/// Updates `hostname` from the kernel. If the name cannot be read, the previous one stays.
+fn read_hostname(hostname: &watch::Sender<String>) {
     let text = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let name = text.trim_end_matches('\n');
-    if !name.is_empty() && *known.borrow() != name {
+    if !name.is_empty() && *hostname.borrow() != name {
         tracing::info!(name, "the host was renamed");
-        known.send_replace(name.to_owned());
+        hostname.send_replace(name.to_owned());
     }
 }
 
@@ -562,7 +571,9 @@ fn open_networks(
     assignments: watch::Sender<Arc<AssignmentSet>>,
     events: LocalEvents,
 ) -> Result<HostNetworks, WorkerError> {
-    let source = user.map(|user| move || keeper.create_network_namespace(&user).map_err(std::io::Error::other));
+    // With user namespace remapping, the keeper creates the network namespaces, inside that user namespace.
+    let namespace_source =
+        user.map(|user| move || keeper.create_network_namespace(&user).map_err(std::io::Error::other));
     let network = NetworkConfig {
         bridges: config.bridges.clone(),
         nameservers: config
@@ -574,7 +585,7 @@ fn open_networks(
         vip_translation: config.vip_translation,
         mesh_forwarding: config.mesh_forwarding,
         count_port_traffic: config.count_port_traffic,
-        namespace_source: source.map(Into::into),
+        namespace_source: namespace_source.map(Into::into),
         migration_marker: Some(ContainerDefaults::SOCKET_MARKER.into()),
         ..NetworkConfig::new(config.exec_root.clone())
     };
@@ -594,10 +605,10 @@ fn open_networks(
 /// nothing.
 #[must_use]
 pub fn has_containers(exec_root: &Path) -> bool {
-    let mut files = std::fs::read_dir(exec_root.join(KEEPER_DIRECTORY))
-        .into_iter()
-        .flatten()
-        .flatten();
+    let Ok(entries) = std::fs::read_dir(exec_root.join(KEEPER_DIRECTORY)) else {
+        return false;
+    };
+    let mut files = entries.filter_map(Result::ok);
     files.any(|file| file.path().extension().is_some_and(|extension| extension == "state"))
 }
 
@@ -647,7 +658,7 @@ impl WorkerHandle {
         &self.parts.swarm_state
     }
 
-    /// Returns the backups of these slots, oldest first.
+    /// Returns the repository's backups of these subjects, oldest first.
     pub async fn list_backups(&self, repository: Repository, subjects: &[String]) -> Result<Vec<BackupEntry>, String> {
         let restic = Restic {
             repository,

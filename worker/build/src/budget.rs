@@ -1,6 +1,7 @@
-//! Counts the memory that planning allocates, so that a short Dockerfile cannot exhaust the daemon's.
+//! Counts the memory that planning allocates, so that a short Dockerfile cannot exhaust the daemon's memory.
 //!
-//! Whatever is copied once for each word, step or stage is charged. Nothing is refunded.
+//! The planner charges every value that it copies once for each word, step or stage. The count never goes down, even
+//! when a value is freed.
 
 use std::cell::Cell;
 use std::fmt::{self, Write as _};
@@ -35,6 +36,7 @@ impl Budget {
     }
 }
 
+/// A writer that discards its text and only adds up the estimated bytes.
 struct Size(usize);
 
 impl fmt::Write for Size {

@@ -85,24 +85,25 @@ impl Builder {
         let Built {
             chain,
             config,
-            unchanged,
+            unchanged: unchanged_base,
         } = built;
-        let Some(id) = unchanged else {
-            if config.history.is_empty() {
-                return Err(BuildError::invalid("No image was generated. Is your Dockerfile empty?"));
+        // A build that changed nothing only gives its base image more names.
+        if let Some(id) = unchanged_base {
+            for tag in &tags {
+                images.tag(id.as_str(), tag).await?;
             }
-            let image = NewImage {
-                chain,
-                config,
-                parent: None,
-                names: tags,
-            };
-            return Ok(images.create_image(image).await?);
-        };
-        for tag in &tags {
-            images.tag(id.as_str(), tag).await?;
+            return Ok(id);
         }
-        Ok(id)
+        if config.history.is_empty() {
+            return Err(BuildError::invalid("No image was generated. Is your Dockerfile empty?"));
+        }
+        let image = NewImage {
+            chain,
+            config,
+            parent: None,
+            names: tags,
+        };
+        Ok(images.create_image(image).await?)
     }
 
     /// Reads a context from a tar archive, which may be compressed. Any other content becomes the file `Dockerfile`.
@@ -120,6 +121,7 @@ impl Builder {
         keep_git_dir: bool,
         client: Arc<dyn ClientServices>,
     ) -> Result<Context, BuildError> {
+        // This URL stands for an archive that the client uploads through its session.
         if let Some(id) = url.strip_prefix("http://buildkit-session/") {
             return self.read_context(client.upload(id).await?).await;
         }

@@ -22,15 +22,16 @@ pub struct Context {
     /// By relative path. The root and the parent of every entry exist.
     nodes: HashMap<Vec<u8>, Node>,
     source: Box<dyn ContentSource>,
-    /// The input was not an archive but a Dockerfile, which then answers to any name.
+    /// Whether the input was a bare Dockerfile instead of an archive. That file is then used whatever name the request
+    /// gives.
     pub(crate) is_dockerfile: bool,
-    /// The `.dockerignore` that a later entry of that name replaced.
+    /// If the archive has two entries named `.dockerignore`, the first of them. See [`Self::restore_ignore_file`].
     first_ignore_file: Option<ContextEntry>,
 }
 
 #[derive(Debug, Clone)]
 pub struct ContextEntry {
-    /// A hard link names an earlier entry, and becomes a copy of it. The owner is ignored.
+    /// The entry's metadata. A hard link must name an earlier entry, and becomes a copy of it. The owner is ignored.
     pub entry: Entry,
     /// Passed to [`ContentSource::open`].
     pub id: u64,
@@ -96,7 +97,8 @@ impl Context {
 
     /// Returns the Dockerfile of a context that came as an archive. An empty name means `Dockerfile`. May block.
     ///
-    /// Clients send it and `.dockerignore` even if that file excludes them, so they are removed from the context here.
+    /// Clients send the Dockerfile and `.dockerignore` even if the patterns in `.dockerignore` exclude them. In that
+    /// case they are removed from the context here.
     pub fn take_dockerfile(&mut self, name: &str) -> Result<String, BuildError> {
         let name = match name {
             _ if self.is_dockerfile => "Dockerfile".to_owned(),
@@ -114,9 +116,9 @@ impl Context {
         let patterns = self.read(IGNORE_FILE, DOCKERFILE_BYTES_MAX)?.unwrap_or_default();
         let matcher = Matcher::new(&dockerignore::parse(&decode_lossy(&patterns)))?;
         for path in [&name, IGNORE_FILE].into_iter().filter(|path| matcher.excludes(path)) {
-            let (parent, last) = split(path.as_bytes());
+            let (parent, file_name) = split(path.as_bytes());
             if let Some(parent) = self.nodes.get_mut(parent) {
-                parent.children.retain(|child| child != last);
+                parent.children.retain(|child| child != file_name);
             }
             self.nodes.remove(path.as_bytes());
         }
@@ -142,11 +144,11 @@ impl Context {
             return Ok(());
         }
         if item.entry.kind == EntryKind::HardLink {
-            let first = self
+            let target = self
                 .nodes
                 .get(&clean_path(&item.entry.link)?)
                 .map(|node| node.item.clone());
-            item = first.ok_or_else(|| malformed(&item.entry, "it is a hard link to a missing entry"))?;
+            item = target.ok_or_else(|| malformed(&item.entry, "it is a hard link to a missing entry"))?;
         }
         item.entry = Entry {
             path: path.clone(),
@@ -161,6 +163,7 @@ impl Context {
             }
             return Ok(());
         }
+        // List the entry in its parent, and create the missing ancestors up to the first one that exists.
         let (mut parent, mut name) = split(&path);
         loop {
             if let Some(node) = self.nodes.get_mut(parent) {

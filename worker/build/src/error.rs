@@ -53,7 +53,7 @@ impl BuildError {
         Self::new(ErrorKind::Cancelled, "the build was cancelled")
     }
 
-    /// For `map_err`. `action` completes "failed to".
+    /// Returns a function for `map_err` that reports an I/O error as "failed to ACTION: CAUSE".
     pub(crate) fn io(action: impl std::fmt::Display) -> impl FnOnce(io::Error) -> Self {
         move |error| {
             Self::new(
@@ -65,8 +65,12 @@ impl BuildError {
 
     /// Sets the line unless one is set. Line 0 stands for a step that is not in the Dockerfile.
     pub(crate) fn at(self, line: usize) -> Self {
+        let is_in_dockerfile = line > 0;
+        if self.line.is_some() || !is_in_dockerfile {
+            return self;
+        }
         Self {
-            line: self.line.or((line > 0).then_some(line)),
+            line: Some(line),
             ..self
         }
     }

@@ -36,13 +36,16 @@ pub enum Event {
 pub struct Step {
     /// Counted from 1 over the whole build.
     pub number: usize,
+    /// The number of steps in the whole build.
     pub total: usize,
     /// The stage's name, or `stage-N`.
     pub stage: String,
     /// The instruction on one line, with control characters escaped.
     pub text: String,
-    /// 0 for the step that adds the request's labels.
+    /// The instruction's first line in the Dockerfile. It is 0 for the step that adds the request's labels, which has
+    /// no line.
     pub line: usize,
-    /// Its number and their total among the stage's `FROM` and the steps that can change files. `None` for the others.
+    /// The `(2, 5)` of BuildKit's `[2/5]`: the step's number within its stage, and the stage's total. Only `FROM` and
+    /// the steps that can change files are counted, and the others have `None`.
     pub position: Option<(usize, usize)>,
 }

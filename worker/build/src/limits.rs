@@ -11,7 +11,8 @@ pub(crate) const EXPANSION_BYTES_MAX: usize = 4 << 20;
 /// Maximum memory that planning allocates. A few lines can copy a long value for each word, step or stage. A real plan
 /// takes less than a megabyte.
 pub(crate) const PLAN_BYTES_MAX: usize = 128 << 20;
-/// Added to each piece of a value's `Debug` output. A string in a list has four, for its header and its allocation.
+/// The budget estimates a value's size from its `Debug` output, and adds this to each piece of text that is written. A
+/// string in a list is written in four pieces, which together account for its header and its allocation.
 pub(crate) const PLAN_PIECE_OVERHEAD_BYTES: usize = 12;
 /// What a compiled wildcard pattern takes in memory for each byte of its text.
 pub(crate) const PATTERN_BYTES_PER_BYTE: usize = 32;

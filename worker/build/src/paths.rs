@@ -1,6 +1,6 @@
 //! Lexical operations on paths inside an image or a context. No I/O.
 //!
-//! The bytes of a relative path have no leading, trailing or repeated slash, and the root is the empty path.
+//! A relative path here has no leading, trailing or repeated slash, and the root is the empty path.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

@@ -37,6 +37,8 @@ fn is_scp_style(source: &str) -> bool {
 pub(crate) fn split_user_info(url: &str) -> Option<(String, &str)> {
     let (scheme, rest) = url.split_once("://")?;
     let (user_info, _) = rest.split('/').next()?.rsplit_once('@')?;
+    // Only the end of the scheme is compared, because `redact` passes words in which a quote or other text precedes the
+    // URL.
     let is_http = scheme.ends_with("http") || scheme.ends_with("https");
     is_http.then(|| (format!("{scheme}://{}", &rest[user_info.len() + 1..]), user_info))
 }
@@ -51,6 +53,7 @@ pub(crate) fn redact(text: &str) -> String {
 
 /// Returns the name under which `ADD` stores a download in a directory.
 pub(crate) fn file_name(url: &str) -> String {
+    // The path follows the third slash of `SCHEME://HOST/PATH`.
     let path = without_query(url).splitn(4, '/').nth(3).unwrap_or_default();
     // Decoding comes first, so that an escaped slash or dot cannot be part of the name.
     let path = percent_decode(path).unwrap_or_else(|| path.to_owned());

@@ -25,7 +25,7 @@ pub struct BuildRequest {
     pub args: BTreeMap<String, String>,
     /// Added to the target stage's labels.
     pub labels: BTreeMap<String, String>,
-    /// `None` means the host's platform, or that of a base image that exists for no other.
+    /// `None` means the host's platform. A base image that is available only for another platform is then accepted too.
     pub platform: Option<Platform>,
     /// Pulls base images even if they are in the store.
     pub pull: bool,
@@ -48,7 +48,8 @@ pub struct BuildRequest {
 }
 
 impl BuildRequest {
-    /// Returns whether a Git repository as the main context keeps its `.git` directory.
+    /// Returns whether a Git repository as the main context keeps its `.git` directory. Unless a build argument
+    /// decides, only the classic builder keeps it.
     #[must_use]
     pub fn keeps_git_dir(&self) -> bool {
         let value = self.args.get("BUILDKIT_CONTEXT_KEEP_GIT_DIR");

@@ -20,9 +20,11 @@ pub(crate) struct BuildResources {
     pub(crate) step_permits: Semaphore,
     /// The locks of exclusive cache mounts, by ID.
     pub(crate) cache_locks: NamedLocks<()>,
-    /// The steps of the running builds, by cache key. A step is locked while it runs.
+    /// The steps of the running builds, by cache key. A step's lock is held while it runs, and then holds its outcome
+    /// for other builds with the same step.
     pub(crate) steps: NamedLocks<Option<Outcome>>,
-    /// The digests of files in layers, by the digest of the chain and the query.
+    /// The remembered digests of `COPY --from` sources. The key is a hash of the source's layers and of the query that
+    /// selects its files.
     pub(crate) source_digests: Mutex<HashMap<Digest, [u8; 32]>>,
     pub(crate) tasks: TaskTracker,
 }
@@ -92,10 +94,13 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 /// Returns the result of a task. A panic in the task continues in the caller.
 pub(crate) fn joined<T>(outcome: Result<Result<T, BuildError>, tokio::task::JoinError>) -> Result<T, BuildError> {
-    match outcome.map_err(tokio::task::JoinError::try_into_panic) {
-        Ok(outcome) => outcome,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is shutting down.
-        Err(Err(_)) => Err(BuildError::cancelled()),
+    let error = match outcome {
+        Ok(result) => return result,
+        Err(error) => error,
+    };
+    match error.try_into_panic() {
+        Ok(panic) => std::panic::resume_unwind(panic),
+        // The task was cancelled, because the runtime is shutting down.
+        Err(_) => Err(BuildError::cancelled()),
     }
 }

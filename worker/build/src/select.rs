@@ -51,8 +51,8 @@ pub(crate) struct Selection {
     pub(crate) contents: Vec<Entry>,
 }
 
-/// Fails if the path before the first wildcard does not exist, or a match is a dangling symlink. A wildcard may match
-/// nothing.
+/// Returns the matches of a query. Fails if the path before the first wildcard does not exist, or a match is a dangling
+/// symlink. A wildcard may match nothing.
 pub(crate) fn select(tree: &dyn Tree, query: &Query) -> Result<Vec<Selection>, BuildError> {
     let excludes = Matcher::new(&query.excludes)?;
     let include = query.include.as_deref().map(Pattern::for_paths).transpose()?;
@@ -76,6 +76,7 @@ pub(crate) fn select(tree: &dyn Tree, query: &Query) -> Result<Vec<Selection>, B
             });
         }
     }
+    // With `--parents`, the loop has checked only `query.path`. A literal path below it must exist too.
     let full = query.full_path();
     if !has_wildcards(&full) && resolve(tree, full.as_bytes())?.is_none() {
         return Err(missing(&full));
@@ -92,6 +93,7 @@ impl Query {
         }
     }
 
+    /// Returns `path` joined with `include`.
     pub(crate) fn full_path(&self) -> String {
         let full = join(
             self.path.as_bytes(),
@@ -104,6 +106,7 @@ impl Query {
 /// Hashes everything about the selected entries except their modification times.
 pub(crate) fn digest(tree: &dyn Tree, selections: &[Selection]) -> Result<[u8; 32], BuildError> {
     let mut hasher = Sha256::new();
+    // Each field is preceded by its length, so that different lists of fields never give the same bytes.
     let mut field = |bytes: &[u8]| {
         hasher.update((bytes.len() as u64).to_le_bytes());
         hasher.update(bytes);
@@ -145,6 +148,7 @@ pub(crate) fn resolve(tree: &dyn Tree, path: &[u8]) -> Result<Option<Entry>, Bui
             .map(<[u8]>::to_vec)
             .collect::<Vec<_>>()
     };
+    // A stack of the components that are left to resolve, with the next one on top.
     let mut pending = components(path);
     let mut resolved = Vec::new();
     let mut links = 0;
@@ -220,7 +224,9 @@ fn expand_wildcards(tree: &dyn Tree, path: &str) -> Result<Vec<Vec<u8>>, BuildEr
                 .filter(|name| pattern.matches(&String::from_utf8_lossy(name)))
             {
                 let path = join(&parent.path, name);
-                matches.extend(lookup(tree, &path)?.map(|entry| Entry { path, ..entry }));
+                if let Some(entry) = lookup(tree, &path)? {
+                    matches.push(Entry { path, ..entry });
+                }
             }
         }
     }
@@ -234,9 +240,11 @@ fn walk(tree: &dyn Tree, top: &[u8], excludes: &Matcher, include: Option<&Patter
         let names = tree.names(&directory).map_err(unreadable(&directory))?;
         Ok::<_, BuildError>(names.iter().rev().map(|name| join(path, name)).collect::<Vec<_>>())
     };
+    // A stack of the paths to visit. Children are pushed in reverse, so that they are visited in sorted order.
     let mut pending = children(&[])?;
     let mut entries = Vec::new();
-    // Directories that are listed only if something inside them is.
+    // The directories that are not selected themselves, but may contain something that is. Those that are still in this
+    // set at the end are dropped from the result.
     let mut unconfirmed = HashSet::new();
     while let Some(path) = pending.pop() {
         let Some(entry) = lookup(tree, &join(top, &path))? else {
@@ -252,6 +260,7 @@ fn walk(tree: &dyn Tree, top: &[u8], excludes: &Matcher, include: Option<&Patter
             pending.extend(children(&path)?);
         }
         if is_included && !is_excluded {
+            // The entry is selected, so the directories that lead to it are kept too.
             let mut parent = split(&path).0;
             while unconfirmed.remove(parent) {
                 parent = split(parent).0;
@@ -267,7 +276,7 @@ fn walk(tree: &dyn Tree, top: &[u8], excludes: &Matcher, include: Option<&Patter
     Ok(entries)
 }
 
-/// For `map_err`.
+/// Returns a function for `map_err` that reports a failure to read `path`.
 pub(crate) fn unreadable(path: &[u8]) -> impl FnOnce(io::Error) -> BuildError {
     move |error| BuildError::io(format!("read {}", rooted(path).display()))(error)
 }

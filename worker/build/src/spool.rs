@@ -13,7 +13,8 @@ use crate::context::{ContentSource, Context, ContextEntry, check_entry_count};
 use crate::error::BuildError;
 use crate::limits::{BUFFER_BYTES, CONTEXT_BYTES_MAX, DOCKERFILE_BYTES_MAX};
 
-/// Reads a tar archive, which may be compressed. Any other input becomes the file `Dockerfile`. Blocks.
+/// Reads a tar archive, which may be compressed, and stores the content of its files in `file`. Any other input becomes
+/// the file `Dockerfile`. Blocks.
 pub(crate) fn read(input: impl Read + Send, file: File) -> Result<Context, BuildError> {
     let mut input = BufReader::with_capacity(BUFFER_BYTES, decoder(input).map_err(unreadable)?);
     let mut head = Vec::new();
@@ -31,11 +32,12 @@ pub(crate) fn read(input: impl Read + Send, file: File) -> Result<Context, Build
         while let Some(entry) = archive.next_entry()? {
             spool.add(entry, &mut archive)?;
         }
-        // A compressed stream is verified at its end.
+        // Read to the end, because a compressed stream is verified only there.
         archive.drain()?;
     } else {
         spool.add(
             Entry::new(EntryKind::File, "Dockerfile"),
+            // One byte over the limit is kept, so that reading the Dockerfile later reports that it is too large.
             input.take(DOCKERFILE_BYTES_MAX + 1),
         )?;
     }

@@ -19,6 +19,7 @@ use crate::resources::BuildResources;
 /// Dropping it closes the socket and its connections.
 pub(crate) struct AgentSocket {
     directory: TempDir,
+    /// The open directory, whose descriptor is part of the short path.
     handle: File,
     _forwarder: AbortOnDropHandle<()>,
 }
@@ -48,7 +49,8 @@ impl AgentSocket {
         self.directory.path().join(NAME)
     }
 
-    /// Returns a path that fits a socket address, however long the data root's is.
+    /// Returns a path to the socket through `/proc`. It fits a socket address, however long the path of the data root
+    /// is.
     pub(crate) fn short_path(&self) -> String {
         short_path(&self.handle)
     }

@@ -54,29 +54,22 @@ pub enum Action {
     /// Tell the leader which images this node has and needs. Issued only while a session is up.
     ReportImages(ImageReport),
     /// Cancel a pull or fetch that no task needs any more. Any result that still arrives is ignored.
-    CancelPull {
-        pull: PullId,
-    },
+    CancelPull { pull: PullId },
     /// Create or update a network on this host. Result: `NetworkReady` or `NetworkFailed`.
     EnsureNetwork {
         network: NetworkId,
         assignment: NetworkAssignment,
     },
     /// Remove a network from this host. Result: `NetworkRemoved` or `NetworkFailed`.
-    RemoveNetwork {
-        network: NetworkId,
-    },
+    RemoveNetwork { network: NetworkId },
     /// Set the complete list of other hosts on a network. Result: `PeersSet` or `NetworkFailed`.
-    SetPeers {
-        network: NetworkId,
-        peers: Arc<Peers>,
-    },
+    SetPeers { network: NetworkId, peers: Arc<Peers> },
     /// Set the backends of published ports, DNS names and virtual IPs. Result: `ServicesSet` or `ServicesFailed`.
     SetServices(Arc<ServiceSet>),
     /// Set the complete list of this host's floating addresses. The shell retries by itself, so there is no result.
     SetFloating {
         roles: BTreeMap<IpAddr, FloatingRole>,
-        /// Those that it announces to its neighbours.
+        /// The addresses among them that this host announces to its neighbours.
         announced: BTreeSet<IpAddr>,
     },
     /// Probe these hosts periodically for reachability and path MTU. Result: `PathFaults`, whenever the faults change.
@@ -107,10 +100,7 @@ pub enum Action {
         files: Vec<ContainerFile>,
     },
     /// Start a container. Result: `ContainerStarted` or `OperationFailed`.
-    StartContainer {
-        task: TaskId,
-        container: String,
-    },
+    StartContainer { task: TaskId, container: String },
     /// Run the commands of `shoal.post-start`. Result: `PostStartDone`.
     RunPostStart {
         task: TaskId,
@@ -138,9 +128,7 @@ pub enum Action {
         pre_stop: Option<HookRun>,
     },
     /// Remove a task's interfaces and namespace. Result: `EndpointRemoved` or `OperationFailed`.
-    RemoveEndpoint {
-        task: TaskId,
-    },
+    RemoveEndpoint { task: TaskId },
     /// Remove a container with its file system and logs. Result: `ContainerRemoved` or `OperationFailed`.
     RemoveContainer {
         task: TaskId,
@@ -156,9 +144,7 @@ pub enum Action {
         reports: Vec<TaskReport>,
     },
     /// Report to the leader that this host's kernel reflects the assignments of this revision.
-    Applied {
-        revision: Revision,
-    },
+    Applied { revision: Revision },
     /// Report all current faults of the paths to other hosts to the leader. Issued only while a session is up.
     #[serde(rename = "TellPathFaults")]
     ReportPathFaults(PathFaults),
@@ -169,16 +155,14 @@ pub enum Action {
     #[serde(rename = "TellVerified")]
     ReportVerification(Verification),
     /// Perform a step of a move. Result: `Move`.
-    Move {
-        id: MoveId,
-        step: crate::MoveStep,
-    },
+    Move { id: MoveId, step: crate::MoveStep },
     /// Send the leader the state of all moves that it has assigned in this session.
     ReportMoves(MoveReports),
-    /// Answered by [`Input::DataJob`](crate::Input::DataJob).
+    /// Begin a data job, such as a backup. Result: [`Input::DataJob`](crate::Input::DataJob).
     BeginDataJob(Arc<DataJobAssignment>),
-    /// Makes a job end soon. A snapshot that it has not begun to receive is refused.
+    /// Make a data job end soon. If the job has not begun to receive its snapshot, the snapshot is refused.
     CancelDataJob(DataJobId),
+    /// Send the leader the state of all data jobs that it has assigned.
     ReportDataJobs(DataJobReports),
     /// Ask the leader to renew this host's lease. Issued only while a session is up. Result: `LeaseRenewed`, or none.
     RenewLease {
@@ -187,17 +171,13 @@ pub enum Action {
     },
     /// Make the keeper (the container supervisor) kill all leased containers at this time, unless the deadline is
     /// extended first.
-    HoldLease {
-        until: Timestamp,
-    },
+    HoldLease { until: Timestamp },
     /// Tell the leader that the host is shutting down. Issued once in each session from then on.
     AnnounceShutdown,
     /// An incremental update did not apply. Start a new session to get the full assignments.
     Resync,
     /// Deliver a `Tick` at this time. Replaces any earlier timer.
-    ArmTimer {
-        at: Timestamp,
-    },
+    ArmTimer { at: Timestamp },
 }
 
 /// A read-only file for a container that is never stored on disk.
@@ -218,7 +198,7 @@ pub struct EndpointPlan {
     pub task: TaskId,
     /// The interfaces on swarm networks, in order.
     pub attachments: Vec<NetworkAttachment>,
-    /// The interfaces on node-local networks, which follow those.
+    /// The interfaces on node-local networks, which follow those on swarm networks.
     pub per_host: Vec<HostAttachment>,
     /// The spec's interface options, by network.
     pub options: BTreeMap<NetworkId, Labels>,
@@ -237,7 +217,7 @@ pub enum NetworkNamespace {
     Host,
     /// The namespace of the task's endpoint.
     Endpoint,
-    /// That of another task.
+    /// The namespace of another task, which `shoal.namespaces` names.
     Joined,
 }
 
@@ -290,7 +270,9 @@ impl fmt::Display for Action {
                 })?;
                 services.discovery.values().try_for_each(|service| {
                     write!(out, " {}@", service.name)?;
-                    service.vip.map_or(Ok(()), |vip| write!(out, "{vip}"))?;
+                    if let Some(vip) = service.vip {
+                        write!(out, "{vip}")?;
+                    }
                     out.debug_list()
                         .entries(service.tasks.values().map(|task| task.address))
                         .finish()
@@ -367,6 +349,7 @@ fn write_faults(out: &mut fmt::Formatter<'_>, faults: &PathFaults) -> fmt::Resul
 }
 
 impl Action {
+    /// Formats the actions on images, for `Display`. Writes nothing for any other.
     fn fmt_image(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Pull {
@@ -384,13 +367,16 @@ impl Action {
             }
             Self::ReportImages(ImageReport { held, requests }) => {
                 write!(out, "report images: {} requested", requests.len())?;
-                held.as_ref()
-                    .map_or(Ok(()), |held| write!(out, ", {} held", held.len()))
+                if let Some(held) = held {
+                    write!(out, ", {} held", held.len())?;
+                }
+                Ok(())
             }
             _ => Ok(()),
         }
     }
 
+    /// Formats the actions on tasks, moves and data jobs, for `Display`. Writes nothing for any other.
     fn fmt_task(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::CreateEndpoint(plan) => {
@@ -400,7 +386,7 @@ impl Action {
                     .try_for_each(|attachment| write!(out, " {}", attachment.address))?;
                 plan.per_host
                     .iter()
-                    .try_for_each(|own| write!(out, " {} {}", own.config.driver.name(), own.name))?;
+                    .try_for_each(|local| write!(out, " {} {}", local.config.driver.name(), local.name))?;
                 plan.options
                     .values()
                     .flatten()
@@ -442,9 +428,10 @@ impl Action {
             } => {
                 let signal = signal.as_deref().unwrap_or("the image's stop signal");
                 write!(out, "stop {task} with {signal} within {grace:?}")?;
-                pre_stop
-                    .iter()
-                    .try_for_each(|run| write!(out, " after {} commands", run.hooks.len()))
+                if let Some(run) = pre_stop {
+                    write!(out, " after {} commands", run.hooks.len())?;
+                }
+                Ok(())
             }
             Self::RemoveEndpoint { task } => write!(out, "remove endpoint of {task}"),
             Self::RemoveContainer { task, last, .. } => {

@@ -1,7 +1,7 @@
 //! Tracks the overlay attachments that standalone containers request, and sends them to the leader whenever its copy
 //! differs.
 //!
-//! The shell manages the containers and supplies the requests. Invariant: a network is not removed while one of them is
+//! The shell manages the containers and supplies the requests. Invariant: a network is not removed while a container is
 //! attached.
 
 use std::collections::BTreeMap;
@@ -30,15 +30,16 @@ impl Attachments {
         self.reported = None;
     }
 
-    /// Returns the report to send if the leader's copy differs. `assigned` is the leader's initial copy.
+    /// Returns the report to send if the leader's copy differs. Until the first report of a session, the leader's copy
+    /// is taken to be `assigned`, the attachments in its assignments.
     pub(crate) fn report(&mut self, assigned: &BTreeMap<AttachmentId, StandaloneAttachment>) -> Option<Action> {
-        let first = || {
+        let assigned_specs = || {
             assigned
                 .iter()
                 .map(|(id, attachment)| (*id, attachment.spec.clone()))
                 .collect()
         };
-        let reported = self.reported.get_or_insert_with(first);
+        let reported = self.reported.get_or_insert_with(assigned_specs);
         if *reported == self.requested {
             return None;
         }
@@ -61,8 +62,11 @@ pub(crate) fn attachment_names(set: &AssignmentSet) -> BTreeMap<(NetworkId, IpAd
         }
     }
     for attachment in set.attachments.values() {
-        if let Some(own) = attachment.address() {
-            found.insert((attachment.spec.network, own.address), attachment.spec.names.clone());
+        if let Some(assigned) = attachment.address() {
+            found.insert(
+                (attachment.spec.network, assigned.address),
+                attachment.spec.names.clone(),
+            );
         }
     }
     found

@@ -1,7 +1,8 @@
-//! The health of a task, and what it means for one with Compose's life cycle (`shoal.compose.container`).
+//! Tracks the health of a task, and decides from it which traffic the task receives and what its status says.
 //!
-//! An ordinary task fails when it becomes unhealthy. A Compose task keeps running, and gets connections whatever its
-//! health. Only its routes and the state `Running` wait for the health check. Its reports say why it is not ready.
+//! An ordinary task fails when it becomes unhealthy. A task with Compose's life cycle (`shoal.compose.container`) keeps
+//! running, and gets direct connections whatever its health. Only its routes and the state `Running` wait for the
+//! health check, and its reports say why it is not ready.
 
 use shoal_proto::model::{Task, TaskReason, TaskState, TaskStatus};
 
@@ -29,6 +30,8 @@ impl TaskMachine {
         } else if self.is_healthy() && self.status.state == TaskState::Running {
             Traffic::Routed
         } else if self.unready_reason().is_some() {
+            // Only a running task with Compose's life cycle has such a reason. It gets direct connections although it
+            // is not ready.
             Traffic::Direct
         } else {
             Traffic::None

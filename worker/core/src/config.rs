@@ -63,7 +63,8 @@ pub struct CoreLimits {
     pub pull_stall: Duration,
     /// How long a host shutdown waits for the leader to move a floating address.
     pub handover_start: Duration,
-    /// How long it waits in all, once the handover has begun.
+    /// The longest that a host shutdown waits for a floating address to move, counted from the start of the shutdown.
+    /// It replaces `handover_start` once the leader has begun the handover.
     pub handover_max: Duration,
 }
 
@@ -106,7 +107,7 @@ impl Default for CoreLimits {
             source_notice: Duration::from_secs(1),
             // Long enough to unpack a large layer, and short enough for the nodes that wait for this one.
             pull_stall: Duration::from_secs(30),
-            // Outlasts an election. There may be no leader, or no other node to take the address.
+            // Outlasts an election, but is short because there may be no leader, or no other node to take the address.
             handover_start: Duration::from_secs(3),
             // The leader ends a handover much sooner, unless the floating command is slow.
             handover_max: Duration::from_secs(20),

@@ -5,6 +5,9 @@
 //! one whose container it continues, [`shutdown`] handles a host shutdown, and [`steps`] applies each task's next step.
 //!
 //! Invariant: in the result of `handle`, persist actions come before reports.
+//!
+//! Two terms recur. A task is "touched" when an input may have given it a next step. To "step" a part is to let it
+//! choose its next actions.
 
 mod data_jobs;
 mod handover;
@@ -128,6 +131,7 @@ impl WorkerCore {
             ..Outputs::default()
         };
         for input in inputs {
+            // Let the tasks react to the previous input before the next one changes their state again.
             self.step_tasks(&mut out);
             self.moves.observe_session(&input);
             self.dispatch(input, &mut out);
@@ -235,7 +239,7 @@ impl WorkerCore {
                 out.touched.extend(self.tasks.keys());
                 out.services_changed = true;
             }
-            observed => self.observe(observed, out),
+            task_input => self.observe(task_input, out),
         }
     }
 
@@ -272,7 +276,8 @@ impl WorkerCore {
         }
     }
 
-    /// Handles an input that concerns a single task.
+    /// Handles an input that concerns a single task. In the guards, `finish` ends the operation in progress, and
+    /// returns false for a result that the task is not waiting for, which is then ignored.
     fn observe(&mut self, input: Input, out: &mut Outputs) {
         let Some(id) = input.task() else { return };
         let Some(machine) = self.tasks.get_mut(&id) else { return };
@@ -300,7 +305,8 @@ impl WorkerCore {
                 operation, mut failure, ..
             } => {
                 if self.is_shutting_down {
-                    // The engine refuses to start anything now, which is not the task's fault.
+                    // The engine refuses to start anything now. That is not the task's fault, so the failure gets the
+                    // kind that does not count against the retry limit.
                     failure.kind = FailureKind::Early;
                 }
                 machine.failed(operation, &failure, out.now, &self.config.limits);
@@ -317,7 +323,9 @@ impl WorkerCore {
         }
     }
 
+    /// Applies a diff from the leader, or asks for the full assignments if it does not follow the current revision.
     fn assign(&mut self, mut diff: AssignmentDiff, out: &mut Outputs) {
+        // A diff from revision 0 holds the complete assignments.
         let is_full = diff.base == Revision(0);
         if !is_full && self.revision != Some(diff.base) {
             self.revision = None;
@@ -342,14 +350,15 @@ impl WorkerCore {
         self.routes
             .get_or_insert_default()
             .apply(std::mem::take(&mut diff.routes));
-        let before = Arc::clone(&self.assignments);
+        let previous = Arc::clone(&self.assignments);
         if !self.leader_distributes_images() {
-            // The node is leaving the swarm, or its leader knows nothing of spare copies.
+            // The node is leaving the swarm, or its leader is too old to assign spare copies of images, so it keeps
+            // none.
             Arc::make_mut(&mut self.assignments).kept_images.clear();
         }
         self.images.assignments_changed();
         Arc::make_mut(&mut self.assignments).apply(diff);
-        if before != self.assignments {
+        if previous != self.assignments {
             out.actions
                 .push(Action::PersistAssignments(Arc::clone(&self.assignments)));
         }
@@ -397,6 +406,7 @@ impl WorkerCore {
         out.touched.extend(self.tasks.keys());
     }
 
+    /// Creates the task machines from the saved assignments, and gives them the containers that were found at startup.
     fn adopt(&mut self, found: Vec<AdoptedContainer>, out: &mut Outputs) {
         if self.adopted {
             return;
@@ -423,8 +433,9 @@ impl WorkerCore {
         if out.services_changed {
             self.datapath.assign_services(self.desired_services());
         }
-        out.actions
-            .extend(self.peer_health.probe(self.config.node, self.datapath.mesh()));
+        if let Some(probe) = self.peer_health.probe(self.config.node, self.datapath.mesh()) {
+            out.actions.push(probe);
+        }
         let in_use = |network| {
             self.attachments.uses_network(network)
                 || self.tasks.values().any(|machine| machine.has_endpoint_on(network))
@@ -448,7 +459,7 @@ impl WorkerCore {
         let limits = &self.config.limits;
         let can_serve = self.datapath.has_tried_routes(out.now);
         out.actions.extend(self.floating.step(out.now, can_serve, limits));
-        // A renewal is granted only after a quorum has confirmed the leader.
+        // The leader renews a lease only after a quorum has confirmed it, so a renewal serves as that confirmation.
         if self.floating.needs_confirmation()
             && let Some(number) = self.lease.request_renewal(out.now, limits)
         {
@@ -495,7 +506,9 @@ impl WorkerCore {
         let next = wakes.into_iter().flatten().min();
         if next != self.armed {
             self.armed = next;
-            out.actions.extend(next.map(|at| Action::ArmTimer { at }));
+            if let Some(at) = next {
+                out.actions.push(Action::ArmTimer { at });
+            }
         }
     }
 }

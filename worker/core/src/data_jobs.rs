@@ -2,6 +2,9 @@
 //!
 //! A job begins only once a quorum has confirmed the session's leader, because a deposed one may assign work that is
 //! obsolete. It continues without a session, so a change of leader does not interrupt a backup.
+//!
+//! A data job is work on the data of volumes that the leader assigns, such as a backup, a restore or the update of a
+//! standby copy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,17 +70,20 @@ impl DataJobs {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         match input {
             DataJobInput::Progress(progress) => job.report.progress = progress,
+            // The result of a cancelled run is discarded. If the leader has assigned the job again, it starts anew.
             DataJobInput::Done(_) if job.state == State::Cancelled => job.state = State::Waiting,
             DataJobInput::Done(result) => {
-                // The leader handles the failure of an activity. The other jobs follow a decision, so they must succeed.
+                // If the job is part of an activity, such as a backup, the leader decides what follows a failure. Any
+                // other job carries out a decision that has already been made, so it is retried until it succeeds.
                 let must_succeed = job
                     .assignment
                     .as_ref()
                     .is_some_and(|assigned| assigned.job.work.activity().is_none());
-                job.state = State::Finished;
                 if result.is_err() && must_succeed {
                     job.state = State::Waiting;
                     job.retry.failed(now, limits);
+                } else {
+                    job.state = State::Finished;
                 }
                 job.report.result = Some(result);
             }
@@ -97,6 +103,7 @@ impl DataJobs {
             match &job.assignment {
                 None if job.state == State::Running => {
                     job.state = State::Cancelled;
+                    // Cancellations come before the jobs that begin in the same step.
                     actions.insert(0, Action::CancelDataJob(*id));
                 }
                 Some(assignment) if job.state == State::Waiting && job.retry.wait(now).is_none() => {

@@ -71,6 +71,7 @@ impl DataPath {
     pub(crate) fn adopt(&mut self, found: Vec<NetworkId>) {
         for id in found {
             let machine = self.networks.entry(id).or_default();
+            // A network that this process has already applied has a known configuration.
             machine.found = machine.applied.is_none();
             machine.has_stale_peers |= machine.found;
         }
@@ -86,8 +87,8 @@ impl DataPath {
     /// Returns whether a network exists, so that endpoints can be attached to it.
     pub(crate) fn is_ready(&self, network: NetworkId) -> bool {
         self.networks.get(&network).is_some_and(|machine| {
-            // If the network is wanted again while it is being removed, wait for the removal; a new endpoint would lose
-            // it.
+            // A network may be wanted again while it is being removed. It is not ready until it has been created anew,
+            // because the removal would take it away from a new endpoint.
             let is_removing = matches!(machine.in_progress, Some(NetworkStep::Remove));
             machine.applied.is_some() && machine.wanted.is_some() && !is_removing
         })
@@ -102,15 +103,16 @@ impl DataPath {
 
     /// Returns whether the desired state is fully applied.
     pub(crate) fn is_settled(&self) -> bool {
-        let networks = self
+        let are_networks_settled = self
             .networks
             .values()
             .all(|machine| machine.in_progress.is_none() && machine.is_applied());
         let services = &self.services;
-        networks && services.in_progress.is_none() && services.applied.as_ref() == Some(&services.wanted)
+        are_networks_settled && services.in_progress.is_none() && services.applied.as_ref() == Some(&services.wanted)
     }
 
-    /// Returns whether routes and ports that a leader sent to this process are in effect, or have just failed.
+    /// Returns whether this process has applied a service set with the leader's routes, or is waiting to retry a
+    /// service set that failed. The host takes no new floating address before that.
     pub(crate) fn has_tried_routes(&self, now: Timestamp) -> bool {
         let services = &self.services;
         services.applied.as_ref().is_some_and(|set| set.routes.is_some()) || services.retry.wait(now).is_some()

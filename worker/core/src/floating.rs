@@ -1,8 +1,11 @@
 //! Decides which floating addresses this host has, and which of them it announces to its neighbours.
 //!
-//! Only a holder with a current session announces. One without keeps its addresses, and yields each when another host
-//! announces it. A session can be dead or with a deposed leader without the node knowing, so a holder that hears another
-//! falls silent until a quorum has confirmed its leader. The rightful holder therefore announces last.
+//! The host that the leader has chosen for an address is its holder. A holder announces the address only while it has a
+//! session with the leader. Without a session, it keeps the address, but gives it up when another host announces it.
+//!
+//! A node may not know that its session is dead or that its leader is deposed. So when a holder with a session hears
+//! another host announce the address, it stops announcing until a quorum has confirmed its leader. Only the rightful
+//! holder gets that confirmation, so it announces last.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -41,13 +44,15 @@ impl Floating {
         self.found = found;
     }
 
-    /// Applies the roles of an assignment diff. There is no `leader` if the node is leaving or was removed.
+    /// Applies the roles of an assignment diff. `leader` is the leader's format version, or `None` if the node is
+    /// leaving or was removed.
     pub(crate) fn assign(
         &mut self,
         is_full: bool,
         roles: BTreeMap<IpAddr, Option<FloatingRole>>,
         leader: Option<FormatVersion>,
     ) {
+        // A leader before format version 15 knows no floating addresses, so its diffs must not clear the roles.
         if leader.is_some_and(|version| version < FormatVersion::V15) {
             return;
         }
@@ -95,7 +100,8 @@ impl Floating {
         self.handover_deadline
     }
 
-    /// Returns the action if anything has changed. The host takes no further address unless it `can_serve`.
+    /// Returns a `SetFloating` action if anything has changed. Unless the host `can_serve` its routes and ports, it
+    /// keeps the addresses that it has, but takes no new one.
     pub(crate) fn step(&mut self, now: Timestamp, can_serve: bool, limits: &CoreLimits) -> Option<Action> {
         let found = std::mem::take(&mut self.found);
         let mut roles = self.roles.clone();
@@ -110,6 +116,7 @@ impl Floating {
 
         self.handover_deadline = self.pending_handover_deadline(&roles, now, limits);
 
+        // Addresses that were found at startup always cause an action, so that the shell removes those without a role.
         if found.is_empty() && roles == self.applied && announced == self.announced {
             return None;
         }

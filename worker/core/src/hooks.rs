@@ -40,14 +40,16 @@ impl TaskMachine {
         self.hooks(POST_START, POST_START_MAX)
     }
 
-    /// The commands get at least the default grace period. A shorter one says that the program ignores its stop signal,
-    /// and not that the commands are fast.
+    /// Returns the commands of `shoal.pre-stop`. Their time limit is the task's stop grace period, but at least the
+    /// default one: users shorten that period for a program that ignores its stop signal, which says nothing about
+    /// these commands.
     pub(crate) fn pre_stop_hooks(&self, limits: &CoreLimits) -> Option<HookRun> {
         self.hooks(PRE_STOP, self.stop_grace(limits).max(limits.stop_grace))
     }
 
-    /// Returns the commands in the label `key`. A malformed label gives none, because it fails the container's
-    /// creation. A one-off job has none either, because it only copies its service's container labels.
+    /// Returns the commands in the label `key`. A malformed label gives none here, because it already fails the
+    /// container's creation. A one-off job gets none either: it has the label only because it copies its service's
+    /// container labels.
     fn hooks(&self, key: &str, limit: Duration) -> Option<HookRun> {
         let task = self.task()?;
         let hooks = Hook::from_label(&task.spec.container.labels, key).ok()?;

@@ -13,6 +13,7 @@ pub(crate) struct Holdings {
     pub(crate) unservable: BTreeSet<ImageDigest>,
     /// The selection that was last sent in this session.
     reported: Option<BTreeMap<ImageDigest, HeldImage>>,
+    /// Whether the selection may have changed since it was last computed.
     is_stale: bool,
 }
 
@@ -43,14 +44,16 @@ impl Holdings {
         self.reported = None;
     }
 
-    /// Notes that the selection may have changed, because it prefers the images in the assignments.
+    /// Notes that the assignments have changed. The selection prefers their images, so it may change too, but only if
+    /// there are more images than a report can hold.
     pub(crate) fn assignments_changed(&mut self) {
         self.is_stale |= self.images.len() > REPORTED_IMAGES_MAX;
     }
 
     /// Returns the selection if the leader does not have it: the images in the assignments, then the newest others.
     pub(crate) fn take_report(&mut self, assignments: &AssignmentSet) -> Option<BTreeMap<ImageDigest, HeldImage>> {
-        if !std::mem::take(&mut self.is_stale) && self.reported.is_some() {
+        let was_stale = std::mem::take(&mut self.is_stale);
+        if !was_stale && self.reported.is_some() {
             return None;
         }
         let of_tasks = assignments.tasks.values().flat_map(|assigned| assigned.images());
@@ -59,6 +62,7 @@ impl Holdings {
             .filter_map(|image| ImageDigest::of_reference(image))
             .collect();
         let mut ranked: Vec<_> = self.images.iter().collect();
+        // The used images come first. The sort is stable, so each group stays newest first.
         ranked.sort_by_key(|(digest, _)| !used.contains(digest));
         let selection: BTreeMap<_, _> = ranked.into_iter().take(REPORTED_IMAGES_MAX).cloned().collect();
         if self.reported.as_ref() == Some(&selection) {

@@ -12,8 +12,8 @@ use crate::{CoreLimits, Failure, FailureKind};
 pub(crate) struct Search {
     pub(crate) digest: ImageDigest,
     pub(crate) request: ImageRequest,
-    /// When the current wait began, or the current download last made progress. A spare copy that has failed is
-    /// requested again at this time.
+    /// When the current wait began, or the current download last made progress. For a spare copy that no peer could
+    /// supply, it is a time in the future, at which the leader is asked again.
     pub(crate) since: Timestamp,
     /// Whether the tasks' status already says that they are waiting.
     pub(crate) is_wait_shown: bool,
@@ -37,6 +37,7 @@ impl Search {
         }
     }
 
+    /// Returns whether the search waits for the leader to name a source.
     pub(crate) fn is_waiting(&self) -> bool {
         self.request.source.is_none()
     }
@@ -63,7 +64,8 @@ impl Search {
         }
     }
 
-    /// Marks a download from the registry as stalled once that is due. Returns when to check again.
+    /// Marks a download from the registry as stalled if it has made no progress for too long. Returns when to check
+    /// again.
     pub(crate) fn check_stall(&mut self, now: Timestamp, limits: &CoreLimits) -> Option<Timestamp> {
         if !self.uses_registry() {
             return None;

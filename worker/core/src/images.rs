@@ -3,6 +3,9 @@
 //! All tasks that need one image share a pull. If the image is pinned by digest and this host lacks it, the pull has a
 //! [`Search`] and the leader chooses its sources. Any other pull goes straight to the image store. The tasks handle the
 //! result.
+//!
+//! A spare copy is an image that the leader asks this host to keep although no task waits for it. A grant allows
+//! another node to fetch an image from this host.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,13 +26,14 @@ use crate::{Action, CoreConfig, CoreLimits, Failure, FailureKind, PullId};
 pub(crate) struct Images {
     pulls: BTreeMap<PullId, Pull>,
     last_pull: u64,
+    /// The number of the last request for a source. The leader echoes it, so that outdated answers are recognized.
     last_attempt: u64,
     /// `None` until the shell has listed the images.
     holdings: Option<Holdings>,
     /// The requests that were last sent in this session.
     requested: BTreeMap<ImageDigest, ImageRequest>,
     grants: BTreeSet<ImageGrant>,
-    /// The held images or the images to keep may have changed.
+    /// Whether the held images or the images to keep may have changed since the pulls of spare copies were updated.
     are_spares_stale: bool,
     session_ended_at: Timestamp,
     wake: Option<Timestamp>,
@@ -175,7 +179,8 @@ impl Images {
             return Some(failure);
         };
         if search.uses_registry() && !has_leader {
-            // Another node may have the image, so the task must not fail before a leader has been asked.
+            // Another node may have the image, so the task must not fail before a leader has been asked. An `Early`
+            // failure does not count against its retry limit.
             return Some(Failure {
                 kind: FailureKind::Early,
                 ..failure
@@ -282,6 +287,7 @@ impl Images {
         let platform = &context.config.description.platform;
         let now = out.now;
         let has_leader = context.leader_version.is_some();
+        // A leader before format version 5 does not choose the sources of images.
         let is_leader_old = context
             .leader_version
             .is_some_and(|version| version < FormatVersion::V5);
@@ -292,13 +298,18 @@ impl Images {
             let is_spare = pull.is_spare();
             let Some(search) = &mut pull.search else { continue };
             let notice_at = search.since + limits.source_notice;
+            // Without a leader, the search falls back to the registry after a while. A project's files are in no
+            // registry, so they keep waiting.
             let falls_back = !has_leader && !project_files::is_reference(&pull.image);
             let fallback_at = search.since.max(self.session_ended_at) + limits.leader_wait;
             if !search.is_waiting() {
+                // A download is running.
                 wakes.extend(search.check_stall(now, limits));
             } else if is_spare {
+                // A spare copy is requested again at `since`, if that is in the future.
                 wakes.push(search.since);
             } else if is_leader_old || is_held(search.digest) {
+                // No source will be named, or none is needed any more, so this becomes an ordinary pull.
                 pull.search = None;
                 out.actions.push(pull.action(*id));
             } else if falls_back && now >= fallback_at {
@@ -306,6 +317,7 @@ impl Images {
                 wakes.extend(search.check_stall(now, limits));
                 out.actions.push(pull.action(*id));
             } else {
+                // The search keeps waiting. After a moment, the tasks' status says so.
                 if now >= notice_at && !search.is_wait_shown {
                     search.is_wait_shown = true;
                     let status = match context.leader_version {
@@ -346,7 +358,8 @@ impl Images {
             }
         }
         self.pulls.retain(|id, pull| {
-            // An image that has a pull already needs no new one.
+            // A task's pull always stays. A spare's pull stays if its image is still lacking, and the image is then
+            // taken off the list, so that the loop below starts no second pull for it.
             let is_wanted = !pull.is_spare() || lacking.remove(&pull.image).is_some();
             if !is_wanted {
                 out.actions.extend(pull.cancel(*id));
@@ -355,7 +368,9 @@ impl Images {
         });
         for (image, digest) in lacking {
             let id = self.new_pull_id();
-            let search = Some(self.new_search(digest, true, out.now));
+            // A spare copy comes only from peers.
+            let skips_registry = true;
+            let search = Some(self.new_search(digest, skips_registry, out.now));
             self.pulls.insert(
                 id,
                 Pull {
@@ -379,6 +394,7 @@ impl Images {
         let mut due: Vec<_> = searches
             .filter(|(search, is_spare)| !is_spare || search.since <= now)
             .collect();
+        // `false` sorts first: running downloads before waiting searches, and then those of tasks before spare copies.
         due.sort_by_key(|(search, is_spare)| (search.is_waiting(), *is_spare));
         let mut requests = BTreeMap::new();
         for (search, _) in due.into_iter().take(REPORTED_IMAGES_MAX) {

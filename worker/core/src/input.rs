@@ -58,15 +58,9 @@ pub enum Input {
         image: String,
     },
     /// A pull failed and there is no usable local image.
-    ImageFailed {
-        pull: PullId,
-        failure: Failure,
-    },
+    ImageFailed { pull: PullId, failure: Failure },
     /// `FetchImage` could not connect to the peer.
-    PeerUnreachable {
-        pull: PullId,
-        failure: Failure,
-    },
+    PeerUnreachable { pull: PullId, failure: Failure },
     /// All images that this host can serve to others, newest first. Sent before `Adopted` and whenever they change. A
     /// core that has never received it uses only registries.
     ImagesHeld(Vec<(ImageDigest, HeldImage)>),
@@ -76,28 +70,17 @@ pub enum Input {
     /// This session's leader has sent new instructions about images.
     ImagePlan(ImagePlan),
     /// `EnsureNetwork` is done.
-    NetworkReady {
-        network: NetworkId,
-    },
+    NetworkReady { network: NetworkId },
     /// `RemoveNetwork` is done.
-    NetworkRemoved {
-        network: NetworkId,
-    },
+    NetworkRemoved { network: NetworkId },
     /// `EnsureNetwork`, `RemoveNetwork` or `SetPeers` failed.
-    NetworkFailed {
-        network: NetworkId,
-        failure: Failure,
-    },
+    NetworkFailed { network: NetworkId, failure: Failure },
     /// `SetPeers` is done.
-    PeersSet {
-        network: NetworkId,
-    },
+    PeersSet { network: NetworkId },
     /// `SetServices` is done.
     ServicesSet,
     /// `SetServices` failed, and the previous services are still in effect.
-    ServicesFailed {
-        failure: Failure,
-    },
+    ServicesFailed { failure: Failure },
     /// All current data path faults for the hosts in the last `Probe`. Sent whenever they change.
     PathFaults(PathFaults),
     /// All overlay attachments that this host's standalone containers request. Sent before `Adopted` and whenever they
@@ -114,14 +97,9 @@ pub enum Input {
         traffic: BTreeMap<TaskId, TaskTraffic>,
     },
     /// `CreateEndpoint` is done.
-    EndpointReady {
-        task: TaskId,
-        endpoint: EndpointInfo,
-    },
+    EndpointReady { task: TaskId, endpoint: EndpointInfo },
     /// `RemoveEndpoint` is done.
-    EndpointRemoved {
-        task: TaskId,
-    },
+    EndpointRemoved { task: TaskId },
     /// `CreateContainer` is done.
     ContainerCreated {
         task: TaskId,
@@ -137,18 +115,11 @@ pub enum Input {
         awaits_health: bool,
     },
     /// A container exited, whether or not it was asked to stop.
-    ContainerExited {
-        task: TaskId,
-        exit: ContainerExit,
-    },
+    ContainerExited { task: TaskId, exit: ContainerExit },
     /// `StopContainer` is done. It follows `ContainerExited`; on its own it means that the container did not exist.
-    StopDone {
-        task: TaskId,
-    },
+    StopDone { task: TaskId },
     /// `RemoveContainer` is done.
-    ContainerRemoved {
-        task: TaskId,
-    },
+    ContainerRemoved { task: TaskId },
     /// An operation on a task failed.
     OperationFailed {
         task: TaskId,
@@ -172,9 +143,7 @@ pub enum Input {
         listening: Listening,
     },
     /// A container passed its health check.
-    Healthy {
-        task: TaskId,
-    },
+    Healthy { task: TaskId },
     /// A container failed its health checks too often.
     Unhealthy {
         task: TaskId,
@@ -185,11 +154,10 @@ pub enum Input {
     /// are still wanted do not end: the next core starts them again.
     HostShutdown,
     /// The host's name has changed. It applies to the templates of containers that are created from now on.
-    HostRenamed {
-        hostname: String,
-    },
+    HostRenamed { hostname: String },
     /// An event of a move.
     Move(crate::MoveInput),
+    /// The progress or the result of a data job.
     DataJob(DataJobId, crate::DataJobInput),
     /// The time from `ArmTimer` has arrived. Extra ticks are harmless.
     Tick,
@@ -261,6 +229,7 @@ pub struct AdoptedContainer {
     pub state: AdoptedState,
     /// Its endpoint, if that still exists.
     pub endpoint: Option<EndpointInfo>,
+    /// The tasks whose namespaces the container has joined.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub joined: crate::JoinedTasks,
 }

@@ -15,7 +15,9 @@ use crate::CoreLimits;
 pub(crate) struct Lease {
     /// Zero if no lease has been granted since this process started.
     until: Timestamp,
+    /// The number and the time of each recent request for a renewal, oldest first.
     requests: VecDeque<(u64, Timestamp)>,
+    /// The number of the last request.
     number: u64,
 }
 
@@ -42,7 +44,7 @@ impl Lease {
         }
         self.number += 1;
         self.requests.push_back((self.number, now));
-        // A grant for an older request would already have expired.
+        // Forget the requests that are so old that a grant for them would already have expired.
         while self.requests.front().is_some_and(|(_, at)| now >= *at + LEASE) {
             self.requests.pop_front();
         }
@@ -67,13 +69,11 @@ impl Lease {
 
     /// Returns when the next renewal is due or leased tasks must stop.
     pub(crate) fn wake(&self, now: Timestamp, limits: &CoreLimits) -> Option<Timestamp> {
-        let next = self.requests.back().map(|(_, at)| *at + limits.lease_renewal);
-        let end = Timestamp(
-            self.until
-                .0
-                .saturating_sub(i64::try_from(limits.lease_stop.as_nanos()).unwrap_or(0)),
-        );
-        next.into_iter().chain([end]).filter(|at| *at > now).min()
+        let next_renewal = self.requests.back().map(|(_, at)| *at + limits.lease_renewal);
+        let stop_margin_nanos = i64::try_from(limits.lease_stop.as_nanos()).unwrap_or(0);
+        let stop_at = Timestamp(self.until.0.saturating_sub(stop_margin_nanos));
+        let deadlines = [next_renewal, Some(stop_at)];
+        deadlines.into_iter().flatten().filter(|at| *at > now).min()
     }
 }
 

@@ -1,10 +1,12 @@
-//! This node's moves: which ones it has, what it reports about them, and which tasks they keep from starting.
+//! Tracks this node's moves: which ones it has, what it reports about them, and which tasks they keep from starting. A
+//! move transfers a standalone container, or the volumes of a slot, from a source node to a target node.
 //!
-//! [`machine`] chooses the steps of one move, and [`step`] is the interface to the shell. Phases are never saved. After
-//! a restart the node knows only its records, and waits for the leader.
+//! [`machine`] chooses the steps of one move, and [`step`] is the interface to the shell. The leader sets each move's
+//! phase, which this node never saves. After a restart the node knows only the shell's durable records, and waits for
+//! the leader.
 //!
-//! A move that the leader does not list is abandoned, but only once a quorum has confirmed that leader in this session.
-//! A deposed leader may never have heard of a move that is still in progress.
+//! A move that the leader does not list is abandoned, but only once a quorum has confirmed that leader in this session,
+//! because a deposed leader may never have heard of a move that is still in progress.
 
 mod machine;
 mod step;
@@ -46,8 +48,13 @@ impl Moves {
         }
     }
 
-    /// Applies the moves of an assignment diff for the node `own`.
-    pub(crate) fn assign(&mut self, own: NodeId, is_full: bool, moves: BTreeMap<MoveId, Option<Arc<MoveAssignment>>>) {
+    /// Applies the moves of an assignment diff for the node `this_node`.
+    pub(crate) fn assign(
+        &mut self,
+        this_node: NodeId,
+        is_full: bool,
+        moves: BTreeMap<MoveId, Option<Arc<MoveAssignment>>>,
+    ) {
         if is_full {
             self.session.has_assignments = true;
             for machine in self.machines.values_mut() {
@@ -58,7 +65,7 @@ impl Moves {
             if let Some(assignment) = assignment {
                 self.machines
                     .entry(id)
-                    .or_insert_with(|| MoveMachine::new(&assignment, own))
+                    .or_insert_with(|| MoveMachine::new(&assignment, this_node))
                     .assign(assignment);
             } else if let Some(machine) = self.machines.get_mut(&id) {
                 machine.assignment = None;
@@ -70,7 +77,8 @@ impl Moves {
         match input {
             MoveInput::Found(records) => {
                 for record in records {
-                    // The assignments may have arrived first. No step has begun yet.
+                    // If the assignments arrived first, a machine exists already. It has begun no step yet, so it is
+                    // replaced, and only its assignment is kept.
                     let mut machine = MoveMachine::from_record(&record);
                     if let Some(assignment) = self.machines.remove(&record.id).and_then(|earlier| earlier.assignment) {
                         machine.assign(assignment);
@@ -91,22 +99,24 @@ impl Moves {
         }
     }
 
-    /// Starts the next step of each move. `may_run` tells whether any of the selected tasks may have a process here.
+    /// Starts the next step of each move. `may_run` takes a predicate on tasks, and returns whether any task that
+    /// matches it may have a process on this node.
     pub(crate) fn step(&mut self, now: Timestamp, may_run: impl Fn(&dyn Fn(&Task) -> bool) -> bool) -> Vec<Action> {
         self.machines
             .retain(|_, machine| machine.assignment.is_some() || !machine.is_finished());
-        let knows_all = self.is_leader_confirmed();
-        let next = |(id, machine): (&MoveId, &mut MoveMachine)| {
-            if knows_all && machine.assignment.is_none() {
+        let is_leader_confirmed = self.is_leader_confirmed();
+        let mut actions = Vec::new();
+        for (id, machine) in &mut self.machines {
+            if is_leader_confirmed && machine.assignment.is_none() {
                 machine.advance(MovePhase::Abandoned);
             }
+            // The `Fence` step itself stops a standalone container. Tasks stop on their own, and must be waited for.
             let is_stopped = machine.is_of_container() || !may_run(&|task| machine.affects(task));
-            Some(Action::Move {
-                id: *id,
-                step: machine.begin_step(is_stopped, now)?,
-            })
-        };
-        self.machines.iter_mut().filter_map(next).collect()
+            if let Some(step) = machine.begin_step(is_stopped, now) {
+                actions.push(Action::Move { id: *id, step });
+            }
+        }
+        actions
     }
 
     /// Returns whether this session's assignments have arrived, and a quorum has confirmed their leader.

@@ -26,19 +26,18 @@ pub(crate) struct PeerHealth {
 
 impl PeerHealth {
     /// Returns a `Probe` action if the ingress network or its hosts have changed.
-    pub(crate) fn probe(&mut self, own: NodeId, mesh: Option<(NetworkId, &Arc<Peers>)>) -> Option<Action> {
-        let before = std::mem::replace(
-            &mut self.mesh,
-            mesh.map(|(network, peers)| (network, Arc::clone(peers))),
-        );
-        // Listing a thousand hosts on every input would cost more than everything else.
-        if let (Some((known, before)), Some((network, peers))) = (before, mesh)
-            && known == network
-            && has_same_hosts(&before, peers)
+    pub(crate) fn probe(&mut self, this_node: NodeId, mesh: Option<(NetworkId, &Arc<Peers>)>) -> Option<Action> {
+        let previous_mesh = self.mesh.take();
+        self.mesh = mesh.map(|(network, peers)| (network, Arc::clone(peers)));
+        // Return early if the hosts are the same, because listing a thousand of them on every input would cost more
+        // than everything else.
+        if let (Some((previous_network, previous_peers)), Some((network, peers))) = (previous_mesh, mesh)
+            && previous_network == network
+            && has_same_hosts(&previous_peers, peers)
         {
             return None;
         }
-        let wanted = mesh.map(|(network, peers)| (network, probe_targets(own, peers)));
+        let wanted = mesh.map(|(network, peers)| (network, probe_targets(this_node, peers)));
         if self.probed == wanted {
             return None;
         }
@@ -83,8 +82,8 @@ impl PeerHealth {
         !self.faults.unreachable.is_empty() || !self.faults.daemon_away.is_empty()
     }
 
-    /// Removes the backends on unreachable hosts, unless none would remain, because this host may be the partitioned
-    /// one. If a host `needs_daemon` to carry the traffic, it is also unreachable while its daemon is away.
+    /// Removes the backends on unreachable hosts. If none would remain, it keeps all, because this host may be the
+    /// partitioned one. A host for which `needs_daemon` holds also counts as unreachable while only its daemon is down.
     pub(crate) fn remove_unreachable<K: Ord, V>(
         &self,
         backends: &mut BTreeMap<K, V>,
@@ -104,23 +103,24 @@ impl PeerHealth {
 }
 
 /// Returns whether both lists have the same hosts at the same addresses, ignoring their tasks.
-fn has_same_hosts(before: &Arc<Peers>, now: &Arc<Peers>) -> bool {
-    if Arc::ptr_eq(before, now) {
+fn has_same_hosts(old_peers: &Arc<Peers>, new_peers: &Arc<Peers>) -> bool {
+    if Arc::ptr_eq(old_peers, new_peers) {
         return true;
     }
     let has_same_addresses = |old: &Arc<PeerEndpoints>, new: &Arc<PeerEndpoints>| {
         Arc::ptr_eq(old, new) || (old.node_address == new.node_address && old.host == new.host)
     };
-    let mut pairs = before.iter().zip(now.iter());
-    before.len() == now.len()
+    let mut pairs = old_peers.iter().zip(new_peers.iter());
+    old_peers.len() == new_peers.len()
         && pairs.all(|((old_node, old), (new_node, new))| old_node == new_node && has_same_addresses(old, new))
 }
 
-/// Returns all other hosts as probe targets. The successors of `own` in the ring of node IDs are watched continuously.
-fn probe_targets(own: NodeId, peers: &Peers) -> BTreeMap<NodeId, ProbedHost> {
+/// Returns all other hosts as probe targets. The successors of `this_node` in the ring of node IDs are watched
+/// continuously.
+fn probe_targets(this_node: NodeId, peers: &Peers) -> BTreeMap<NodeId, ProbedHost> {
     let ring = peers
-        .range((Bound::Excluded(own), Bound::Unbounded))
-        .chain(peers.range(..own));
+        .range((Bound::Excluded(this_node), Bound::Unbounded))
+        .chain(peers.range(..this_node));
     let mut targets = BTreeMap::new();
     for (node, peer) in ring {
         let Some(address) = peer.node_address else { continue };

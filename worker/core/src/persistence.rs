@@ -1,9 +1,11 @@
-//! Tracks what must be written to disk and which actions wait for it.
+//! Tracks what must be written to disk and which actions wait for it. The core's owner does the writing.
 //!
-//! Container and network actions do not wait. After a crash the daemon finds the last [`StateUpdate`] that it recorded,
-//! and after a power loss the containers and the kernel state are gone too. Only task reports wait, and only for
-//! terminal states: the managers never run a finished task again, so the host must not either. The core's owner does
-//! the writing.
+//! Each [`StateUpdate`] is stored twice. It is first recorded without a sync, which survives a crash of the daemon. It
+//! is then written durably, which also survives a power loss.
+//!
+//! Container and network actions do not wait for the durable write, because after a power loss the containers and the
+//! kernel state are gone too. Only task reports wait for it, and only for terminal states: the managers never run a
+//! finished task again, so the host must not either.
 //!
 //! Invariant: reports are released in their original order.
 
@@ -77,7 +79,8 @@ impl WriteQueue {
         self.in_progress.take().map(|entry| entry.reports).unwrap_or_default()
     }
 
-    /// Requeues a failed write and releases all waiting reports, because the tasks matter more than their record.
+    /// Requeues a failed write. It releases all waiting reports anyway, because a failing disk must not keep the
+    /// managers from learning what happened to the tasks.
     pub fn failed(&mut self) -> Vec<Action> {
         let Some(mut entry) = self.in_progress.take() else {
             return Vec::new();
@@ -90,6 +93,7 @@ impl WriteQueue {
 }
 
 impl PendingWrite {
+    /// Returns whether reports must wait for this write, which they must if it has terminal task states.
     fn holds_reports(&self) -> bool {
         self.update.ended.is_some()
     }
@@ -110,8 +114,9 @@ impl StateUpdate {
 }
 
 impl Action {
-    /// Returns whether this may start while the update from the same call is being recorded. If the daemon is killed in
-    /// between, the next one returns the data path to the previous record, and the leader has had no acknowledgement.
+    /// Returns whether this action may start while the update from the same call is still being recorded. That is safe
+    /// for these actions: if the daemon is killed in between, the next daemon returns the data path to the previous
+    /// record, and the leader has not been told of the change.
     #[must_use]
     pub fn can_precede_record(&self) -> bool {
         matches!(

@@ -25,6 +25,7 @@ pub(crate) fn decide_ready(machine: &TaskMachine, context: &StepContext<'_>) -> 
             }
             "started".into()
         }
+        // The health check has passed, but the routes' ports must be open too, so they are checked without waiting.
         PortsCheck::Skipped if machine.route_check().is_some() => {
             return Step::AwaitPorts(watched_ports(machine, context), Duration::ZERO);
         }
@@ -74,8 +75,9 @@ fn await_routes(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     Step::AwaitPorts(watched_ports(machine, context), context.limits.listen_max)
 }
 
-/// Checks the ports of a running task: once if that was skipped, after a daemon restart or with a health check, and again
-/// if a route gets another port.
+/// Decides whether to check the ports of a running task. They are checked once, without waiting, if they have not been
+/// checked yet (after a daemon restart, or because the task has a health check) or if a route has a new port. While a
+/// route's port is closed, the check is repeated.
 pub(crate) fn decide_listeners(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     if machine.status.state != TaskState::Running || !machine.needs_endpoint() {
         return Step::Wait;
@@ -98,11 +100,15 @@ pub(crate) fn decide_listeners(machine: &TaskMachine, context: &StepContext<'_>)
     }
 }
 
-/// Makes the task's error name the closed port of a route, and clears it if there is none.
+/// Returns the step that makes the task's error name the closed port of a route, or clears the error if no such port is
+/// closed. Returns `None` if the error is already right.
 fn report_closed_port(machine: &TaskMachine) -> Option<Step> {
     let describe = |port| format!("nothing listens on the route's port {port}");
     let error = machine.closed_route_port().map(describe).unwrap_or_default();
-    (machine.status.error != error).then_some(Step::ReportError(error))
+    if machine.status.error == error {
+        return None;
+    }
+    Some(Step::ReportError(error))
 }
 
 /// Returns the task's TCP target ports that are published or routed.
@@ -126,7 +132,8 @@ fn watched_ports(machine: &TaskMachine, context: &StepContext<'_>) -> BTreeSet<u
 }
 
 impl TaskMachine {
-    /// Returns `None` if the service has no route, or the leader is too old to ask for the check.
+    /// Returns the check of the routes' ports that the leader asks for. There is none if the task has no network
+    /// namespace of its own, the service has no route, or the leader is too old to ask.
     pub(crate) fn route_check(&self) -> Option<&RouteCheck> {
         if self.needs_endpoint() {
             self.assigned.as_ref()?.route_check.as_ref()
@@ -147,6 +154,7 @@ impl TaskMachine {
         self.route_check().into_iter().flat_map(|check| &check.ports).copied()
     }
 
+    /// Returns the ports of the routes that the service had when this task was created.
     fn original_route_ports(&self) -> impl Iterator<Item = u16> {
         self.task()
             .into_iter()
@@ -158,7 +166,8 @@ impl TaskMachine {
         self.route_ports().find(|port| self.status.ports.is_closed(*port))
     }
 
-    /// A task from before a change of the routes still gets its requests on its original ports.
+    /// Returns whether all current route ports, or all original ones, are open. The original ones are enough, because a
+    /// task from before a change of the routes still gets its requests on those.
     fn can_serve_routes(&self) -> bool {
         let is_open = |port| self.status.ports.is_open(port);
         self.route_ports().all(is_open) || self.original_route_ports().all(is_open)

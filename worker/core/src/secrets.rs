@@ -54,21 +54,23 @@ impl SecretStore {
     /// Returns the availability of everything that the task refers to.
     pub(crate) fn availability(&self, task: &Task) -> Availability<'_> {
         let references = &task.spec.container.secrets_and_configs;
-        let resolved = || references.iter().map(|reference| self.resolve(task.id, reference));
-        match resolved()
-            .flatten()
-            .find_map(|assignment| assignment.unavailable_reason.as_deref())
-        {
-            Some(reason) => Availability::Unavailable(reason),
-            None if resolved().any(|assignment| assignment.is_none()) => Availability::Pending,
-            None => Availability::Ready,
+        let mut availability = Availability::Ready;
+        for reference in references {
+            let Some(assignment) = self.resolve(task.id, reference) else {
+                availability = Availability::Pending;
+                continue;
+            };
+            if let Some(reason) = assignment.unavailable_reason.as_deref() {
+                return Availability::Unavailable(reason);
+            }
         }
+        availability
     }
 
     /// Resolves a reference for a task, preferring a task-specific value to the shared one.
     fn resolve(&self, task: TaskId, reference: &SecretOrConfigRef) -> Option<&SecretOrConfigAssignment> {
-        let own = self.0.get(&reference.id.for_task(task));
-        own.or_else(|| self.0.get(&reference.id)).map(AsRef::as_ref)
+        let task_specific = self.0.get(&reference.id.for_task(task));
+        task_specific.or_else(|| self.0.get(&reference.id)).map(AsRef::as_ref)
     }
 
     /// Returns the task with its templates expanded, and its secret and config files.
@@ -131,7 +133,9 @@ fn expand_spec(container: &mut ContainerSpec, task: &TaskContext) -> Result<(), 
         *text = Template::parse(text, Scope::Spec)?.expand(task, &mut budget)?;
         Ok(())
     };
-    container.hostname.iter_mut().try_for_each(&mut expand)?;
+    if let Some(hostname) = &mut container.hostname {
+        expand(hostname)?;
+    }
     container.env.iter_mut().try_for_each(&mut expand)?;
     for mount in &mut container.mounts {
         expand(&mut mount.target)?;

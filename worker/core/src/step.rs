@@ -115,6 +115,7 @@ pub(crate) fn decide(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     } else if context.is_shutting_down {
         decide_host_shutdown(machine, context)
     } else if machine.interrupted && machine.container != ContainerPhase::Unusable {
+        // The task was interrupted by a host shutdown, and the container from that time is no longer in the way.
         Step::Resume
     } else {
         decide_up(machine, context)
@@ -129,11 +130,11 @@ fn decide_host_shutdown(machine: &TaskMachine, context: &StepContext<'_>) -> Ste
         ContainerPhase::Running { .. } => decide_stop(machine, context),
         ContainerPhase::Exited(exit) if !machine.interrupted => Step::End(machine.ending_by_exit(exit.as_ref())),
         ContainerPhase::Exited(_) if machine.status.message != INTERRUPTED => Step::ReportInterrupted,
-        // A created container has a waiting process and holds its volumes.
-        ContainerPhase::Created => machine
-            .retry
-            .wait(context.now)
-            .map_or(Step::Perform(Operation::RemoveContainer), Step::WaitUntil),
+        // A created container is removed, because it has a waiting process and holds its volumes.
+        ContainerPhase::Created => match machine.retry.wait(context.now) {
+            Some(retry_at) => Step::WaitUntil(retry_at),
+            None => Step::Perform(Operation::RemoveContainer),
+        },
         ContainerPhase::Exited(_) | ContainerPhase::Absent | ContainerPhase::Unusable => Step::Wait,
     }
 }
@@ -171,7 +172,7 @@ fn decide_up(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     let lacks_endpoint = machine.needs_endpoint() && machine.endpoint.is_none();
     match &machine.container {
         ContainerPhase::Unusable => Step::Perform(Operation::RemoveContainer),
-        // Its namespace is gone, so it would run without a network.
+        // The container's network namespace is gone, so it is removed and created again with a new endpoint.
         ContainerPhase::Created if lacks_endpoint => Step::Perform(Operation::RemoveContainer),
         ContainerPhase::Created => decide_start(machine, context),
         ContainerPhase::Absent | ContainerPhase::Running { .. } | ContainerPhase::Exited(_) => {
@@ -202,6 +203,8 @@ fn decide_creation(machine: &TaskMachine, context: &StepContext<'_>, lacks_endpo
     }
 }
 
+/// Returns whether the task is a job with the restart condition `none` that was told to start. It may have done part of
+/// its work, so it must not run again.
 fn must_not_repeat(task: &Task) -> bool {
     task.job_iteration.is_some()
         && task.spec.restart.condition == RestartCondition::None
@@ -237,7 +240,8 @@ fn decide_down(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     }
     let blocks_successor = |task: &Task| task.has_cluster_volumes() || task.compose_container().is_some();
     match machine.container {
-        // A container that never started has no logs to keep, and it holds its cluster volumes and its slot's files.
+        // A container that never started is removed at once: it has no logs to keep, and it holds its cluster volumes
+        // and its slot's files.
         ContainerPhase::Created if context.is_shutting_down || machine.task().is_some_and(blocks_successor) => {
             Step::Perform(Operation::RemoveContainer)
         }
@@ -260,23 +264,29 @@ fn decide_stop(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     else {
         return Step::BeginStop;
     };
-    let mut latest = since + context.limits.drain_max;
+    let mut deadline = since + context.limits.drain_max;
     if machine.had_open_requests && machine.fail_reason.is_none() && context.may_start(machine) {
-        latest = latest.max(since + machine.stop_grace(context.limits));
+        deadline = deadline.max(since + machine.stop_grace(context.limits));
     }
-    let due = if !served || context.now >= latest {
+    // When to send the stop signal.
+    let due = if !served || context.now >= deadline {
+        // No host sends the task connections, or the wait is over.
         context.now
     } else if context.may_serve(machine) {
-        latest
+        // This host's kernel still has the task as a backend.
+        deadline
     } else if machine.drained {
+        // The managers have confirmed that no host sends it new connections.
         context.now
     } else if !machine.withdrawn {
-        latest
+        // That confirmation is still to come.
+        deadline
     } else {
+        // The managers have deleted the task and will confirm nothing, so the fixed delay applies.
         let Some(drained_at) = drained_at else {
             return Step::MarkLocallyDrained;
         };
-        (drained_at + context.limits.drain).min(latest)
+        (drained_at + context.limits.drain).min(deadline)
     };
     match machine.retry.wait(context.now) {
         Some(retry_at) => Step::WaitUntil(retry_at.max(due)),
@@ -285,6 +295,7 @@ fn decide_stop(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     }
 }
 
+/// Returns the terminal state of a task that is no longer wanted, from the reason why it was stopped.
 fn ending_after_stop(machine: &TaskMachine) -> Ending {
     match &machine.fail_reason {
         None => Ending {
@@ -302,7 +313,8 @@ fn ending_after_stop(machine: &TaskMachine) -> Ending {
             message: "preparing",
             error: error.clone(),
         },
-        // As in Compose, the container's start has failed, which a release tells from a later exit.
+        // As in Compose, a failed `shoal.post-start` counts as a failed start. The state `Rejected` lets a release
+        // distinguish it from a later exit.
         Some(error) if error.starts_with(POST_START_FAILED) => Ending {
             state: TaskState::Rejected,
             message: "starting",
@@ -366,7 +378,7 @@ impl TaskMachine {
             .iter()
             .flat_map(|task| &task.spec.networks)
             .filter(|spec| !spec.driver_options.is_empty());
-        // The managers refer to swarm networks by ID.
+        // The managers refer to swarm networks by ID, so a target that is no ID is not a swarm network, and is skipped.
         let options = specs.filter_map(|spec| Some((spec.target.parse().ok()?, spec.driver_options.clone())));
         EndpointPlan {
             task: self.id,

@@ -1,4 +1,5 @@
-//! The main thread of the tunnel's process, which answers one daemon after another. The tunnel runs on between them.
+//! The main thread of the tunnel's process. It serves the control socket for one daemon at a time, and keeps the tunnel
+//! running while no daemon is connected.
 
 use std::io;
 use std::path::Path;
@@ -23,8 +24,8 @@ pub fn run_tunnel(socket: &Path) -> io::Result<()> {
     })
 }
 
-/// A daemon first sends the descriptors, and then requests. The first setup starts the tunnel, and each reply is its
-/// status.
+/// Accepts connections from daemons. A daemon first sends the tunnel's descriptors, and then requests. The first
+/// request with a setup starts the tunnel, a request without one only polls it, and each reply is the tunnel's status.
 async fn serve(listener: UnixListener) -> io::Result<()> {
     let mut tunnel: Option<Tunnel> = None;
     loop {

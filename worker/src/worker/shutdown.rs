@@ -13,7 +13,8 @@ use crate::state::StateFiles;
 
 impl WorkerHandle {
     /// Tells the leader that the daemon stops while its containers keep running, so that the node keeps its tasks for
-    /// the node grace period. Waits at most a second for the reply, and opens no further session after one.
+    /// the node grace period. Waits at most a second for the reply. Once the leader has replied, the worker opens no
+    /// further session.
     pub async fn announce_restart(&self) {
         self.parts.announcer.announce_exit().await;
     }
@@ -33,13 +34,15 @@ impl WorkerHandle {
             volumes.unpublish_all().await;
         };
         if volumes.is_any_present() {
-            // A CSI plugin may run in a standalone container.
+            // A CSI plugin may run in a standalone container, so those containers keep running until the volumes are
+            // unpublished.
             stop_tasks.await;
         } else {
             tokio::join!(stop_tasks, containers.stop_standalone_containers());
         }
         tokio::join!(containers.stop_all_containers(), volumes.await_release());
-        // Replacement tasks may be waiting for the last reports.
+        // Replacement tasks on other nodes may be waiting for this node's last status reports, so wait for the leader
+        // before the daemon exits.
         self.parts.announcer.announce_and_wait(Departure::Shutdown).await;
         Ok(())
     }
@@ -61,22 +64,24 @@ impl Membership {
         Ok(None)
     }
 
-    /// A locked manager has running tasks but no core. They too must start again after the reboot.
+    /// Records that the running tasks stop for a host shutdown, so that they start again after the reboot. The core
+    /// normally does this, but a manager that waits for its unlock key has running tasks and no core.
     fn record_interruptions(&self) -> Result<(), WorkerError> {
-        let mut owned = self.parts.containers.owned();
-        owned.retain(|(_, _, state)| state.is_running());
-        if owned.is_empty() {
+        let mut running = self.parts.containers.owned();
+        running.retain(|(_, _, state)| state.is_running());
+        if running.is_empty() {
             return Ok(());
         }
         let state = StateFiles::open(&self.config.data_root, &self.config.exec_root)?;
         let mut saved = state.load()?;
-        for (_, key, _) in owned {
+        for (_, key, _) in running {
             saved.interrupt(task_of(key), now());
         }
         let update = StateUpdate {
             assignments: None,
             ended: Some(saved.ended),
         };
+        // The durable write is attempted even if the volatile one fails.
         state.save_volatile(&update).and(state.save(&update))
     }
 }

@@ -1,4 +1,4 @@
-//! `buildx du` and `buildx prune`, on the image store's build cache.
+//! Serves `buildx du` and `buildx prune` from the image store's build cache, and parses their filters.
 
 use shoal_image::{CacheEntry, CacheKind, CachePrune, ImageStore};
 use tonic::Status;
@@ -25,10 +25,10 @@ pub(super) async fn prune(images: &ImageStore, request: PruneRequest) -> Result<
     let bytes = |value: i64| {
         u64::try_from(value).map_err(|_| Status::unknown(format!("invalid size {value}: it must not be negative")))
     };
+    let has_age_limit = request.unused_for_nanos != 0;
     let options = CachePrune {
         all: request.all,
-        unused_since: (request.unused_for_nanos != 0)
-            .then(|| now_unix_nanos().saturating_sub(request.unused_for_nanos)),
+        unused_since: has_age_limit.then(|| now_unix_nanos().saturating_sub(request.unused_for_nanos)),
         reserved_space: bytes(request.reserved_space)?,
         max_used_space: bytes(request.max_used_space)?,
         min_free_space: bytes(request.min_free_space)?,
@@ -56,7 +56,7 @@ fn record(entry: CacheEntry) -> UsageRecord {
     }
 }
 
-/// Alternatives, each a list of conditions that must all hold.
+/// A list of alternatives. An entry matches if all conditions of any alternative hold, or if there is no alternative.
 #[derive(Debug)]
 struct Filter(Vec<Vec<Condition>>);
 
@@ -82,24 +82,29 @@ impl Filter {
 /// Parses `FIELD==VALUE`, `FIELD!=VALUE`, or `id~=PART`, which is how buildx sends `--filter id=PART`.
 fn condition(text: &str) -> Result<Condition, Status> {
     const FIELDS: [&str; 7] = ["id", "parent", "type", "description", "inuse", "shared", "private"];
-    let parsed = match text.split_once('=') {
-        Some(("id~", value)) if value.bytes().all(|byte| byte.is_ascii_alphanumeric()) => Some(("id", value, false)),
-        Some((field, rest)) => match field.strip_suffix('!') {
-            Some(field) => Some((field, rest, true)),
-            None => rest.strip_prefix('=').map(|value| (field, value, false)),
-        },
-        None => None,
-    };
-    let (field, value, is_negated) = parsed.filter(|(field, ..)| FIELDS.contains(field)).ok_or_else(|| {
+    let invalid = || {
         let fields = FIELDS.join(", ");
         Status::unknown(format!(
             "invalid filter {text:?}: use FIELD=VALUE or FIELD!=VALUE with one of {fields}"
         ))
-    })?;
+    };
+    // The split is at the operator's first `=`, so its other character stays on the left or on the right.
+    let (left, right) = text.split_once('=').ok_or_else(invalid)?;
+    let is_id_part = left == "id~" && right.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let (field, value) = if is_id_part {
+        ("id", right)
+    } else if let Some(field) = left.strip_suffix('!') {
+        (field, right)
+    } else {
+        (left, right.strip_prefix('=').ok_or_else(invalid)?)
+    };
+    if !FIELDS.contains(&field) {
+        return Err(invalid());
+    }
     Ok(Condition {
         field: field.to_owned(),
         value: value.to_owned(),
-        is_negated,
+        is_negated: left.ends_with('!'),
     })
 }
 

@@ -36,7 +36,8 @@ pub(super) struct Client {
     channel: Channel,
 }
 
-/// Lists a session in `sessions` until its connection closes.
+/// Performs the HTTP/2 handshake of a session, and keeps the session registered in `sessions` until its connection
+/// closes.
 pub(super) async fn serve(
     sessions: &Rendezvous<Client>,
     id: String,
@@ -65,8 +66,8 @@ pub(super) async fn serve(
 }
 
 impl Client {
-    /// Starts a call. Returns when the client sends its first message or ends the call, so `requests` must not wait for
-    /// that.
+    /// Starts a streaming call. It returns only when the client sends its first message or ends the call, so `requests`
+    /// must be able to yield its messages before this function returns.
     pub(super) async fn call<Sent, Received>(
         &self,
         path: &'static str,
@@ -110,7 +111,9 @@ impl Client {
         }
     }
 
+    /// Asks the client for its credentials for a registry. A secret without a user name is an identity token.
     pub(super) async fn credentials(&self, registry: &str) -> Result<Option<RegistryAuth>, BuildError> {
+        // The client knows Docker Hub by the host name of its API.
         let host = if registry == "docker.io" {
             "registry-1.docker.io"
         } else {
@@ -158,7 +161,8 @@ impl ClientServices for Client {
             .await
         {
             Ok(found) => Ok(found.is_some()),
-            // buildx has no code of its own for an unknown ID.
+            // buildx reports an unknown agent ID with no specific status code, so only its message identifies that
+            // case.
             Err(status) if status.message().contains("unset ssh forward key") => Ok(false),
             Err(status) => Err(call_error(&format!("reach the SSH agent {id:?}"), &status)),
         }
@@ -202,19 +206,21 @@ pub(super) fn call_error(action: &str, status: &Status) -> BuildError {
     BuildError::new(ErrorKind::System, format!("failed to {action}: {}", status.message()))
 }
 
-/// Adds `values` under `key`. If a header cannot carry them, they are percent-encoded and `encoded_key` says so.
+/// Adds `values` under `key`. If any of them has a control character or surrounding whitespace, which a header cannot
+/// carry, all are percent-encoded, and the flag `encoded_key` tells the client to decode them.
 pub(super) fn append_metadata(
     metadata: &mut MetadataMap,
     [key, encoded_key]: [&'static str; 2],
     values: &[impl AsRef<str>],
 ) {
-    // Docker 20.10's client does not decode, so spaces and UTF-8 are sent as they are.
+    // Encode only when it is unavoidable, because Docker 20.10's client does not decode. Inner spaces and UTF-8 are
+    // therefore sent as they are.
     let is_plain = values
         .iter()
         .map(AsRef::as_ref)
         .all(|value| value.trim() == value && !value.contains(char::is_control));
     let mut append = |key: &'static str, text: &str| {
-        // Only control characters are refused.
+        // The conversion refuses only control characters, which are encoded by now.
         if let Ok(value) = text.as_bytes().try_into() {
             metadata.append(key, value);
         }

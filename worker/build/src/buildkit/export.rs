@@ -39,19 +39,22 @@ pub(super) async fn send_tar(client: &Client, output: usize, chain: &LayerChain)
         archive.finish().map(drop).map_err(failed)
     });
     let call = async { wait_for_end(start_call(client, output, queue).await?).await };
-    // If the client fails, writing fails too, but with less to say.
+    // If the client fails, writing fails too, but only with a broken pipe. The call's error therefore comes first.
     let (called, written) = tokio::join!(call, write);
     called.and(written)
 }
 
 /// Sends the files as a directory. `output` is the position among the client's outputs.
+///
+/// The daemon first lists all entries. The client then requests the content of files by their position in that list,
+/// and ends with a `Finish` packet, which the daemon echoes.
 pub(super) async fn send_directory(client: &Client, output: usize, chain: &LayerChain) -> Result<(), BuildError> {
     let root = mount(chain).await?;
     let (packets, queue) = mpsc::channel(QUEUE_LENGTH);
     let call = start_call(client, output, queue);
     let listed_root = Arc::clone(&root);
-    let stats = packets.clone();
-    let (mut requests, paths) = tokio::try_join!(call, blocking(move || send_listing(&listed_root, &stats)))?;
+    let listing_packets = packets.clone();
+    let (mut requests, paths) = tokio::try_join!(call, blocking(move || send_listing(&listed_root, &listing_packets)))?;
     while let Some(request) = requests.message().await.map_err(|status| failed(status.message()))? {
         match (request.kind(), paths.get(request.id as usize)) {
             (Kind::Request, Some(path)) => {
@@ -103,7 +106,8 @@ async fn wait_for_end<M>(mut responses: Streaming<M>) -> Result<(), BuildError> 
     Ok(())
 }
 
-/// Visits everything below the root, in the order that a listing needs.
+/// Visits everything below the root, with each directory before its contents. The root itself, whose path is empty, is
+/// skipped.
 fn for_each_entry(root: &Root, mut visit: impl FnMut(Found) -> Result<(), BuildError>) -> Result<(), BuildError> {
     let mut walk = root.walk(Path::new("/")).map_err(failed)?;
     while let Some(found) = walk.next_entry().map_err(failed)? {
@@ -114,7 +118,8 @@ fn for_each_entry(root: &Root, mut visit: impl FnMut(Found) -> Result<(), BuildE
     Ok(())
 }
 
-/// Returns the paths, by ID.
+/// Sends a `Stat` packet for each entry, and an empty one that ends the listing. Returns the paths in the same order,
+/// because the client requests a file by its position.
 fn send_listing(root: &Root, packets: &mpsc::Sender<Packet>) -> Result<Vec<PathBuf>, BuildError> {
     let send = |stat| {
         packets
@@ -134,6 +139,7 @@ fn send_listing(root: &Root, packets: &mpsc::Sender<Packet>) -> Result<Vec<PathB
     Ok(paths)
 }
 
+/// Sends a file's content as `Data` packets, followed by an empty one that marks its end.
 fn send_file(root: &Root, path: &Path, id: u32, packets: &mpsc::Sender<Packet>) -> io::Result<()> {
     let wrap = |data| Packet {
         kind: Kind::Data.into(),

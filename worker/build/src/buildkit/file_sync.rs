@@ -1,5 +1,8 @@
 //! Receives a directory from a client. The content goes into one pack file, so no path that the client sends is ever
 //! created on the host.
+//!
+//! A transfer has two phases. The client first lists the directory's entries. The daemon then requests the files that
+//! it lacks, by their position in the listing, and the client sends each as `Data` packets that end with an empty one.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -51,8 +54,8 @@ impl Transfer {
             ["exclude-patterns", "exclude-patterns-encoded"],
             excludes,
         );
-        // All requests are queued at once, and then the end. Sending must never hold up reading, because a client whose
-        // data is not read stops reading requests.
+        // Sending must never hold up reading, because a client whose data is not read stops reading requests. The
+        // channel therefore has room for both batches that are ever sent: all file requests, and the `Finish` packet.
         let (requests, batches) = mpsc::channel::<Vec<Packet>>(2);
         let batches = ReceiverStream::new(batches).flat_map(stream::iter).boxed();
         let mut packets: Streaming<Packet> = client
@@ -60,6 +63,7 @@ impl Transfer {
             .await
             .map_err(|status| call_error(ACTION, &status))?;
         let mut listing = Listing::default();
+        // A packet without an entry ends the listing.
         while let Some(stat) = expect(Kind::Stat, packets.next().await)?.stat {
             listing.push(&stat)?;
         }
@@ -80,7 +84,7 @@ impl Transfer {
             id,
             ..Packet::default()
         };
-        // If the call has failed, reading reports why.
+        // Sending fails only if the call has ended, and the next read then reports why.
         drop(self.requests.try_send(ids.into_iter().map(request).collect()));
         let mut reported = Instant::now();
         while !writer.pending.is_empty() {
@@ -152,17 +156,26 @@ impl Received {
     }
 }
 
+/// Writes the `Data` packets of the requested files into the pack, and hashes them.
 struct Writer {
     received: Received,
-    /// The bytes so far and their hash, for each file that is not complete.
-    pending: HashMap<u32, (u64, Sha256)>,
+    /// The files that are not complete yet, by their position in the listing.
+    pending: HashMap<u32, PartialFile>,
+    /// The bytes written so far, over all files.
     bytes: u64,
+}
+
+/// The length and the hash of what has arrived of one file.
+#[derive(Default)]
+struct PartialFile {
+    written: u64,
+    hash: Sha256,
 }
 
 impl Writer {
     fn new(pack: File, entries: Vec<Listed>) -> Self {
         let needed = (0..).zip(&entries).filter(|(_, listed)| listed.needs_content());
-        let pending = needed.map(|(id, _)| (id, (0, Sha256::new()))).collect();
+        let pending = needed.map(|(id, _)| (id, PartialFile::default())).collect();
         Self {
             received: Received { entries, pack },
             pending,
@@ -171,7 +184,7 @@ impl Writer {
     }
 
     fn write(&mut self, packet: &Packet) -> Result<(), BuildError> {
-        let (Some((written, hash)), Some(listed)) = (
+        let (Some(PartialFile { written, hash }), Some(listed)) = (
             self.pending.get_mut(&packet.id),
             self.received.entries.get_mut(packet.id as usize),
         ) else {
@@ -189,10 +202,12 @@ impl Writer {
             *written += data.len() as u64;
             self.bytes += data.len() as u64;
         } else if missing == 0 {
+            // An empty packet ends the file.
             listed.digest = Some(std::mem::take(hash).finalize().into());
             self.pending.remove(&packet.id);
         } else {
-            // A client that cannot open a file sends it as empty.
+            // The file has ended before its listed size. It has shrunk, or the client could not open it and sent it as
+            // empty.
             let path = String::from_utf8_lossy(&listed.entry.path);
             return Err(protocol_error(&format!(
                 "{path:?} is unreadable, or changed during the transfer: check its permissions, or list it in \

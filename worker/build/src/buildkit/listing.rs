@@ -18,7 +18,7 @@ const TYPE_BITS: [(EntryKind, u32); 6] = [
     (EntryKind::CharDevice, 1 << 26 | 1 << 21),
     (EntryKind::Fifo, 1 << 25),
 ];
-/// The above, and the bits for sockets and for files of an unknown type.
+/// All of Go's type bits: those in `TYPE_BITS`, and those for sockets (24) and for files of an unknown type (19).
 const TYPE_MASK: u32 = 1 << 31 | 1 << 27 | 1 << 26 | 1 << 25 | 1 << 24 | 1 << 21 | 1 << 19;
 /// The setuid, setgid and sticky bits, in Unix and in Go.
 const SPECIAL_BITS: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
@@ -65,6 +65,7 @@ impl Listing {
                 byte_size(self.content_bytes)
             )));
         }
+        // An empty file gets its digest at once, so that it is never requested.
         let digest = (entry.kind == EntryKind::File && entry.size == 0).then(|| Sha256::digest(b"").into());
         self.entries.push(Listed {
             entry,
@@ -75,7 +76,8 @@ impl Listing {
     }
 }
 
-/// Hard links become separate files, because a step may select any one of their names.
+/// Validates an entry of a client's listing and converts it. Hard links become separate files, because a step may
+/// select any one of their names.
 fn to_entry(stat: &Stat) -> Result<Entry, &'static str> {
     if stat.path.is_empty() || !clean_path(&stat.path).is_ok_and(|clean| clean == stat.path) {
         return Err("the path is not a clean relative path");
@@ -83,8 +85,12 @@ fn to_entry(stat: &Stat) -> Result<Entry, &'static str> {
     let found = TYPE_BITS.iter().find(|(_, bits)| *bits == stat.mode & TYPE_MASK);
     let (kind, _) = found.ok_or("the file type is not supported")?;
     let mut entry = Entry::new(*kind, stat.path.to_vec());
-    let special = SPECIAL_BITS.iter().filter(|(_, go)| stat.mode & go != 0);
-    entry.mode = special.fold(stat.mode & 0o777, |mode, (unix, _)| mode | unix);
+    entry.mode = stat.mode & 0o777;
+    for (unix_bit, go_bit) in SPECIAL_BITS {
+        if stat.mode & go_bit != 0 {
+            entry.mode |= unix_bit;
+        }
+    }
     entry.mtime = (
         stat.mtime_nanos.div_euclid(NANOS_PER_SECOND),
         stat.mtime_nanos.rem_euclid(NANOS_PER_SECOND) as u32,
@@ -99,24 +105,29 @@ fn to_entry(stat: &Stat) -> Result<Entry, &'static str> {
         }
         _ => {}
     }
-    // Other attributes, such as SELinux labels, describe the client's machine.
+    // Keep only user attributes and file capabilities. Others, such as SELinux labels, describe the client's machine.
     let kept = stat
         .xattrs
         .iter()
         .filter(|xattr| xattr.name.starts_with(b"user.") || xattr.name == "security.capability");
     entry.xattrs = kept.map(|xattr| (xattr.name.to_vec(), xattr.value.to_vec())).collect();
-    // They arrive in random order, and are part of cache keys.
+    // The attributes arrive in random order. They are part of cache keys, so they are sorted.
     entry.xattrs.sort();
     Ok(entry)
 }
 
-/// Describes an entry for a transfer to the client, which makes itself the owner.
+/// Describes an entry for a transfer to the client. The owner is left out, because the client makes itself the owner.
 pub(super) fn to_stat(entry: Entry) -> Stat {
     let type_bits = TYPE_BITS
         .iter()
         .find(|(kind, _)| *kind == entry.kind)
         .map_or(0, |(_, bits)| *bits);
-    let special = SPECIAL_BITS.iter().filter(|(unix, _)| entry.mode & unix != 0);
+    let mut mode = type_bits | (entry.mode & 0o777);
+    for (unix_bit, go_bit) in SPECIAL_BITS {
+        if entry.mode & unix_bit != 0 {
+            mode |= go_bit;
+        }
+    }
     let xattr = |(name, value): (Vec<u8>, Vec<u8>)| Xattr {
         name: name.into(),
         value: value.into(),
@@ -124,7 +135,7 @@ pub(super) fn to_stat(entry: Entry) -> Stat {
     let (seconds, nanos) = entry.mtime;
     let (device_major, device_minor) = entry.device;
     Stat {
-        mode: special.fold(type_bits | entry.mode & 0o777, |mode, (_, go)| mode | go),
+        mode,
         path: entry.path.into(),
         size: entry.size.cast_signed(),
         mtime_nanos: seconds.saturating_mul(NANOS_PER_SECOND).saturating_add(nanos.into()),

@@ -1,5 +1,7 @@
-//! Recognizes the only LLB that Shoal serves: a definition that just names a remote context. buildx sends one to look
-//! for a build policy there. No I/O.
+//! Recognizes the only LLB that Shoal serves: a definition that just names a remote context. No I/O.
+//!
+//! LLB is BuildKit's low-level build format, a graph of operations. buildx sends such a definition to look for a build
+//! policy in the remote context.
 
 use prost::Message as _;
 
@@ -33,6 +35,9 @@ pub(super) fn unsupported() -> BuildError {
 }
 
 /// Returns the URL of the context that a definition stands for.
+///
+/// Two shapes are accepted: a Git source, or an HTTP source followed by a file operation that extracts it. Each ends
+/// with one more operation, which only points to the result.
 pub(super) fn context_url(definition: &[u8]) -> Result<String, BuildError> {
     let operations = Definition::decode(definition).map_err(|_| unsupported())?.operations;
     match operations.as_slice() {
@@ -53,6 +58,8 @@ pub(super) fn context_url(definition: &[u8]) -> Result<String, BuildError> {
     }
 }
 
+/// Converts a Git source to the URL form `REMOTE?OPTIONS#FRAGMENT`. Returns `None` if it has an unknown attribute or no
+/// URL.
 fn git_url(source: &Source) -> Option<String> {
     let mut query = Vec::new();
     for (name, value) in &source.attributes {
@@ -60,7 +67,7 @@ fn git_url(source: &Source) -> Option<String> {
             "git.checksum" => query.push(format!("checksum={value}")),
             "git.keepgitdir" => query.push(format!("keep-git-dir={value}")),
             "git.skipsubmodules" => query.push("submodules=false".to_owned()),
-            // buildx leaves the last four at their defaults.
+            // The URL is read below. buildx leaves the other four at their defaults, so they are ignored.
             "git.fullurl"
             | "git.authheadersecret"
             | "git.authtokensecret"
@@ -70,7 +77,8 @@ fn git_url(source: &Source) -> Option<String> {
         }
     }
     let remote = source.attributes.get("git.fullurl")?;
-    // In this form, a context is a repository even without the suffix `.git`.
+    // Drop the scheme of a GitHub URL, because a context that begins with `github.com/` counts as a repository even
+    // without the suffix `.git`.
     let remote = remote
         .strip_prefix("https://")
         .filter(|rest| rest.starts_with("github.com/"))

@@ -29,11 +29,10 @@ impl Mirrors {
     /// Returns the mirror for `key`. If all are taken, it reuses the least recently used one.
     pub(super) fn get(&self, key: &str) -> MirrorLock {
         let mut mirrors = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // The position is past the end while there is room for another mirror.
-        let position = mirrors
-            .iter()
-            .position(|(known, _)| known == key)
-            .unwrap_or(MIRRORS_MAX - 1);
+        let existing = mirrors.iter().position(|(known, _)| known == key);
+        // A new key takes the mirror in the last allowed position. While the list is shorter, `remove` finds nothing
+        // there, and a new mirror is created.
+        let position = existing.unwrap_or(MIRRORS_MAX - 1);
         let mirror = match mirrors.remove(position) {
             Some((_, mirror)) => mirror,
             None => {
@@ -59,6 +58,7 @@ pub(super) struct Mirror {
     files: Vec<Stored>,
 }
 
+/// One version of a file whose content is in the pack.
 #[derive(Debug)]
 struct Stored {
     fingerprint: [u8; 16],
@@ -72,7 +72,7 @@ impl Mirror {
         let path = directory.join(PACK);
         let mut options = File::options();
         options.read(true).write(true);
-        // The pack is missing if the cache was pruned.
+        // Start a new pack if too little of the old one can be reused, or if pruning the cache has deleted it.
         let pack = match options.open(&path) {
             Ok(pack) if self.reuse(key, entries) => pack,
             existing => {
@@ -88,10 +88,12 @@ impl Mirror {
         Ok(pack)
     }
 
-    /// Places the unchanged files, unless they make up no more than half of the pack. Starting again then bounds the
-    /// garbage, and transfers less than it frees.
+    /// Gives the unchanged files their offsets and digests in the existing pack, and returns true.
+    ///
+    /// If they make up no more than half of the pack, it changes nothing and returns false, and the caller starts a new
+    /// pack. That bounds the space taken by old versions, and transfers no more bytes again than it frees.
     fn reuse(&self, key: &str, entries: &mut [Listed]) -> bool {
-        let find = |listed: &Listed| {
+        let find_stored = |listed: &Listed| {
             let fingerprint = fingerprint(key, listed)?;
             let index = self
                 .files
@@ -101,9 +103,10 @@ impl Mirror {
         };
         let unchanged: Vec<_> = entries
             .iter_mut()
-            .filter_map(|listed| Some((find(listed)?, listed)))
+            .filter_map(|listed| Some((find_stored(listed)?, listed)))
             .collect();
-        if unchanged.iter().map(|(_, listed)| listed.entry.size).sum::<u64>() <= self.length / 2 {
+        let reusable_bytes: u64 = unchanged.iter().map(|(_, listed)| listed.entry.size).sum();
+        if reusable_bytes <= self.length / 2 {
             return false;
         }
         for (stored, listed) in unchanged {
@@ -154,7 +157,8 @@ pub(super) fn reserve(start: u64, entries: &mut [Listed]) -> u64 {
     end
 }
 
-/// Identifies one version of one file. Returns `None` if there is no content, or if a change could go unnoticed.
+/// Identifies one version of one file. Returns `None` if there is no content, or if the modification time is in whole
+/// seconds, so that a change could go unnoticed.
 fn fingerprint(key: &str, Listed { entry, .. }: &Listed) -> Option<[u8; 16]> {
     let (seconds, nanos) = entry.mtime;
     if entry.size == 0 || nanos == 0 {

@@ -1,8 +1,11 @@
 //! The part of BuildKit's gRPC protocol that buildx's `docker` driver uses, as an adapter to the [`Builder`].
 //!
-//! A client opens two kinds of HTTP/2 connection. On one it calls `services`. On the other, its session, the roles are
-//! reversed: the daemon fetches files, secrets and credentials and sends exported files (`client`). There is no LLB
-//! solver, so `options` refuses whatever is not a Dockerfile build.
+//! A client opens two kinds of HTTP/2 connection. On the first, it calls the daemon's gRPC services (module
+//! `services`). On the second, its session, the roles are reversed: the daemon calls the client to fetch files, secrets
+//! and credentials, and to send exported files (module `client`).
+//!
+//! Shoal has no solver for LLB, BuildKit's low-level build format, so the module `options` refuses whatever is not a
+//! Dockerfile build.
 
 mod cache;
 mod client;
@@ -54,6 +57,7 @@ impl BuildKit {
         }
     }
 
+    /// The builds that clients have started with `POST /build` instead of gRPC.
     #[must_use]
     pub fn posted(&self) -> &PostedBuilds {
         &self.posted

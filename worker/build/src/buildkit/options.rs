@@ -18,6 +18,9 @@ use crate::{BuildError, BuildRequest, CacheMode, Context, NamedContext, is_url};
 /// The address that clients are told to substitute for `host-gateway`. The real one is known only when a step runs.
 pub(super) const HOST_GATEWAY: Ipv4Addr = Ipv4Addr::BROADCAST;
 
+/// The value that means "no limit", both in the option `memswap` and in a container's spec.
+const UNLIMITED_SWAP: i64 = -1;
+
 #[derive(Debug, Default)]
 pub(super) struct Options {
     /// Lacks the text of the Dockerfile.
@@ -40,11 +43,14 @@ pub(super) struct SourceOptions {
     pub(super) keep_git_dir: bool,
     /// The session that evaluates the build policy. Empty if there is none.
     pub(super) policy_session_id: String,
-    /// The directories that another session offers, and its ID. Bake shares directories between targets this way.
+    /// For each directory that another session offers, the ID of that session. `buildx bake` shares directories between
+    /// targets this way.
     pub(super) session_ids: BTreeMap<String, String>,
-    /// Replaces the session's shared key for a named context.
+    /// By `localdir:NAME`, the key that identifies a named context's directory across builds. It replaces the session's
+    /// shared key.
     pub(super) shared_keys: BTreeMap<String, String>,
-    /// Describes the client's Git checkout. `localdir:NAME` is the path of a directory in it.
+    /// Describes the client's Git checkout. Under the key `localdir:NAME` is the path of that directory in the
+    /// checkout.
     pub(super) checkout: BTreeMap<String, String>,
     /// Whether to transfer files even if they look unchanged.
     pub(super) ignores_mirrors: bool,
@@ -62,6 +68,7 @@ pub(super) enum Output {
 
 impl Options {
     pub(super) fn parse(solve: SolveRequest) -> Result<Self, BuildError> {
+        // The only LLB that is accepted is an input that names a Git repository as the main context.
         if !solve.llb.is_empty() || solve.llb_inputs.keys().any(|name| name != "context") {
             return Err(llb::unsupported());
         }
@@ -81,7 +88,7 @@ impl Options {
         // The map is sorted, so `memory` is set before `memswap`, which depends on it.
         for (key, value) in frontend_options {
             match key.split_once(':') {
-                Some((prefix, name)) => options.set_named(prefix, name, value)?,
+                Some((prefix, name)) => options.set_prefixed(prefix, name, value)?,
                 None => options.set(&key, value)?,
             }
         }
@@ -101,6 +108,7 @@ impl Options {
         }
 
         let mut exporters = solve.exporters;
+        // A client may name one exporter in separate fields instead of the list.
         if exporters.is_empty() && !solve.single_exporter.is_empty() {
             exporters.push(Plugin {
                 kind: solve.single_exporter,
@@ -113,7 +121,7 @@ impl Options {
     }
 
     /// Applies an option whose key is `PREFIX:NAME`.
-    fn set_named(&mut self, prefix: &str, name: &str, value: String) -> Result<(), BuildError> {
+    fn set_prefixed(&mut self, prefix: &str, name: &str, value: String) -> Result<(), BuildError> {
         let table = match (prefix, name) {
             ("build-arg", "BUILDKIT_CACHE_MOUNT_NS") if !value.is_empty() => {
                 return Err(unsupported(name, "give the cache mounts distinct IDs instead"));
@@ -122,7 +130,8 @@ impl Options {
                 self.request.container.hostname = Some(value.clone());
                 &mut self.request.args
             }
-            // buildx copies it from the environment, so refusing it would break builds that do not depend on it.
+            // This only warns: buildx copies the argument from the environment, so refusing it would break builds that
+            // do not depend on it.
             ("build-arg", "SOURCE_DATE_EPOCH") => {
                 self.warnings.push(format!(
                     "{name} is only a build argument in Shoal: it changes no timestamps"
@@ -139,7 +148,7 @@ impl Options {
                     .insert(name.to_owned(), named_context(name, &value)?);
                 return Ok(());
             }
-            // Repeats the URL of the LLB input.
+            // This only repeats the URL of the LLB input, which `parse` has read.
             ("input", "context") => return Ok(()),
             ("vcs", _) => &mut self.sources.checkout,
             ("attest", _) => {
@@ -154,13 +163,17 @@ impl Options {
         Ok(())
     }
 
+    /// Applies an option whose key has no prefix.
     fn set(&mut self, key: &str, value: String) -> Result<(), BuildError> {
         let request = &mut self.request;
         match (key, value.as_str()) {
             ("no-cache", "") => request.cache = CacheMode::Ignore,
             ("no-cache", stages) => request.no_cache_stages = stages.split(',').map(str::to_owned).collect(),
-            // The cache imports are also in the request itself.
-            (_, "") | ("frontend.caps" | "cache-from" | "cache-imports", _) | ("multi-platform", "false") => {}
+            // An empty value means that the option is not set.
+            (_, "") => {}
+            // These repeat the request's cache imports, which `set_caches` applies.
+            ("cache-from" | "cache-imports", _) => {}
+            ("frontend.caps", _) | ("multi-platform", "false") => {}
             ("filename", _) => request.dockerfile_name = value,
             ("target", _) => request.target = Some(value),
             ("context", _) => self.sources.url = Some(value),
@@ -204,7 +217,8 @@ impl Options {
     }
 }
 
-/// Accepts the Dockerfile frontend, also if `BUILDKIT_SYNTAX` names its image.
+/// Fails unless the frontend is the Dockerfile frontend. If `BUILDKIT_SYNTAX` names a frontend's image, the client
+/// sends `gateway.v0` with the options `source` and `cmdline`, which this function removes.
 fn check_frontend(frontend: &str, options: &mut BTreeMap<String, String>) -> Result<(), BuildError> {
     let name = match frontend {
         "dockerfile.v0" => return Ok(()),
@@ -231,14 +245,18 @@ fn set_container_option(container: &mut ContainerSpec, key: &str, value: String)
         },
         "add-hosts" => container.extra_hosts = parse_list(key, &value, extra_host)?,
         "ulimit" => container.ulimits = parse_list(key, &value, ulimit)?,
-        "hostname" => container.hostname = container.hostname.take().or(Some(value)),
+        "hostname" => {
+            // The build argument `BUILDKIT_SANDBOX_HOSTNAME` takes precedence.
+            container.hostname.get_or_insert(value);
+        }
         "cgroup-parent" => container.cgroup_parent = Some(value),
         "shm-size" => container.shm_size = Some(parse(key, &value)?),
         "memory" => container.resources.limits.memory_bytes = parse(key, &value)?,
         "memswap" => {
+            // `memswap` limits memory and swap together, but the spec holds the swap alone.
             let memory = container.resources.limits.memory_bytes;
             container.resources.swap_bytes = Some(match parse::<i64>(key, &value)? {
-                -1 => -1,
+                UNLIMITED_SWAP => UNLIMITED_SWAP,
                 total if memory > 0 && total >= memory => total - memory,
                 _ => return Err(invalid(key, &value)),
             });
@@ -296,14 +314,11 @@ fn named_context(name: &str, source: &str) -> Result<NamedContext, BuildError> {
 pub(super) fn output(Plugin { kind, options }: &Plugin) -> Result<Output, BuildError> {
     let output = match kind.as_str() {
         "moby" | "image" => {
-            let names = options.get("name").filter(|names| !names.is_empty());
-            let tag = |text: &str| Reference::parse(text).ok().filter(|tag| tag.digest().is_none());
-            Output::Image(
-                names
-                    .map(|names| parse_list("tag", names, tag))
-                    .transpose()?
-                    .unwrap_or_default(),
-            )
+            let parse_tag = |text: &str| Reference::parse(text).ok().filter(|tag| tag.digest().is_none());
+            match options.get("name") {
+                Some(names) if !names.is_empty() => Output::Image(parse_list("tag", names, parse_tag)?),
+                Some(_) | None => Output::Image(Vec::new()),
+            }
         }
         "local" => Output::Local,
         "tar" => Output::Tar,
@@ -316,7 +331,8 @@ pub(super) fn output(Plugin { kind, options }: &Plugin) -> Result<Output, BuildE
     };
     for (key, value) in options {
         match (kind.as_str(), key.as_str(), value.as_str()) {
-            // The client pushes a `moby` output itself. Images are always stored and unpacked.
+            // These options need no further action. The client pushes a `moby` output itself, and images are always
+            // stored and unpacked.
             ("moby", "push", _)
             | ("moby" | "image", "name" | "load" | "unpack", _)
             | ("image", "push", "false")

@@ -1,4 +1,4 @@
-//! Enforces a build policy, which the client evaluates: the daemon asks it about each source before reading that.
+//! Enforces a build policy, which the client evaluates: the daemon asks the client before it reads each source.
 //!
 //! Only a plain "allow" lets the build continue. Shoal supplies no checksums, signatures or provenance, so a policy
 //! that asks for those fails the build.
@@ -14,6 +14,7 @@ use crate::{BuildError, Source};
 
 const CHECK: &str = "/moby.buildkit.v1.sourcepolicy.policysession.PolicyVerifier/CheckPolicy";
 
+/// Fails unless the client's policy allows the source.
 pub(super) async fn check(client: &Client, source: Source<'_>) -> Result<(), BuildError> {
     let mut attributes = BTreeMap::new();
     let mut image_platform = None;
@@ -38,16 +39,7 @@ pub(super) async fn check(client: &Client, source: Source<'_>) -> Result<(), Bui
             subdirectory,
         } => {
             attributes.insert("git.fullurl".to_owned(), remote.to_owned());
-            let address = remote
-                .split_once("://")
-                .map_or_else(|| remote.replacen(':', "/", 1), |(_, rest)| rest.to_owned());
-            let address = address
-                .split_once('@')
-                .filter(|(user, _)| !user.contains('/'))
-                .map_or(&*address, |(_, rest)| rest);
-            format!("git://{address}#{reference}:{subdirectory}")
-                .trim_end_matches([':', '#'])
-                .to_owned()
+            git_identifier(remote, reference, subdirectory)
         }
         Source::Directory(name) => format!("local://{name}"),
     };
@@ -85,4 +77,19 @@ pub(super) async fn check(client: &Client, source: Source<'_>) -> Result<(), Bui
              Shoal: decide by name, or add --policy disabled=true to build without the policy"
         ))),
     }
+}
+
+/// Returns BuildKit's identifier of a Git source: `git://HOST/PATH[#REF[:SUBDIRECTORY]]`.
+fn git_identifier(remote: &str, reference: &str, subdirectory: &str) -> String {
+    let without_scheme = match remote.split_once("://") {
+        Some((_, rest)) => rest.to_owned(),
+        // The remote has the form `USER@HOST:PATH`.
+        None => remote.replacen(':', "/", 1),
+    };
+    let without_user = match without_scheme.split_once('@') {
+        Some((user, rest)) if !user.contains('/') => rest,
+        Some(_) | None => without_scheme.as_str(),
+    };
+    let identifier = format!("git://{without_user}#{reference}:{subdirectory}");
+    identifier.trim_end_matches([':', '#']).to_owned()
 }

@@ -34,10 +34,11 @@ pub struct PostedBuild {
     pub session_id: String,
     /// Lacks the text of the Dockerfile.
     pub request: BuildRequest,
-    /// A URL, `client-session` or `upload-request`. Empty if the context is the request's body.
+    /// Where the context is: a URL, `client-session` if the session offers it, or `upload-request` if another request
+    /// sends it. Empty if the context is this request's body.
     pub remote: String,
     pub tags: Vec<Reference>,
-    /// The type and the options of each. The default is an image.
+    /// The type and the options of each output. If there is none, the output is an image.
     pub outputs: Vec<(String, BTreeMap<String, String>)>,
 }
 
@@ -87,13 +88,16 @@ impl PostedBuilds {
             drop(finished.send(builds.run(build, sources, outputs, progress).await));
         });
         let traces = ReceiverStream::new(traces).map(|update| Report::Trace(update.encode_to_vec()));
-        let last = async { Report::Finished(outcome.await.unwrap_or_else(|_| Err(BuildError::cancelled()))) };
-        Ok(stream::select(traces, work.filter_map(|()| async { None }))
-            .chain(stream::once(last))
+        let final_report = async { Report::Finished(outcome.await.unwrap_or_else(|_| Err(BuildError::cancelled()))) };
+        // This stream yields no reports. It is merged with the traces so that polling them also runs the build.
+        let run_build = work.filter_map(|()| async { None });
+        Ok(stream::select(traces, run_build)
+            .chain(stream::once(final_report))
             .boxed())
     }
 
-    /// Reads the context of a build whose `remote` is `upload-request`. That build reports a malformed one.
+    /// Reads the context of a build whose `remote` is `upload-request`. If the archive is malformed, that build reports
+    /// the error, and this call succeeds.
     pub async fn upload(&self, id: &str, archive: Archive) -> Result<(), BuildError> {
         let (sender, upload) = oneshot::channel();
         let announced = self.running.find(id).await.map_err(refused)?.uploads.try_send(upload);
@@ -110,6 +114,8 @@ impl PostedBuilds {
         }
     }
 
+    /// Registers the build under its ID, waits for an uploaded context if it expects one, and runs it. Returns the
+    /// image's ID, if an image is among the outputs.
     async fn run(
         &self,
         build: PostedBuild,
@@ -140,14 +146,12 @@ impl PostedBuilds {
         };
         let work = async {
             if remote == UPLOAD {
-                let upload = tokio::time::timeout(RENDEZVOUS_TIMEOUT, announced.recv())
-                    .await
-                    .ok()
-                    .flatten();
-                let upload =
-                    upload.ok_or_else(|| BuildError::invalid("the client did not upload the build context"))?;
+                let Ok(Some(upload)) = tokio::time::timeout(RENDEZVOUS_TIMEOUT, announced.recv()).await else {
+                    return Err(BuildError::invalid("the client did not upload the build context"));
+                };
                 sources.archive = Some(Arc::new(upload.await.map_err(|_| BuildError::cancelled())??));
             }
+            // Closing the channel makes any later upload fail at once.
             drop(announced);
             let options = Options {
                 request,
@@ -172,7 +176,7 @@ fn outputs(build: &PostedBuild) -> Result<Vec<Output>, BuildError> {
         [(kind, _)] if kind == "cacheonly" => return Ok(Vec::new()),
         [(kind, options)] => {
             let mut options = options.clone();
-            // The client writes there itself.
+            // The daemon needs no destination, because the client writes the files there itself.
             options.remove("dest");
             output(&Plugin {
                 kind: kind.clone(),
@@ -195,4 +199,5 @@ fn refused(status: tonic::Status) -> BuildError {
     BuildError::invalid(status.message())
 }
 
+/// The value of [`PostedBuild::remote`] when a separate request sends the context.
 const UPLOAD: &str = "upload-request";

@@ -20,6 +20,7 @@ const CANCELED: &str = "context canceled";
 #[derive(Clone, Debug)]
 pub(super) struct Progress {
     build_id: Arc<str>,
+    /// The number of vertices that have been started.
     vertices: Arc<AtomicUsize>,
     updates: mpsc::Sender<StatusResponse>,
 }
@@ -29,6 +30,13 @@ pub(super) struct Progress {
 pub(super) struct Vertex {
     message: control::Vertex,
     updates: mpsc::Sender<StatusResponse>,
+}
+
+/// How a vertex ended.
+enum Ending {
+    Done,
+    Cached,
+    Failed(String),
 }
 
 impl Progress {
@@ -41,7 +49,7 @@ impl Progress {
     }
 
     pub(super) async fn start(&self, name: String) -> Vertex {
-        // Bake merges the vertices of its targets by digest, so it must be unique among builds.
+        // `buildx bake` merges the vertices of its targets by digest, so the digest must be unique among builds.
         let identity = format!("{} {}", self.build_id, self.vertices.fetch_add(1, Ordering::Relaxed));
         let digest = Digest::sha256(identity.as_bytes()).to_string();
         let message = control::Vertex {
@@ -63,7 +71,8 @@ impl Progress {
         vertex
     }
 
-    /// Reports the builder's events until it has finished. Warnings appear under `definition`.
+    /// Reports the builder's events until it has finished. Warnings appear under `definition`, the vertex that loaded
+    /// the Dockerfile.
     pub(super) async fn relay(&self, mut events: mpsc::Receiver<Event>, definition: &Vertex) {
         let mut steps = HashMap::new();
         let mut pulls = HashMap::new();
@@ -74,7 +83,8 @@ impl Progress {
                         Some(vertex) => vertex,
                         None => self.start(format!("[internal] pull {image}")).await,
                     };
-                    if vertex.report_pull(progress).await {
+                    let is_still_pulling = vertex.report_pull(progress).await;
+                    if is_still_pulling {
                         pulls.insert(image, vertex);
                     }
                 }
@@ -90,15 +100,15 @@ impl Progress {
                 }
                 Event::Finished { step, cached, .. } => {
                     if let Some(vertex) = steps.remove(&step.number) {
-                        vertex.end(cached, String::new()).await;
+                        let ending = if cached { Ending::Cached } else { Ending::Done };
+                        vertex.end(ending).await;
                     }
                 }
                 Event::Failed { step, message } => {
                     if let Some(vertex) = steps.remove(&step.number) {
                         let is_cancelled = message.starts_with(&BuildError::cancelled().message);
-                        vertex
-                            .end(false, if is_cancelled { CANCELED.to_owned() } else { message })
-                            .await;
+                        let error = if is_cancelled { CANCELED.to_owned() } else { message };
+                        vertex.end(Ending::Failed(error)).await;
                     }
                 }
                 Event::Warning(text) => definition.warn(text).await,
@@ -106,7 +116,7 @@ impl Progress {
         }
         let unfinished: Vec<Vertex> = steps.into_values().chain(pulls.into_values()).collect();
         for vertex in unfinished {
-            vertex.end(false, CANCELED.to_owned()).await;
+            vertex.end(Ending::Failed(CANCELED.to_owned())).await;
         }
     }
 }
@@ -114,8 +124,11 @@ impl Progress {
 impl Vertex {
     /// Ends the vertex with the outcome of its work, and returns that.
     pub(super) async fn finish<T>(&self, result: Result<T, BuildError>) -> Result<T, BuildError> {
-        let error = result.as_ref().err().map(|error| error.message.clone());
-        self.end(false, error.unwrap_or_default()).await;
+        let ending = match &result {
+            Ok(_) => Ending::Done,
+            Err(error) => Ending::Failed(error.message.clone()),
+        };
+        self.end(ending).await;
         result
     }
 
@@ -150,14 +163,14 @@ impl Vertex {
         .await;
     }
 
-    /// Returns whether the pull continues.
+    /// Reports a pull's progress, and ends the vertex when the pull is complete. Returns whether the pull continues.
     async fn report_pull(&self, progress: shoal_image::Progress) -> bool {
         let layer = format!("layer {}", progress.id.unwrap_or_default());
         match progress.status {
             PullStatus::Downloading(bytes) => self.report(&layer, bytes.current, bytes.total, false).await,
             PullStatus::PullComplete | PullStatus::AlreadyExists => self.report(&layer, 0, 0, true).await,
             PullStatus::Downloaded(_) | PullStatus::UpToDate(_) => {
-                self.end(false, String::new()).await;
+                self.end(Ending::Done).await;
                 return false;
             }
             _ => {}
@@ -183,7 +196,12 @@ impl Vertex {
         .await;
     }
 
-    async fn end(&self, cached: bool, error: String) {
+    async fn end(&self, ending: Ending) {
+        let cached = matches!(ending, Ending::Cached);
+        let error = match ending {
+            Ending::Failed(message) => message,
+            Ending::Done | Ending::Cached => String::new(),
+        };
         let message = control::Vertex {
             cached,
             error,
@@ -197,7 +215,7 @@ impl Vertex {
         .await;
     }
 
-    /// A client that does not follow the progress still gets its build.
+    /// Ignores a closed stream, because a client that does not follow the progress still gets its build.
     async fn send(&self, update: StatusResponse) {
         drop(self.updates.send(update).await);
     }
@@ -206,6 +224,7 @@ impl Vertex {
 /// Names a step as BuildKit does. Returns `None` for a step that only changes the image's configuration.
 fn step_name(step: &Step) -> Option<String> {
     let (number, total) = step.position?;
+    // An unnamed first stage is not shown.
     let stage = if step.stage == "stage-0" {
         String::new()
     } else {

@@ -1,8 +1,9 @@
-//! The gRPC services `Control` and `LLBBridge`.
+//! The gRPC services `Control` and `LLBBridge`, which BuildKit also calls the gateway.
 //!
-//! A client spreads one build over concurrent calls: `Control.Solve` has the outputs, `Status` receives the progress,
-//! and `LLBBridge.Solve` has the Dockerfile's options. The others hand their parts to `Control.Solve`, which starts the
-//! build at `LLBBridge.Return`. BuildKit evaluates lazily too, so clients expect the result and any error there.
+//! A client spreads one build over concurrent calls: `Control.Solve` names the outputs, `Control.Status` receives the
+//! progress, and `LLBBridge.Solve` has the Dockerfile's options. The last two hand their parts to the `Control.Solve`
+//! call, which starts the build when the client calls `LLBBridge.Return`. BuildKit also builds only then, so clients
+//! expect the result and any error in the response to `Control.Solve`.
 
 use std::sync::Arc;
 
@@ -49,6 +50,7 @@ pub(super) struct Services {
 #[derive(Clone, Debug)]
 struct PendingBuild {
     gateway_calls: mpsc::Sender<GatewayCall>,
+    /// Takes the channel on which the client's `Status` call receives the progress.
     followers: mpsc::Sender<mpsc::Sender<StatusResponse>>,
     session_id: String,
     has_outputs: bool,
@@ -106,21 +108,22 @@ impl Services {
                 }
             }
         }
-        // Even an empty build waits, because a `Status` call that finds no build would keep the client waiting.
-        let updates = tokio::time::timeout(RENDEZVOUS_TIMEOUT, follower.recv())
-            .await
-            .ok()
-            .flatten();
-        match client_error {
-            Some(error) => Err(Status::unknown(error.message)),
-            None => Ok(Progress::new(
-                &request.build_id,
-                updates.unwrap_or_else(|| mpsc::channel(1).0),
-            )),
+        // Wait for the `Status` call even if there is nothing to build. If that call came after the build was
+        // unregistered, it would keep the client waiting until its timeout.
+        let status_call = tokio::time::timeout(RENDEZVOUS_TIMEOUT, follower.recv()).await;
+        if let Some(error) = client_error {
+            return Err(Status::unknown(error.message));
         }
+        let updates = match status_call {
+            Ok(Some(updates)) => updates,
+            // Nobody follows the build, so its progress goes to a closed channel.
+            Ok(None) | Err(_) => mpsc::channel(1).0,
+        };
+        Ok(Progress::new(&request.build_id, updates))
     }
 
-    /// Fetches the context that an LLB definition names. A build can have one, and only to read its files.
+    /// Fetches the remote context that an LLB definition names, so that the client can read files from it. A build can
+    /// open only one such context, and only if the build has no outputs.
     async fn open_remote(&self, build_id: &str, definition: &[u8]) -> Result<(), Status> {
         let url = llb::context_url(definition).map_err(plain_status)?;
         let build = self.builds.find(build_id).await?;
@@ -133,7 +136,7 @@ impl Services {
             Ok((url.clone(), Arc::new(context)))
         });
 
-        let failed = |error: BuildError| Status::unknown(without_absence(&error.message));
+        let failed = |error: BuildError| Status::unknown(reword_not_found(&error.message));
         let (opened_url, _) = opened.await.map_err(failed)?;
         if *opened_url == url {
             Ok(())
@@ -142,6 +145,8 @@ impl Services {
         }
     }
 
+    /// Returns the context that `open_remote` has fetched for the request's build. Reading part of a file is not
+    /// supported.
     async fn remote(&self, request: &Request<FileRequest>) -> Result<Arc<Context>, Status> {
         let build = self.builds.find(&metadata(request, BUILD_ID)?).await?;
         match build.remote.get() {
@@ -150,6 +155,7 @@ impl Services {
         }
     }
 
+    /// Hands a gateway call to the build's `Control.Solve` call.
     async fn forward(&self, build_id: &str, call: GatewayCall) -> Result<(), Status> {
         let sent = self.builds.find(build_id).await?.gateway_calls.send(call).await;
         sent.map_err(|_| Status::failed_precondition(format!("build {build_id:?} takes no more calls")))
@@ -323,8 +329,9 @@ fn metadata<T>(request: &Request<T>, key: &str) -> Result<String, Status> {
         .ok_or_else(|| Status::invalid_argument(format!("the call lacks the metadata {key}")))
 }
 
-/// Rewords the phrases that buildx would take for a context without a policy, so that a failed fetch skips none.
-fn without_absence(message: &str) -> String {
+/// Rewords "not found" and "no such file" in the error of a failed fetch. buildx takes these phrases to mean that the
+/// context has no policy file, and would then build without the policy.
+fn reword_not_found(message: &str) -> String {
     let mut message = message.to_owned();
     for (phrase, replacement) in [("not found", "missing"), ("no such file", "missing file")] {
         while let Some(start) = message.to_ascii_lowercase().find(phrase) {

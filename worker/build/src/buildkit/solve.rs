@@ -114,21 +114,23 @@ impl Exporter<'_> {
     }
 }
 
-/// buildx prefixes the message with the name of any other code, and takes some codes for an outdated daemon.
+/// Converts an error to a status with the code `Unknown`, whose message buildx shows unchanged. It would prefix the
+/// message with the name of any other code, and takes some codes as a sign of an outdated daemon.
 pub(super) fn plain_status(error: BuildError) -> Status {
     Status::unknown(error.message)
 }
 
 /// Attaches the Dockerfile and the failed instruction's lines, which buildx prints as an excerpt.
 fn located_status(error: BuildError, name: &str, text: &str) -> Status {
-    let Some(first) = error.line else {
+    let Some(first_line) = error.line else {
         return plain_status(error);
     };
-    let lines = text.lines().skip(first.saturating_sub(1));
-    let last = first + lines.take_while(|line| line.trim_end().ends_with('\\')).count();
+    let lines = text.lines().skip(first_line.saturating_sub(1));
+    let continuations = lines.take_while(|line| line.trim_end().ends_with('\\')).count();
+    let last_line = first_line + continuations;
     let source = serde_json::json!({
         "info": {"filename": name, "data": STANDARD.encode(text)},
-        "ranges": [{"start": {"line": first}, "end": {"line": last}}],
+        "ranges": [{"start": {"line": first_line}, "end": {"line": last_line}}],
     });
     let detail = Detail {
         type_url: "github.com/moby/buildkit/errdefs.Source+json".to_owned(),

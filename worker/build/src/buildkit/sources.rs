@@ -58,7 +58,7 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// Fetches the main context at once if it is an archive, because it may hold the Dockerfile.
+    /// Fetches the main context at once if it has a URL, because it may hold the Dockerfile.
     pub(super) async fn open(
         state: BuildKitState,
         client: Client,
@@ -122,6 +122,7 @@ impl Sources {
         Ok(decode_lossy(&text))
     }
 
+    /// Starts the transfer of a directory from the session that offers it.
     async fn list(&self, directory: &str, paths: &[String], excludes: &[String]) -> Result<Transfer, BuildError> {
         let client = match self.options.session_ids.get(directory) {
             Some(id) => self.state.session(id).await?,
@@ -130,12 +131,13 @@ impl Sources {
         Transfer::list(&client, directory, paths, excludes).await
     }
 
-    /// Fetches a few small files into memory.
+    /// Fetches a few small files into memory. Errors and the progress name only the first.
     async fn fetch_files(&self, directory: &str, names: &[&str], vertex: &Vertex) -> Result<Context, BuildError> {
         let name = names.first().unwrap_or(&directory);
         let paths: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut transfer = self.list(directory, &paths, &[]).await?;
-        if reserve(0, &mut transfer.entries) > DOCKERFILE_BYTES_MAX + DOCKERIGNORE_BYTES_MAX {
+        let total_bytes = reserve(0, &mut transfer.entries);
+        if total_bytes > DOCKERFILE_BYTES_MAX + DOCKERIGNORE_BYTES_MAX {
             return Err(BuildError::invalid(format!(
                 "{name} is larger than {DOCKERFILE_BYTES_MAX} bytes"
             )));
@@ -148,10 +150,12 @@ impl Sources {
             .into_context()
     }
 
-    /// The paths are part of the key, so that builds of different parts of a directory do not evict each other.
+    /// Returns the key of the mirror that keeps these paths of a client's directory between builds. The paths are part
+    /// of the key, so that builds of different parts of a directory do not evict each other.
     ///
-    /// The shared key has only the last component of the directory's path. A checkout of `a/app` and `b/app` can give
-    /// different files the same size and time, so the path in the checkout tells them apart.
+    /// The session's shared key has only the last component of the directory's path, so it is the same for `a/app` and
+    /// `b/app`. One Git checkout can give different files in those two the same size and time. The key therefore also
+    /// has the directory's path in the checkout.
     fn mirror_key(&self, directory: &str, paths: &[String]) -> String {
         let name = format!("localdir:{directory}");
         let shared_key = self
@@ -163,8 +167,9 @@ impl Sources {
         shoal_image::Digest::sha256(format!("{parts:?}").as_bytes()).to_string()
     }
 
-    /// Returns the directories that the client left out of `listed` because a wildcard matches nothing in them. `COPY`
-    /// must tell those from directories that do not exist.
+    /// Returns the directories that the client left out of `listed` because a wildcard matches nothing in them. They
+    /// are added to the context, because `COPY dir/*.txt` succeeds if `dir` has no match, but fails if `dir` does not
+    /// exist.
     async fn unmatched_directories(
         &self,
         directory: &str,
@@ -220,6 +225,7 @@ impl Sources {
         let cache = images
             .cache_directory(CacheKind::Context, &mirror.number.to_string(), "build context")
             .await?;
+        // Opening the pack blocks, so the mirror and the entries move to another thread and come back with the pack.
         let mut entries = transfer.entries;
         let path = cache.path().to_owned();
         let open_key = key.clone();

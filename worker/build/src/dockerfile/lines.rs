@@ -1,7 +1,7 @@
 //! Splits a Dockerfile into instructions: joins continued lines, drops comments and collects here-documents.
 //!
-//! `parse-dockerfile` then parses each instruction. It cannot do this part, because it finds a here-document only at
-//! the start of a `RUN` command, and leaves continuations and comments in shell commands.
+//! The crate `parse-dockerfile` then parses each instruction. That crate cannot do the splitting, because it finds a
+//! here-document only at the start of a `RUN` command, and leaves continuations and comments in shell commands.
 
 use std::ops::Range;
 
@@ -35,7 +35,8 @@ impl Heredoc {
         self.body.split_inclusive('\n').map(|line| self.strip(line)).collect()
     }
 
-    /// Returns whether a command consists of only this here-document's marker.
+    /// Returns whether a command consists of only this here-document's marker. The command must contain the marker, so
+    /// it is enough to compare their lengths.
     pub(crate) fn is_all_of(&self, command: &str) -> bool {
         command.len() == self.marker.len()
     }
@@ -89,6 +90,8 @@ pub(super) fn split(text: &str, escape: char) -> Result<Vec<LogicalLine>, BuildE
     Ok(lines)
 }
 
+/// Returns the line without its final escape character if it continues on the next line. A doubled escape character
+/// does not continue it.
 fn strip_continuation(line: &str, escape: char) -> Option<&str> {
     line.trim_end_matches([' ', '\t'])
         .strip_suffix(escape)
@@ -105,31 +108,41 @@ fn find_heredocs(text: &str) -> Vec<Heredoc> {
     ) {
         return Vec::new();
     }
-    let heredoc = |(index, word): (usize, &Range<usize>)| {
-        let rest = text[word.clone()]
-            .trim_start_matches(|char: char| char.is_ascii_digit())
-            .strip_prefix("<<")?;
-        // In shell arithmetic, it is a shift.
-        if text[..word.start].rfind("$((") > text[..word.start].rfind("))") {
-            return None;
-        }
-        let (strips_tabs, attached) = rest.strip_prefix('-').map_or((false, rest), |rest| (true, rest));
-        let (delimiter, end) = if attached.is_empty() {
-            words.get(index + 1).map(|next| (&text[next.clone()], next.end))?
-        } else {
-            (attached, word.end)
-        };
-        let name = delimiter.replace(['"', '\'', '\\'], "");
-        let is_valid = !name.is_empty() && !name.contains('<');
-        let marker = word.start..end;
-        let expands = name == delimiter;
-        is_valid.then_some(Heredoc {
-            marker,
-            name,
-            expands,
-            strips_tabs,
-            body: String::new(),
-        })
+    (0..words.len())
+        .filter_map(|index| heredoc_at(text, &words, index))
+        .collect()
+}
+
+/// Returns the here-document whose marker begins with the word at `index`, if there is one.
+fn heredoc_at(text: &str, words: &[Range<usize>], index: usize) -> Option<Heredoc> {
+    let word = &words[index];
+    let without_descriptor = text[word.clone()].trim_start_matches(|char: char| char.is_ascii_digit());
+    let after_operator = without_descriptor.strip_prefix("<<")?;
+    // Inside `$((...))`, `<<` is a shift. A text that is not found gives `None`, which is less than any position.
+    let preceding = &text[..word.start];
+    let is_in_arithmetic = preceding.rfind("$((") > preceding.rfind("))");
+    if is_in_arithmetic {
+        return None;
+    }
+    let strips_tabs = after_operator.starts_with('-');
+    let attached = after_operator.strip_prefix('-').unwrap_or(after_operator);
+    // The delimiter is attached, as in `<<EOF`, or is the next word, as in `<< EOF`.
+    let (delimiter, end) = if attached.is_empty() {
+        let next = words.get(index + 1)?;
+        (&text[next.clone()], next.end)
+    } else {
+        (attached, word.end)
     };
-    words.iter().enumerate().filter_map(heredoc).collect()
+    let name = delimiter.replace(['"', '\'', '\\'], "");
+    if name.is_empty() || name.contains('<') {
+        return None;
+    }
+    let expands = name == delimiter;
+    Some(Heredoc {
+        marker: word.start..end,
+        name,
+        expands,
+        strips_tabs,
+        body: String::new(),
+    })
 }

@@ -1,4 +1,9 @@
-//! Parses a Dockerfile into stages and instructions. No I/O, and no expansion: that needs the base images.
+//! Parses a Dockerfile into stages and instructions. It does no I/O, and expands no variables, because their values
+//! depend on the base images.
+//!
+//! This module splits the instructions and reads their flags. "The parser" is the crate `parse-dockerfile`, which
+//! parses the remaining arguments. It accepts only whole Dockerfiles, so each piece is passed to it with a `FROM
+//! scratch` line.
 
 mod lines;
 #[cfg(test)]
@@ -42,7 +47,7 @@ pub(crate) struct Instruction {
     pub(crate) kind: Kind,
 }
 
-/// Names, and values without quotes. A Boolean flag without a value has `true`.
+/// The names of an instruction's flags, each with its value without quotes. A Boolean flag without a value has `true`.
 type Flags = Vec<(String, String)>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -278,6 +283,7 @@ fn parse_line(line: &LogicalLine, escape: char) -> Result<Instruction, BuildErro
 /// Parses what follows an instruction's flags.
 fn parse_arguments(keyword: &str, arguments: &str, line: &LogicalLine, escape: char) -> Result<Kind, BuildError> {
     let upper_case = keyword.to_ascii_uppercase();
+    // The part of the arguments that may be a JSON array. It is empty for instructions that have no such form.
     let json = match upper_case.as_str() {
         "RUN" | "CMD" | "ENTRYPOINT" | "SHELL" | "VOLUME" | "COPY" | "ADD" => arguments,
         "HEALTHCHECK" => split_keyword(arguments).1,
@@ -288,7 +294,7 @@ fn parse_arguments(keyword: &str, arguments: &str, line: &LogicalLine, escape: c
             let rule = "when using JSON array syntax, arrays must be comprised of strings only";
             return Err(BuildError::invalid(format!("{rule}: put {item} in quotes")));
         }
-        // The parser refuses these empty arrays.
+        // The parser refuses an empty array for these two instructions, so they are converted here.
         match upper_case.as_str() {
             "ENTRYPOINT" if items.is_empty() => {
                 return Ok(Kind::Config(Setting::Entrypoint(Command::Exec(Vec::new()))));
@@ -299,6 +305,7 @@ fn parse_arguments(keyword: &str, arguments: &str, line: &LogicalLine, escape: c
     }
     let source = format!("# escape={escape}\nFROM scratch\n{keyword} {arguments}");
     let parsed = syntax::parse(&source).map_err(|error| syntax_error(&error))?;
+    // The first instruction is the added `FROM`.
     let kind = parsed.instructions.get(1).and_then(|parsed| convert(parsed, line));
     kind.ok_or_else(|| unknown_instruction(&upper_case))
 }
@@ -311,41 +318,41 @@ fn parse_trigger(trigger: &str, escape: char) -> Result<Kind, BuildError> {
         )));
     }
     let lines = lines::split(trigger, escape)?;
-    parse_line(
-        lines
-            .first()
-            .ok_or_else(|| BuildError::invalid("ONBUILD requires an instruction"))?,
-        escape,
-    )?;
+    let Some(line) = lines.first() else {
+        return Err(BuildError::invalid("ONBUILD requires an instruction"));
+    };
+    // The trigger is parsed only to validate it. The image stores its text.
+    parse_line(line, escape)?;
     Ok(Kind::Config(Setting::Onbuild(trigger.to_owned())))
 }
 
-/// Returns `None` for an instruction that only a later version of the parser knows.
+/// Converts the sources and the destination of `COPY` or `ADD`. A source that is a mask becomes its here-document.
+fn convert_copy(
+    is_add: bool,
+    parsed_sources: &[syntax::Source<'_>],
+    destination: &syntax::UnescapedString<'_>,
+    line: &LogicalLine,
+) -> Option<Kind> {
+    let mut sources = Vec::new();
+    for source in parsed_sources {
+        let syntax::Source::Path(path) = source else {
+            return None;
+        };
+        match (0..line.heredocs.len()).find(|index| mask(*index) == path.value) {
+            Some(index) => sources.push(Source::Heredoc(line.heredocs[index].clone())),
+            None => sources.push(Source::Word(string(path))),
+        }
+    }
+    Some(Kind::Copy {
+        is_add,
+        sources,
+        destination: unmask(&string(destination), line),
+    })
+}
+
+/// Converts the parser's instruction. Returns `None` for one that only a later version of the parser knows.
 fn convert(parsed: &syntax::Instruction<'_>, line: &LogicalLine) -> Option<Kind> {
     use syntax::Instruction as Parsed;
-    let copy = |is_add, sources: &[syntax::Source<'_>], destination| {
-        let source = |source: &syntax::Source<'_>| {
-            let syntax::Source::Path(path) = source else {
-                return None;
-            };
-            let heredoc = line
-                .heredocs
-                .iter()
-                .enumerate()
-                .find(|(index, _)| mask(*index) == path.value);
-            Some(heredoc.map_or_else(
-                || Source::Word(string(path)),
-                |(_, heredoc)| Source::Heredoc(heredoc.clone()),
-            ))
-        };
-        let sources = sources.iter().map(source).collect::<Option<_>>()?;
-        let destination = string(destination);
-        Some(Kind::Copy {
-            is_add,
-            sources,
-            destination: unmask(&destination, line),
-        })
-    };
     let command = |command: &syntax::Command<'_>| match command {
         syntax::Command::Exec(words) => Some(Command::Exec(strings(&words.value))),
         syntax::Command::Shell(text) => Some(Command::Shell(unmask(text.value, line))),
@@ -360,8 +367,8 @@ fn convert(parsed: &syntax::Instruction<'_>, line: &LogicalLine) -> Option<Kind>
         }
         Parsed::Arg(arg) => return Some(Kind::Arg(string(&arg.arguments))),
         Parsed::Run(run) => return command(&run.arguments).map(Kind::Run),
-        Parsed::Add(add) => return copy(true, &add.src, &add.dest),
-        Parsed::Copy(parsed) => return copy(false, &parsed.src, &parsed.dest),
+        Parsed::Add(add) => return convert_copy(true, &add.src, &add.dest, line),
+        Parsed::Copy(copy) => return convert_copy(false, &copy.src, &copy.dest, line),
         Parsed::Cmd(cmd) => Setting::Cmd(command(&cmd.arguments)?),
         Parsed::Entrypoint(entrypoint) => Setting::Entrypoint(command(&entrypoint.arguments)?),
         Parsed::Env(env) => Setting::Env(string(&env.arguments)),
@@ -384,7 +391,8 @@ fn convert(parsed: &syntax::Instruction<'_>, line: &LogicalLine) -> Option<Kind>
     }))
 }
 
-/// Returns an instruction's flags and the arguments that follow them. The parser would end a flag at a quoted space.
+/// Returns an instruction's flags and the arguments that follow them. This is not left to the parser, which would end a
+/// flag at a quoted space.
 fn split_flags<'a>(keyword: &str, arguments: &'a str, escape: char) -> Result<(Flags, &'a str), BuildError> {
     let known = match keyword {
         "FROM" => "platform",
@@ -399,13 +407,15 @@ fn split_flags<'a>(keyword: &str, arguments: &'a str, escape: char) -> Result<(F
         let Some(flag) = arguments[word.clone()].strip_prefix("--") else {
             return Ok((flags, &arguments[word.start..]));
         };
-        let (name, value) = flag
-            .split_once('=')
-            .map_or((flag, None), |(name, value)| (name, Some(value)));
+        let (name, value) = match flag.split_once('=') {
+            Some((name, value)) => (name, Some(value)),
+            None => (flag, None),
+        };
         if !known.split(' ').any(|known| known == name) {
             return Err(BuildError::invalid(format!("unknown flag: --{name}")));
         }
-        if !matches!(name, "mount" | "device" | "exclude") && flags.iter().any(|(other, _)| other == name) {
+        let is_repeatable = matches!(name, "mount" | "device" | "exclude");
+        if !is_repeatable && flags.iter().any(|(other, _)| other == name) {
             return Err(BuildError::invalid(format!("duplicate flag specified: --{name}")));
         }
         let value = match value {
@@ -431,11 +441,12 @@ fn strings(parsed: &[syntax::UnescapedString<'_>]) -> Vec<String> {
     parsed.iter().map(string).collect()
 }
 
-/// Replaces a here-document's marker, so that the parser does not look for the body.
+/// Returns the placeholder that stands for a here-document's marker, so that the parser does not look for the body.
 fn mask(index: usize) -> String {
     format!("{MASK}{index}{MASK}")
 }
 
+/// Puts the markers of the line's here-documents back in place of their masks.
 fn unmask(text: &str, line: &LogicalLine) -> String {
     let markers = line.heredocs.iter().enumerate();
     markers.fold(text.to_owned(), |text, (index, heredoc)| {
@@ -455,4 +466,6 @@ fn unknown_instruction(keyword: &str) -> BuildError {
     BuildError::invalid(format!("unknown instruction: {keyword}"))
 }
 
+/// Encloses the index in a mask. A Dockerfile that contains this character is refused, so no other text looks like a
+/// mask.
 const MASK: char = '\0';

@@ -18,7 +18,9 @@ pub(crate) fn word_ranges(text: &str, escape: char) -> Vec<Range<usize>> {
     let mut chars = text.char_indices();
     while let Some((index, char)) = chars.next() {
         if char.is_whitespace() && quote.is_none() {
-            words.extend(start.take().map(|start| start..index));
+            if let Some(start) = start.take() {
+                words.push(start..index);
+            }
             continue;
         }
         start.get_or_insert(index);
@@ -30,7 +32,9 @@ pub(crate) fn word_ranges(text: &str, escape: char) -> Vec<Range<usize>> {
             quote = Some(char);
         }
     }
-    words.extend(start.map(|start| start..text.len()));
+    if let Some(start) = start {
+        words.push(start..text.len());
+    }
     words
 }
 
@@ -44,7 +48,8 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
-    /// An argument hides the entry of `env`, in the form `NAME=value`, that has the same name.
+    /// Creates a scope from build arguments and from `env`, whose entries have the form `NAME=value`. An argument hides
+    /// the entry of the same name.
     pub(crate) fn new(escape: char, args: &BTreeMap<String, String>, env: &[String], budget: &Budget) -> Self {
         let pairs = env.iter().filter_map(|entry| entry.split_once('='));
         let mut variables: BTreeMap<_, _> = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
@@ -126,8 +131,12 @@ impl Expander<'_> {
                 }
                 Some('"') if self.has_quotes => self.double_quoted(&mut output)?,
                 Some(char) if char == self.escape => {
-                    output.extend((escapes == Escapes::Keep).then_some('\\'));
-                    output.extend(self.chars.next());
+                    if escapes == Escapes::Keep {
+                        output.push('\\');
+                    }
+                    if let Some(escaped) = self.chars.next() {
+                        output.push(escaped);
+                    }
                 }
                 Some(char) => output.push(char),
             }
@@ -174,6 +183,7 @@ impl Expander<'_> {
             return Err("syntax error: bad substitution".to_owned());
         }
         let value = self.scope.variables.get(&name).cloned();
+        // The first match is consumed, so each operator comes before any that is a prefix of it.
         let operators = ["}", ":-", ":+", ":?", "-", "+", "?", "##", "#", "%%", "%", "//", "/"];
         let Some(operator) = operators.into_iter().find(|operator| self.eat(operator)) else {
             return Err(match self.chars.next() {
@@ -195,11 +205,15 @@ impl Expander<'_> {
         }
         let word = self.until(Some('}'), Escapes::Remove)?;
         let state = if value.is_some() { "empty" } else { "unset" };
-        let value = value.filter(|value| !(value.is_empty() && operator.starts_with(':')));
+        // With a colon, as in `${name:-word}`, an empty value counts as unset.
+        let is_empty_unset = operator.starts_with(':');
+        let value = value.filter(|value| !(is_empty_unset && value.is_empty()));
         match (operator.trim_start_matches(':'), value) {
-            ("+", value) => Ok(value.map(|_| word).unwrap_or_default()),
+            ("+", Some(_)) => Ok(word),
+            ("+", None) => Ok(String::new()),
             (_, Some(value)) => Ok(value),
             ("-", None) => Ok(word),
+            // What remains is `${name?word}` without a value, which fails with `word` as its message.
             _ if word.is_empty() => Err(format!("{name}: is not allowed to be {state}")),
             _ => Err(format!("{name}: {word}")),
         }
@@ -228,23 +242,25 @@ impl Expander<'_> {
         name.to_owned()
     }
 
+    /// Consumes `prefix` if the remaining text begins with it, and returns whether it did.
     fn eat(&mut self, prefix: &str) -> bool {
-        self.chars
-            .as_str()
-            .strip_prefix(prefix)
-            .map(|rest| self.chars = rest.chars())
-            .is_some()
+        let Some(rest) = self.chars.as_str().strip_prefix(prefix) else {
+            return false;
+        };
+        self.chars = rest.chars();
+        true
     }
 }
 
 /// Removes the shortest (`#`) or longest (`##`) matching prefix, or suffix (`%`, `%%`).
 fn trim<'a>(value: &'a str, pattern: &Pattern, operator: &str) -> &'a str {
-    let mut starts = (0..=value.len()).filter(|start| value.get(*start..).is_some_and(|rest| pattern.matches(rest)));
+    let mut suffix_starts =
+        (0..=value.len()).filter(|start| value.get(*start..).is_some_and(|rest| pattern.matches(rest)));
     match operator {
         "#" => &value[pattern.prefix_lengths(value).first().copied().unwrap_or(0)..],
         "##" => &value[pattern.prefix_lengths(value).pop().unwrap_or(0)..],
-        "%" => &value[..starts.next_back().unwrap_or(value.len())],
-        _ => &value[..starts.next().unwrap_or(value.len())],
+        "%" => &value[..suffix_starts.next_back().unwrap_or(value.len())],
+        _ => &value[..suffix_starts.next().unwrap_or(value.len())],
     }
 }
 

@@ -22,33 +22,73 @@ pub(super) fn owner(root: &Root, text: &str) -> Result<(u32, u32), BuildError> {
     })
 }
 
-/// Without a group, a name implies the user's primary group, and a number implies the same number.
+/// A column of an account file in which a name's ID is looked up.
+struct IdColumn {
+    /// What the name is, for error messages.
+    noun: &'static str,
+    path: &'static str,
+    /// The position among a line's colon-separated fields, counted from 0.
+    index: usize,
+}
+
+const USER_ID: IdColumn = IdColumn {
+    noun: "user",
+    path: "/etc/passwd",
+    index: 2,
+};
+const PRIMARY_GROUP_ID: IdColumn = IdColumn {
+    noun: "user",
+    path: "/etc/passwd",
+    index: 3,
+};
+const GROUP_ID: IdColumn = IdColumn {
+    noun: "group",
+    path: "/etc/group",
+    index: 2,
+};
+const ROOT_ID: u32 = 0;
+
+/// Resolves `USER[:GROUP]`, with `read` supplying the account files. Without a group, a user name implies the user's
+/// primary group, and a user ID implies the same number as the group ID.
 fn resolve(text: &str, read: impl Fn(&str) -> Result<String, BuildError>) -> Result<(u32, u32), BuildError> {
-    // chown(2) reads the largest ID as "unchanged".
-    let number = |text: &str| text.parse().ok().filter(|id| *id < u32::MAX);
-    let find = |kind: &str, name: &str, path: &str, field: usize| {
-        if let Some(id) = if name.is_empty() { Some(0) } else { number(name) } {
-            return Ok(id);
-        }
-        let file = read(path)?;
-        let line = file.lines().find(|line| line.split(':').next() == Some(name));
-        let missing = || {
-            format!(
-                "unable to find {kind} {name}: no matching entries in {path}; add it in an earlier step or use a number"
-            )
-        };
-        let id = line.and_then(|line| number(line.split(':').nth(field)?));
-        id.or((name == "root").then_some(0))
-            .ok_or_else(|| BuildError::invalid(missing()))
-    };
     let (user, group) = text.split_once(':').unwrap_or((text, ""));
-    let uid = find("user", user, "/etc/passwd", 2)?;
+    let uid = find_id(user, &USER_ID, &read)?;
     let gid = if group.is_empty() {
-        find("user", user, "/etc/passwd", 3)?
+        find_id(user, &PRIMARY_GROUP_ID, &read)?
     } else {
-        find("group", group, "/etc/group", 2)?
+        find_id(group, &GROUP_ID, &read)?
     };
     Ok((uid, gid))
+}
+
+/// Returns the ID for a name or a number. An empty name means root, and so does `root` if the file does not list it.
+fn find_id(
+    name: &str,
+    column: &IdColumn,
+    read: &impl Fn(&str) -> Result<String, BuildError>,
+) -> Result<u32, BuildError> {
+    if name.is_empty() {
+        return Ok(ROOT_ID);
+    }
+    if let Some(id) = parse_id(name) {
+        return Ok(id);
+    }
+    let IdColumn { noun, path, index } = *column;
+    let file = read(path)?;
+    let line = file.lines().find(|line| line.split(':').next() == Some(name));
+    let field = line.and_then(|line| line.split(':').nth(index));
+    match field.and_then(parse_id) {
+        Some(id) => Ok(id),
+        None if name == "root" => Ok(ROOT_ID),
+        None => Err(BuildError::invalid(format!(
+            "unable to find {noun} {name}: no matching entries in {path}; add it in an earlier step or use a number"
+        ))),
+    }
+}
+
+/// Parses a numeric ID. The largest value is refused, because chown(2) reads it as "unchanged".
+fn parse_id(text: &str) -> Option<u32> {
+    text.parse::<u32>().ok().filter(|id| *id < u32::MAX)
 }
 
 #[cfg(test)]

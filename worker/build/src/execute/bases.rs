@@ -14,7 +14,8 @@ use crate::limits::RELAY_QUEUE;
 use crate::plan::{ImageName, Plan, Planned, plan};
 use crate::request::{BuildRequest, Source};
 
-/// Dropping the future cancels the pulls.
+/// Plans the build, opens the images that the planner asks for, and repeats until the plan is complete. Returns the
+/// plan and those images. Dropping the future cancels the pulls.
 pub(super) async fn resolve(
     images: &ImageStore,
     file: &Dockerfile,
@@ -47,12 +48,16 @@ async fn open(
     always_pull: bool,
     client: &Client,
 ) -> Result<(Base, ImageConfig), BuildError> {
-    let id = find(images, image, always_pull, client).await?;
+    let id = find_or_pull(images, image, always_pull, client).await?;
     let (chain, config) = images.open_image(&id).await?;
     Ok((Base { id: Some(id), chain }, config))
 }
 
-async fn find(
+/// Returns the ID of the image for the wanted platform, and pulls it if the store lacks it or `always_pull` is set.
+///
+/// If the local image of that name is for another platform and the pull fails, the local image is used with a warning,
+/// unless the build asked for a platform or for a pull.
+async fn find_or_pull(
     images: &ImageStore,
     image: &ImageName,
     always_pull: bool,
@@ -76,7 +81,7 @@ async fn find(
         .as_ref()
         .ok()
         .and_then(|reference| images.resolve_local(reference));
-    // An image that is given by its ID cannot be pulled.
+    // The name may be an image ID, which cannot be pulled, so it is looked up in the store.
     if local.is_none()
         && let Ok(record) = images.inspect(&image.name)
         && (image.platform.is_none() || fits(&record.platform))
@@ -84,13 +89,16 @@ async fn find(
         return Ok(record.id);
     }
     let reference = reference.map_err(|error| BuildError::invalid(error.to_string()))?;
-    // Containers and later builds go by the name, so a build never points it at another platform.
+    // Containers and later builds find an image by its name, so a build must not point the name at another platform.
+    // Such a pull is unnamed: it stores the image without the name.
     let mut options = PullOptions {
         platform: image.platform.clone(),
         ..PullOptions::default()
     };
     let Some(local) = local else {
-        options.is_unnamed = Platform::host().rank(&platform) != Some(0);
+        // Rank 0 is the best possible fit.
+        let is_host_platform = Platform::host().rank(&platform) == Some(0);
+        options.is_unnamed = !is_host_platform;
         return pull(images, &reference, options, client).await;
     };
     if fits(&local.platform) {

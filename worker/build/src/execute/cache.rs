@@ -25,7 +25,7 @@ pub(super) struct Cache {
     /// Takes the place of [`BuildResources::steps`] for the steps that must not use the results of other builds.
     private_steps: NamedLocks<Option<Outcome>>,
     /// The steps that ran. Their locks keep the results available until the records are saved.
-    ran: Mutex<Vec<(NewCacheRecord, Lock<Option<Outcome>>)>>,
+    executed: Mutex<Vec<(NewCacheRecord, Lock<Option<Outcome>>)>>,
 }
 
 /// Hashes a step's inputs.
@@ -65,7 +65,7 @@ impl Cache {
             uses_records: request.cache == CacheMode::Use,
             imported,
             private_steps: NamedLocks::default(),
-            ran: Mutex::default(),
+            executed: Mutex::default(),
         })
     }
 
@@ -83,8 +83,9 @@ impl Cache {
         } else {
             &self.private_steps
         };
+        // While another stage or build runs the same step, this waits for the lock, and then finds the outcome in it.
         let lock = steps.get(key.as_str());
-        let mut result = self
+        let mut shared_outcome = self
             .cancel
             .run_until_cancelled(lock.lock())
             .await
@@ -92,13 +93,13 @@ impl Cache {
         if !ignores_cache && let Some(outcome) = self.find(key, base) {
             return Ok(outcome);
         }
-        if let Some(outcome) = result.clone() {
+        if let Some(outcome) = shared_outcome.clone() {
             return Ok(Outcome {
                 cached: true,
                 ..outcome
             });
         }
-        let outcome = result.insert(work.await?).clone();
+        let outcome = shared_outcome.insert(work.await?).clone();
         let record = NewCacheRecord {
             key: key.clone(),
             description: description.to_owned(),
@@ -106,7 +107,7 @@ impl Cache {
             base: base.clone(),
             chain: outcome.chain.clone(),
         };
-        self.ran
+        self.executed
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .push((record, Arc::clone(&lock)));
@@ -115,7 +116,7 @@ impl Cache {
 
     /// Returns the records of the steps that ran. Imported results have none, because only this build trusts them.
     pub(super) fn records(&self) -> Vec<NewCacheRecord> {
-        self.ran
+        self.executed
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .iter()
@@ -123,6 +124,7 @@ impl Cache {
             .collect()
     }
 
+    /// Looks for a step's result in the build cache, and then in the `--cache-from` images.
     fn find(&self, key: &Digest, base: &LayerChain) -> Option<Outcome> {
         if self.uses_records
             && let Some(hit) = self.resources.images.cached(key, base)
@@ -137,8 +139,12 @@ impl Cache {
             .imported
             .iter()
             .find(|(entry, chain)| entry.comment == history_comment(key, chain))?;
+        // The imported result must consist of the base's layers and at most one more.
         let extends_base = chain.prefix(base.len()).id() == base.id() && chain.len() <= base.len() + 1;
-        extends_base.then_some(Outcome {
+        if !extends_base {
+            return None;
+        }
+        Some(Outcome {
             chain: chain.clone(),
             created: entry.created.clone()?,
             cached: true,
@@ -146,6 +152,7 @@ impl Cache {
     }
 }
 
-/// Raise it when equal inputs begin to give different results.
+/// Part of every cache key. Raise it when equal inputs begin to give different results, so that old records stop
+/// matching.
 const KEY_VERSION: u32 = 1;
 const COMMENT_PREFIX: &str = "shoal.build ";

@@ -22,7 +22,7 @@ use crate::spool::{Spool, SpoolFile};
 
 /// Something that a step reads.
 pub(super) struct Input {
-    /// For the cache key.
+    /// The digest of the files, which is part of the step's cache key.
     pub(super) digest: [u8; 32],
     /// `None` if the digest was known without opening the files.
     pub(super) files: Option<Files>,
@@ -62,7 +62,8 @@ pub(super) async fn inputs(job: &Job, copy: &CopyFiles) -> Result<Vec<Input>, Bu
         }
         inputs.push(match source {
             CopySource::Files { query, .. } => files_input(job, &copy.from, query).await?,
-            // The key already has the text or the checksum.
+            // The cache key already covers the text or the checksum through the step's action, so a constant digest is
+            // enough, and nothing is opened yet.
             CopySource::Heredoc { .. } | CopySource::Url { checksum: Some(_), .. } => Input {
                 digest: [0; 32],
                 files: None,
@@ -195,6 +196,7 @@ pub(super) async fn stat(chain: &LayerChain, path: &str) -> Result<Option<Entry>
     blocking(move || resolve(&mount_read_only(&chain)?, path.as_bytes())).await
 }
 
+/// Copies or extracts each selected entry. Several entries can only go into a directory.
 fn write_sources(writer: &Writer<'_>, copy: &CopyFiles, sources: &[OpenedSource]) -> Result<(), BuildError> {
     let count: usize = sources.iter().map(|source| source.files.selections.len()).sum();
     for OpenedSource { files, unpack } in sources {
@@ -230,6 +232,7 @@ async fn hash(files: Files) -> Result<Input, BuildError> {
     .await
 }
 
+/// Opens one source of `COPY` or `ADD`. A here-document or a download becomes a context with one file.
 async fn open(job: &Job, from: &Origin, source: &CopySource) -> Result<Files, BuildError> {
     let context = match source {
         CopySource::Files { query, .. } => return open_files(job, from, query).await,
@@ -258,6 +261,7 @@ async fn open(job: &Job, from: &Origin, source: &CopySource) -> Result<Files, Bu
         }
         CopySource::Url { url, checksum, .. } => download(job, url, checksum.as_ref()).await?,
     };
+    // Select the context's only file.
     let every_file = Query {
         path: "*".to_owned(),
         ..Query::default()
@@ -322,6 +326,7 @@ async fn download(job: &Job, url: &str, checksum: Option<&Digest>) -> Result<Con
         size: downloaded.size,
         ..new_entry(EntryKind::File, file_name(url))
     };
+    // The seconds of the modification time come from the server's `Last-Modified` header, if it sent one.
     entry.mtime.0 = downloaded.last_modified.unwrap_or(entry.mtime.0);
     let item = ContextEntry {
         entry,
@@ -331,7 +336,7 @@ async fn download(job: &Job, url: &str, checksum: Option<&Digest>) -> Result<Con
     Context::new(vec![item], Box::new(SpoolFile(file)))
 }
 
-/// Returns 32 bytes that identify a digest.
+/// Reduces a digest of any algorithm to 32 bytes, by hashing its text.
 pub(super) fn digest_bytes(digest: &Digest) -> [u8; 32] {
     <sha2::Sha256 as sha2::Digest>::digest(digest.as_str()).into()
 }

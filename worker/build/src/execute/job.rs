@@ -29,7 +29,8 @@ pub(super) struct Job {
     finished: watch::Sender<BTreeMap<usize, Snapshot>>,
     /// The contexts by name. `None` is the main context.
     contexts: Mutex<HashMap<Option<String>, ContextCell>>,
-    /// Namespaces that no step is using. Creating one costs more than a trivial step does.
+    /// The network namespaces that no step is using. They are reused, because creating one costs more than a trivial
+    /// step does.
     idle_networks: Mutex<Vec<(Network, StepNetwork)>>,
     /// The mount points of the last `RUN` step, unless another step has taken them.
     mount_points: Mutex<Option<MountPoints>>,
@@ -59,9 +60,10 @@ pub(super) struct Snapshot {
     pub(super) chain: LayerChain,
     /// The entries that follow those of the base.
     pub(super) history: Vec<HistoryEntry>,
-    /// The key of the last step.
+    /// The cache key of the last step. The key of a following step that only changes the configuration builds on it.
     pub(super) last_key: Digest,
-    /// The key of the last step that could change files. A changed `LABEL` therefore causes no later step to run.
+    /// The cache key of the last step that could change files. The key of the next such step builds on this one, so a
+    /// changed `LABEL` between them causes no step to run again.
     pub(super) files_key: Digest,
 }
 
@@ -118,6 +120,7 @@ impl Job {
         }
     }
 
+    /// Stores the mount points for the next `RUN` step, and returns those that were stored before.
     pub(super) fn replace_mount_points(&self, new: Option<MountPoints>) -> Option<MountPoints> {
         std::mem::replace(
             &mut self.mount_points.lock().unwrap_or_else(PoisonError::into_inner),
@@ -130,7 +133,8 @@ impl Job {
             .send_modify(|finished| drop(finished.insert(index, snapshot)));
     }
 
-    /// Returns an image, or a stage when it is done. Any other origin has no layers.
+    /// Returns the snapshot of an image, or that of a stage once the stage is done. `scratch` and contexts have an
+    /// empty one.
     pub(super) async fn snapshot(&self, origin: &Origin) -> Result<Snapshot, BuildError> {
         let base = match origin {
             Origin::Stage(index) => {
@@ -150,6 +154,7 @@ impl Job {
             id: None,
             chain: self.resources.images.empty_chain(),
         });
+        // No step has run yet, so the keys start from a constant and from the image's ID.
         let files_key = Digest::sha256(b"");
         let last_key = base.id.as_ref().map_or_else(|| files_key.clone(), |id| id.0.clone());
         Ok(Snapshot {

@@ -1,7 +1,7 @@
 //! The executor: runs a plan's stages, each as soon as the stages that it reads are done.
 //!
 //! All stages are futures of one task, and do their disk work on blocking threads. The first failure cancels the others.
-//! No future that owns a container or a network is dropped: each watches the cancellation token and cleans up.
+//! A future that owns a container or a network is never dropped early: it watches the cancellation token and cleans up.
 
 mod accounts;
 mod bases;
@@ -65,6 +65,7 @@ pub(crate) async fn build(
     let may_leave_garbage = !records.is_empty() || built.is_err() || job.request.squash;
     let (saved, ()) = join(images.save_cache(records), job.close_networks()).await;
     let tasks = job.resources.tasks.clone();
+    // The job keeps its layers in the store, so it is dropped before the garbage collection.
     drop(job);
     if may_leave_garbage {
         tasks.spawn(boxed(async move {
@@ -90,11 +91,13 @@ async fn run_stages(job: &Job) -> Result<Built, BuildError> {
         Ok::<_, BuildError>((stage, snapshot))
     });
     let mut outcomes = join_all(stages).await;
-    // The last outcome is the target's, unless another stage failed by itself and cancelled it.
+    // The stage that failed by itself has cancelled the others, so its error is the one to report.
     let failed = outcomes
         .iter()
         .position(|outcome| outcome.as_ref().is_err_and(|error| error.kind != ErrorKind::Cancelled));
-    let (target, snapshot) = outcomes.swap_remove(failed.unwrap_or(outcomes.len() - 1))?;
+    // Without such a failure, the result is that of the target, which is the last stage.
+    let decisive = failed.unwrap_or(outcomes.len() - 1);
+    let (target, snapshot) = outcomes.swap_remove(decisive)?;
     if !job.plan.unused_args.is_empty() {
         let names = job
             .plan
@@ -118,6 +121,7 @@ async fn assemble(job: &Job, target: &Stage, snapshot: Snapshot) -> Result<Built
         ..
     } = snapshot;
     let mut config = target.config.clone();
+    // Without any step, the result is the base image itself.
     let Some(created) = history.last().map(|entry| entry.created.clone()) else {
         return Ok(Built {
             chain,
@@ -182,6 +186,7 @@ async fn run_stage(job: &Job, stage: &Stage) -> Result<Snapshot, BuildError> {
     Ok(snapshot)
 }
 
+/// Returns the stages, images and contexts that a step reads.
 fn origins(action: &Action) -> Vec<&Origin> {
     match action {
         Action::Copy(copy) => vec![&copy.from],
@@ -196,9 +201,9 @@ async fn run_step(
     stage: &Stage,
     planned: &PlannedStep,
     step: &Arc<Step>,
-    before: &Snapshot,
+    snapshot: &Snapshot,
 ) -> Result<(Digest, Outcome), BuildError> {
-    let chain = &before.chain;
+    let chain = &snapshot.chain;
     let inputs = match &planned.action {
         Action::Copy(files) => copy::inputs(job, files).await?,
         Action::Run(command) => run::inputs(job, command).await?,
@@ -206,8 +211,8 @@ async fn run_step(
     };
     let digests: Vec<[u8; 32]> = inputs.iter().map(|input| input.digest).collect();
     let key = match &planned.action {
-        Action::None => cache::key(&(&before.last_key, chain.id(), &planned.created_by))?,
-        action => cache::key(&(&before.files_key, chain.id(), &stage.config.platform, action, digests))?,
+        Action::None => cache::key(&(&snapshot.last_key, chain.id(), &planned.created_by))?,
+        action => cache::key(&(&snapshot.files_key, chain.id(), &stage.config.platform, action, digests))?,
     };
     let work = async {
         copy::check_volumes(chain, &planned.volumes).await?;

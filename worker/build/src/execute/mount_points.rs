@@ -1,8 +1,9 @@
-//! The extra lower directory of a `RUN` step, which holds the mount points that its layers lack.
+//! The extra lower directory of a `RUN` step, which holds the mount points that the step's layers lack.
 //!
-//! The runtime would create them in the upper directory, and so in the layer. They are created here through a mount, so
-//! that symlinks are followed and parents keep their owners and modes. A mount takes time for every layer, so later
-//! steps reuse the directory until a layer touches one of its paths.
+//! Without it, the runtime would create the mount points in the upper directory, and they would end up in the step's
+//! layer. They are created through an overlay mount of the layers, so that symlinks are followed and parent directories
+//! keep their owners and modes. That mount is slow with many layers, so later steps reuse the directory until a new
+//! layer touches one of its paths.
 
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -39,8 +40,8 @@ pub(super) struct MountPoints {
 }
 
 impl MountPoints {
-    /// Returns the standard mount points and those of `targets` on `layers`. If `previous` does not fit, creates them in
-    /// `workspace`. Blocks.
+    /// Returns the standard mount points and those of `targets` on `layers`. Reuses `previous` if it is still valid,
+    /// and otherwise creates them in `workspace`. Blocks.
     pub(super) fn prepare(
         previous: Option<Self>,
         workspace: Arc<Workspace>,
@@ -51,7 +52,9 @@ impl MountPoints {
             ..0,
             STANDARD_TARGETS.map(|(path, is_directory)| (path.to_owned(), is_directory)),
         );
-        if let Some(previous) = previous.filter(|previous| previous.targets == targets && previous.fits(&layers)) {
+        if let Some(previous) =
+            previous.filter(|previous| previous.targets == targets && previous.is_valid_for(&layers))
+        {
             return Ok(Self { layers, ..previous });
         }
         let (root, directory) = workspace.mount(&layers, "mount-points")?;
@@ -91,14 +94,16 @@ impl MountPoints {
         [&self.directory].into_iter().chain(&self.layers).cloned().collect()
     }
 
-    /// Returns whether `layers` adds only layers that have nothing in the top-level directory of any target.
-    fn fits(&self, layers: &[PathBuf]) -> bool {
+    /// Returns whether the mount points can be reused on `layers`. That requires the layers for which they were
+    /// created, plus only new ones that do not touch the top-level directory of any target, such as `etc` for
+    /// `/etc/hosts`.
+    fn is_valid_for(&self, layers: &[PathBuf]) -> bool {
         let Some(added) = layers.strip_suffix(self.layers.as_slice()) else {
             return false;
         };
         let is_untouched = |(target, _): &Target| {
-            let top = target.split('/').nth(1).unwrap_or_default();
-            let mut entries = added.iter().map(|layer| layer.join(top).symlink_metadata());
+            let top_directory = target.split('/').nth(1).unwrap_or_default();
+            let mut entries = added.iter().map(|layer| layer.join(top_directory).symlink_metadata());
             entries.all(|entry| entry.is_err_and(|error| error.kind() == io::ErrorKind::NotFound))
         };
         !self.follows_symlinks && self.targets.iter().all(is_untouched)

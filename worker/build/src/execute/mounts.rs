@@ -41,7 +41,8 @@ impl<'a> Mounts<'a> {
         }
     }
 
-    /// `input` belongs to the mount's source, and `chain` has the layers of the step.
+    /// Prepares one mount. `input` is what the step's cache key has read of the mount's source, if the mount has one.
+    /// `chain` has the layers on which the step runs.
     pub(super) async fn add(
         &mut self,
         mount: &Mount,
@@ -49,10 +50,12 @@ impl<'a> Mounts<'a> {
         chain: &LayerChain,
     ) -> Result<(), BuildError> {
         match (&mount.kind, input) {
+            // The source is in a context, which has no directory on the host, so its files are copied.
             (MountKind::Bind { .. }, Some(Input { files: Some(files), .. })) => {
                 let source = self.copy(files).await?;
                 self.bind(&mount.target, &source, mount.writable);
             }
+            // The source is in a stage or an image, whose layers are mounted directly.
             (MountKind::Bind { from, source }, _) => {
                 let chain = self.job.snapshot(from).await?.chain;
                 let Some(entry) = stat(&chain, source).await? else {
@@ -77,6 +80,7 @@ impl<'a> Mounts<'a> {
                 self.bind(&mount.target, &source, mount.writable);
             }
             (MountKind::Tmpfs { size }, _) => {
+                // The tmpfs gets the mode of the directory that it covers.
                 let mode = stat(chain, &mount.target).await?.map(|covered| covered.mode);
                 let options = ["exec", if mount.writable { "rw" } else { "ro" }]
                     .map(str::to_owned)
@@ -162,7 +166,7 @@ impl<'a> Mounts<'a> {
         target: &str,
         input: Option<Input>,
     ) -> Result<PathBuf, BuildError> {
-        // A directory that was created for another owner, mode or first content would be of no use.
+        // The seed is the files that `from=` names as the cache's first content.
         let CacheMount {
             id,
             owner: (uid, gid),
@@ -170,9 +174,11 @@ impl<'a> Mounts<'a> {
             seed,
             ..
         } = cache;
-        let name = match seed.as_ref().zip(input) {
-            Some(((_, source), input)) => format!("{}:{source:?}:{id}", Digest::sha256(&input.digest)),
-            None => format!("{uid}:{gid}:{mode:o}:{id}"),
+        // The directory's name includes the seed, or else the owner and mode. A directory that was created with other
+        // values would be of no use to this mount.
+        let name = match (seed, input) {
+            (Some((_, source)), Some(input)) => format!("{}:{source:?}:{id}", Digest::sha256(&input.digest)),
+            (None, _) | (_, None) => format!("{uid}:{gid}:{mode:o}:{id}"),
         };
         let description = format!("cached mount {target:?} with id {id:?}");
         let directory = self
@@ -187,7 +193,7 @@ impl<'a> Mounts<'a> {
             set_owner_and_mode(&path, *uid, *gid, *mode)?;
             return Ok(path);
         };
-        // The content appears all at once, so that no step finds part of it.
+        // The seed is copied elsewhere and then renamed to this subdirectory, so that no step finds only part of it.
         path.push("content");
         let _filling = self.job.resources.cache_locks.get(&name).lock_owned().await;
         if !path.exists() {

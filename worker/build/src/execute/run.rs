@@ -22,7 +22,8 @@ use crate::plan::{MountKind, Origin, RunCommand};
 use crate::resources::blocking;
 use crate::select::Query;
 
-/// Returns one input for each mount with a source. That of a stage or an image covers all of its layers.
+/// Returns one input for each mount with a source. For a context, its digest covers the mounted files. For a stage or
+/// an image, it covers all layers.
 pub(super) async fn inputs(job: &Job, run: &RunCommand) -> Result<Vec<Input>, BuildError> {
     let mut inputs = Vec::new();
     for (from, source) in run.sources() {
@@ -37,6 +38,7 @@ pub(super) async fn inputs(job: &Job, run: &RunCommand) -> Result<Vec<Input>, Bu
     Ok(inputs)
 }
 
+/// Runs the command on top of `chain`, and returns the chain with the new layer.
 pub(super) async fn execute(
     job: &Job,
     chain: &LayerChain,
@@ -44,7 +46,8 @@ pub(super) async fn execute(
     inputs: Vec<Input>,
     step: &Arc<Step>,
 ) -> Result<LayerChain, BuildError> {
-    // Before the permit, so that a step that waits for a cache does not keep others from running.
+    // The cache locks are taken before the permit, so that a step that waits for a cache does not keep others from
+    // running.
     let _locks = job
         .client
         .unless_cancelled(async { Ok(lock_caches(job, run).await) })
@@ -63,14 +66,15 @@ pub(super) async fn execute(
     }
     let prepared = std::mem::take(&mut mounts.prepared);
     let mut targets = std::mem::take(&mut mounts.targets);
+    // Secrets and scripts need a file as their mount point, and volumes need a directory.
     targets.extend(spec.files.iter().map(|file| (file.path.clone(), false)));
     targets.extend(run.volumes.iter().map(|path| (path.clone(), true)));
-    let directories = Arc::clone(&workspace);
+    let shared_workspace = Arc::clone(&workspace);
     let layers = chain.lower_dirs();
     let previous = job.replace_mount_points(None);
     let (rootfs, mount_points) = blocking(move || {
-        let mount_points = MountPoints::prepare(previous, Arc::clone(&directories), layers, targets)?;
-        Ok((rootfs(&directories, &mount_points)?, mount_points))
+        let mount_points = MountPoints::prepare(previous, Arc::clone(&shared_workspace), layers, targets)?;
+        Ok((rootfs(&shared_workspace, &mount_points)?, mount_points))
     })
     .await?;
 
@@ -83,8 +87,8 @@ pub(super) async fn execute(
     if exit.code() != 0 {
         return Err(command_failure(run, &exit));
     }
-    // The next step can reuse the mount points. They keep this step's workspace, so they are dropped if that may hold
-    // large copies for bind mounts.
+    // Save the mount points for the next step. They keep this step's workspace on disk, so they are not saved if a
+    // mount has a source, whose copy in the workspace may be large.
     if run.sources().next().is_none() {
         job.replace_mount_points(Some(mount_points));
     }
@@ -142,7 +146,7 @@ async fn container_spec(job: &Job, run: &RunCommand) -> Result<ContainerSpec, Bu
         working_dir: Some(run.working_dir.clone()),
         ..job.container_spec(run.network)
     };
-    // Commands write the host name into files, so a random one would make layers differ.
+    // The default host name is fixed, because commands write it into files, and a random one would make layers differ.
     spec.hostname.get_or_insert_with(|| HOSTNAME.to_owned());
     if let (Some(script), Some(path)) = (&run.script, run.args.first()) {
         spec.files.push(MemoryFile {

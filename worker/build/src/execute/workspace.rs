@@ -17,6 +17,7 @@ use crate::error::BuildError;
 /// A directory on the store's file system. It is removed in the background when the last reference is dropped.
 pub(super) struct Workspace {
     path: PathBuf,
+    /// `None` only after `drop` has handed it to a background task.
     directory: Option<TempDir>,
     tasks: TaskTracker,
 }
@@ -34,7 +35,8 @@ impl Workspace {
         }))
     }
 
-    /// Creates a subdirectory. An overlay's root has the mode of its upper directory, so it must not depend on the umask.
+    /// Creates a subdirectory with mode 0755, whatever the umask, because an overlay's root gets the mode of its upper
+    /// directory.
     pub(super) fn create(&self, name: &str) -> Result<PathBuf, BuildError> {
         let path = self.path.join(name);
         let created = fs::create_dir(&path).and_then(|()| fs::set_permissions(&path, Permissions::from_mode(0o755)));
@@ -42,7 +44,8 @@ impl Workspace {
         Ok(path)
     }
 
-    /// Mounts the layers under a new upper directory, and returns both. The mount ends when the root is dropped.
+    /// Mounts the layers with a new upper directory called `name`. Returns the mount's root and the path of that
+    /// directory. The mount ends when the root is dropped.
     pub(super) fn mount(&self, layers: &[PathBuf], name: &str) -> Result<(Root, PathBuf), BuildError> {
         let directory = self.create(name)?;
         let work = self.create(&format!("{name}.work"))?;
@@ -57,11 +60,10 @@ impl Workspace {
     /// Adds [`UPPER`], which must be unmounted, to the chain. An empty directory adds no layer.
     pub(super) async fn commit(&self, job: &Job, chain: &LayerChain) -> Result<LayerChain, BuildError> {
         let upper = self.path.join(UPPER);
-        if fs::read_dir(&upper)
-            .map_err(BuildError::io("read the step's layer"))?
-            .next()
-            .is_none()
-        {
+        let mut entries = fs::read_dir(&upper).map_err(BuildError::io("read the step's layer"))?;
+        let is_empty = entries.next().is_none();
+        drop(entries);
+        if is_empty {
             return Ok(chain.clone());
         }
         job.client

@@ -38,8 +38,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Copies a directory's contents into `destination`. A file is copied into it if it is a directory or
-    /// `into_directory` is set, and otherwise becomes it.
+    /// Copies a selection to `destination`. For a directory, it copies the contents. A file goes into `destination` if
+    /// that is an existing directory or `into_directory` is set, and is otherwise written under that name.
     pub(super) fn copy(
         &self,
         tree: &dyn Tree,
@@ -54,9 +54,11 @@ impl<'a> Writer<'a> {
             ..self.options()
         };
         let mut extractor = Extractor::new(self.root, Path::new("/"), options);
-        // The first path that was written of each file with several hard links.
+        // For each source inode with several hard links, the first path that was written. The other names become links
+        // to it.
         let mut links = HashMap::new();
-        let mut add = |entry: &Entry, source: &[u8], path: Vec<u8>| {
+        // Writes the entry that is at `source` in the tree to `path` in the root.
+        let mut write_entry = |entry: &Entry, source: &[u8], path: Vec<u8>| {
             self.check_cancelled()?;
             let mut entry = Entry { path, ..entry.clone() };
             if let Some(chmod) = self.chmod
@@ -86,7 +88,7 @@ impl<'a> Writer<'a> {
             if into_directory || self.is_directory(&target) {
                 target = join(&target, name);
             }
-            add(top, &top.path, target)?;
+            write_entry(top, &top.path, target)?;
         } else {
             // Only the contents are copied: the destination never gets the source's owner or mode.
             match self.root.stat(&rooted(&target)) {
@@ -96,15 +98,16 @@ impl<'a> Writer<'a> {
                         "cannot copy to non-directory: {destination}"
                     )));
                 }
+                // The destination is missing. An octal `--chmod` applies to it too, so it is written as an entry.
                 Err(_) if matches!(self.chmod, Some(Chmod::Octal(_))) => {
-                    add(&new_entry(EntryKind::Directory, ""), &top.path, target.clone())?
+                    write_entry(&new_entry(EntryKind::Directory, ""), &top.path, target.clone())?
                 }
                 Err(_) => self.create_directories(destination)?,
             }
             for entry in contents {
                 let path = join(&target, &entry.path);
                 if !self.is_link_to_directory(entry, &path) {
-                    add(entry, &join(&top.path, &entry.path), path)?;
+                    write_entry(entry, &join(&top.path, &entry.path), path)?;
                 }
             }
         }
@@ -121,6 +124,7 @@ impl<'a> Writer<'a> {
             return Ok(false);
         };
         let mut archive = TarReader::new(BufReader::with_capacity(BUFFER_BYTES, input));
+        // Only reading the first header shows whether the file is a tar archive. Its error matters only if so.
         let first = archive.next_entry();
         if !archive.is_tar() {
             return Ok(false);
@@ -140,7 +144,7 @@ impl<'a> Writer<'a> {
         let mut next = first.map_err(|error| malformed(&error))?;
         while let Some(entry) = next {
             self.check_cancelled()?;
-            // An empty entry without a name stands for the destination.
+            // Skip an empty entry without a name. It stands for the destination, which keeps its owner and mode.
             if entry.size > 0 || !matches!(entry.path.as_slice(), b"" | b".") {
                 extractor
                     .add(&entry, archive.by_ref())
@@ -166,7 +170,8 @@ impl<'a> Writer<'a> {
             .is_ok_and(|entry| entry.kind == EntryKind::Directory)
     }
 
-    /// Returns whether a directory would replace a symlink to one, such as `/lib`. Its contents then go through the link.
+    /// Returns whether `entry` is a directory and `path` is a symlink to a directory, as `/lib` often is. The caller
+    /// then keeps the link, and writes the directory's contents through it.
     fn is_link_to_directory(&self, entry: &Entry, path: &[u8]) -> bool {
         entry.kind == EntryKind::Directory
             && self

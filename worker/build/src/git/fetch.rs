@@ -45,7 +45,7 @@ pub(crate) async fn fetch(
         let section = format!("http.{scheme}://{}/", source.authority());
         git.settings
             .push((format!("{section}.extraHeader"), format!("Authorization: {header}")));
-        // After a redirect, git would send the header to the new server.
+        // Redirects are turned off, because git would send the header to the new server.
         git.settings
             .push((format!("{section}.followRedirects"), "false".to_owned()));
     }
@@ -62,16 +62,18 @@ pub(crate) async fn fetch(
     git.check_out(source).await.map_err(in_repository)?;
 
     let file = resources.temp_file()?;
-    let owned = source.clone();
+    let owned_source = source.clone();
     let read = blocking(move || {
-        let context = read_checkout(&git.directory, &owned, file);
+        let context = read_checkout(&git.directory, &owned_source, file);
         drop(directory);
         context
     });
     read.await.map_err(in_repository)
 }
 
-/// Returns the value of the `Authorization` header, from the URL or from the secrets that BuildKit reads.
+/// Returns the value of the `Authorization` header. It comes from the login in the URL, or else, as in BuildKit, from
+/// the first of these secrets that the client has: `GIT_AUTH_HEADER.HOST`, `GIT_AUTH_TOKEN.HOST`, `GIT_AUTH_HEADER` and
+/// `GIT_AUTH_TOKEN`.
 async fn authorization(source: &GitSource, client: &dyn ClientServices) -> Result<Option<String>, BuildError> {
     let basic = |login: &str| format!("Basic {}", STANDARD.encode(login));
     if source.login.is_some() || !is_http(&source.remote) {
@@ -135,7 +137,8 @@ impl Git {
         }
         self.run(&["checkout", "--quiet", "--detach", commit]).await?;
         if !source.skips_submodules && self.directory.join(".gitmodules").exists() {
-            // Not shallow, because some servers give out only the tips of branches that way.
+            // Submodules are fetched with their history, because in a shallow fetch some servers give out only the tips
+            // of branches.
             self.run(&["submodule", "--quiet", "update", "--init", "--recursive"])
                 .await?;
         }
@@ -146,7 +149,7 @@ impl Git {
         Ok(())
     }
 
-    /// Returns a local name for the ref.
+    /// Fetches the ref, without its history if possible. Returns the name by which later commands can refer to it.
     async fn fetch_revision<'a>(&self, reference: &'a str) -> Result<&'a str, BuildError> {
         let refspec = format!("{}:{FETCHED}", if reference.is_empty() { "HEAD" } else { reference });
         match self
@@ -159,7 +162,7 @@ impl Git {
                 .run(&["fetch", "--quiet", "--tags", "origin"])
                 .await
                 .map(|_| reference),
-            // A server of static files cannot cut the history off.
+            // A server of static files does not support shallow fetches, so the ref is fetched with its history.
             Err(error) if error.message.contains("shallow") => self
                 .run(&["fetch", "--quiet", "--", "origin", &refspec])
                 .await
@@ -168,7 +171,7 @@ impl Git {
         }
     }
 
-    /// Returns the standard output.
+    /// Runs `git` with these arguments, and returns its standard output. A failure quotes its standard error.
     async fn run(&self, arguments: &[&str]) -> Result<String, BuildError> {
         let mut command = Command::new("git");
         command.args(arguments).current_dir(&self.directory).process_group(0);
@@ -223,7 +226,7 @@ impl Drop for ProcessGroup {
     }
 }
 
-/// Reads a pipe to its end, and returns the start.
+/// Reads a pipe to its end, and returns only the first `GIT_OUTPUT_BYTES_MAX` bytes, with `...` if there were more.
 async fn read_start(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<String> {
     let mut pipe = pipe.ok_or(io::ErrorKind::BrokenPipe)?;
     let mut start = Vec::new();
@@ -234,7 +237,8 @@ async fn read_start(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<String> 
     Ok(String::from_utf8_lossy(&start).into_owned())
 }
 
-/// Blocks. A symlink in the subdirectory's path is resolved inside the checkout.
+/// Copies the source's subdirectory of the checkout into a context that is stored in `file`. Blocks. A symlink in the
+/// subdirectory's path is resolved inside the checkout.
 fn read_checkout(directory: &Path, source: &GitSource, file: File) -> Result<Context, BuildError> {
     let root = Root::open(directory).map_err(BuildError::io("open the checkout"))?;
     let excludes = if source.keep_git_dir {
@@ -256,7 +260,8 @@ fn read_checkout(directory: &Path, source: &GitSource, file: File) -> Result<Con
     let mut spool = Spool::new(file);
     for entry in selection.contents {
         let path = join(&selection.top.path, &entry.path);
-        // Git records only whether a file is executable. The rest of its mode comes from the daemon's umask.
+        // Git records only whether a file is executable. The rest of its mode comes from the daemon's umask, so it is
+        // replaced with a fixed one.
         let mode = match entry.kind {
             EntryKind::Symlink => 0o777,
             _ if entry.mode & 0o100 != 0 => 0o755,
@@ -276,7 +281,9 @@ fn read_checkout(directory: &Path, source: &GitSource, file: File) -> Result<Con
     spool.finish()
 }
 
+/// The local ref that receives the fetched commit.
 const FETCHED: &str = "refs/build/source";
+/// The variables that `git` inherits from the daemon.
 const INHERITED: [&str; 4] = ["PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", "GIT_SSL_CAINFO"];
 const ENVIRONMENT: [(&str, &str); 6] = [
     ("GIT_ALLOW_PROTOCOL", "http:https:ssh:git"),
@@ -286,7 +293,8 @@ const ENVIRONMENT: [(&str, &str); 6] = [
     ("GIT_SSH_COMMAND", SSH),
     ("HOME", "/dev/null"),
 ];
-/// A server that /etc/ssh/ssh_known_hosts lists must have that key. As in BuildKit, any other server is accepted.
+/// The SSH command for `git`. If /etc/ssh/ssh_known_hosts lists a server, the server must present that key. As in
+/// BuildKit, any other server is accepted.
 const SSH: &str = "ssh -F /dev/null -o BatchMode=yes -o IdentityFile=none -o LogLevel=ERROR \
                    -o StrictHostKeyChecking=accept-new -o UserKnownHostsFile=/dev/null";
 const SETTINGS: [(&str, &str); 3] = [
@@ -294,6 +302,7 @@ const SETTINGS: [(&str, &str); 3] = [
     ("core.logAllRefUpdates", "false"),
     ("maintenance.auto", "false"),
 ];
+/// Texts in the errors of `git`, each with the advice that is appended. `returned error: 30` matches HTTP redirects.
 const HINTS: [(&str, &str); 3] = [
     (
         "could not read Username",

@@ -1,6 +1,7 @@
-//! Parses `REMOTE[?OPTION=VALUE&...][#REF[:SUBDIRECTORY]]`. No I/O.
+//! Parses a Git URL of the form `REMOTE[?OPTION=VALUE&...][#REF[:SUBDIRECTORY]]`. No I/O.
 //!
-//! Invariant: `git` and `ssh` cannot take the remote or the ref for an option, or the ref for a refspec.
+//! Invariant: a parsed source is safe on a command line. `git` and `ssh` cannot mistake its remote or its ref for an
+//! option, and `git` cannot mistake its ref for a refspec.
 
 use serde::Serialize;
 
@@ -31,7 +32,8 @@ impl GitSource {
             .map_err(|reason| BuildError::invalid(format!("invalid Git URL {:?}: {reason}", redact(url))))
     }
 
-    /// Returns `None` unless a context's URL names a repository. Unlike `ADD`, it may leave out GitHub's scheme.
+    /// Parses the URL of a build context. Returns `None` unless it names a repository. Unlike a source of `ADD`, a
+    /// context may begin with `github.com/`, without a scheme.
     pub(crate) fn of_context(url: &str) -> Result<Option<Self>, BuildError> {
         if url.starts_with("github.com/") {
             return Self::parse(&format!("https://{url}")).map(Some);
@@ -59,6 +61,7 @@ impl GitSource {
             .filter(|option| !option.is_empty())
             .try_for_each(|option| source.set_option(option))?;
 
+        // The user and the host must not begin like an option. A bracket begins an IPv6 address.
         let is_name = |name: &str| name.starts_with(|char: char| char.is_alphanumeric() || "_[".contains(char));
         if !is_url(remote) || remote.contains(char::is_control) || !source.authority().split('@').all(is_name) {
             return Err("write http://, https://, ssh:// or git:// and a host, or USER@HOST:PATH".to_owned());
@@ -81,14 +84,14 @@ impl GitSource {
             "0" | "false" => Ok(false),
             _ => Err(format!("invalid {key} value {value:?}: use true or false")),
         };
-        let below = |prefix: &str| format!("{prefix}{}", value.strip_prefix(prefix).unwrap_or(&value));
+        let with_prefix = |prefix: &str| format!("{prefix}{}", value.strip_prefix(prefix).unwrap_or(&value));
         match key {
             "keep-git-dir" => self.keep_git_dir = boolean()?,
             "submodules" => self.skips_submodules = !boolean()?,
             _ if value.is_empty() => return Err(format!("query {key:?} has no value")),
             "ref" => set_once(&mut self.reference, value)?,
-            "branch" => set_once(&mut self.reference, below("refs/heads/"))?,
-            "tag" => set_once(&mut self.reference, below("refs/tags/"))?,
+            "branch" => set_once(&mut self.reference, with_prefix("refs/heads/"))?,
+            "tag" => set_once(&mut self.reference, with_prefix("refs/tags/"))?,
             "subdir" => set_once(&mut self.subdirectory, relative(&value))?,
             "checksum" | "commit" => self.set_checksum(&value).map_err(|error| error.message)?,
             _ => {
@@ -110,11 +113,12 @@ impl GitSource {
 
     /// Returns `[USER@]HOST[:PORT]`.
     pub(super) fn authority(&self) -> &str {
-        let scp_style = self.remote.split_once(':').filter(|(_, rest)| !rest.starts_with("//"));
-        scp_style.map_or_else(
-            || self.remote.split('/').nth(2).unwrap_or_default(),
-            |(authority, _)| authority,
-        )
+        match self.remote.split_once(':') {
+            // `USER@HOST:PATH`
+            Some((authority, rest)) if !rest.starts_with("//") => authority,
+            // `SCHEME://AUTHORITY/PATH`
+            Some(_) | None => self.remote.split('/').nth(2).unwrap_or_default(),
+        }
     }
 
     pub(crate) fn for_policy(&self) -> Source<'_> {
@@ -134,6 +138,7 @@ fn decode(text: &str) -> String {
     percent_decode(text).unwrap_or_else(|| text.to_owned())
 }
 
+/// Sets a field that is still empty. Fails if another part of the URL has given it a different value.
 fn set_once(field: &mut String, value: String) -> Result<(), String> {
     if !field.is_empty() && *field != value {
         return Err(format!("{field:?} conflicts with {value:?}: give only one"));

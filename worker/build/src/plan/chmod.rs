@@ -10,9 +10,10 @@ pub(crate) enum Chmod {
     Symbolic(Vec<Clause>),
 }
 
+/// One operation of a symbolic mode, such as the `go+r` in `go+r-w`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Clause {
-    /// The bits of the users that it concerns.
+    /// The mode bits that belong to the clause's users (`u`, `g`, `o` or `a`).
     mask: u32,
     operator: char,
     permissions: String,
@@ -32,30 +33,45 @@ impl Chmod {
         parsed.ok_or_else(|| BuildError::invalid(format!("invalid chmod parameter: '{text}': {remedy}")))
     }
 
+    /// Returns the new mode of an entry that has `mode`.
     pub(crate) fn apply(&self, mode: u32, is_directory: bool) -> u32 {
-        let change = |current: u32, clause: &Clause| {
-            let bits = |permission| match permission {
+        match self {
+            Self::Octal(mode) => *mode,
+            Self::Symbolic(clauses) => {
+                let is_executable = is_directory || mode & 0o111 != 0;
+                clauses
+                    .iter()
+                    .fold(mode, |current, clause| clause.apply(current, is_executable))
+            }
+        }
+    }
+}
+
+impl Clause {
+    /// Returns the mode after this clause. `X` counts only if the entry `is_executable` before the first clause.
+    fn apply(&self, mode: u32, is_executable: bool) -> u32 {
+        let mut bits = 0;
+        for permission in self.permissions.chars() {
+            bits |= match permission {
                 'r' => 0o444,
                 'w' => 0o222,
                 'x' => 0o111,
-                'X' if is_directory || mode & 0o111 != 0 => 0o111,
+                'X' if is_executable => 0o111,
                 's' => 0o6000,
                 't' => 0o1000,
-                'u' => ((current >> 6) & 7) * 0o111,
-                'g' => ((current >> 3) & 7) * 0o111,
-                'o' => (current & 7) * 0o111,
+                // These copy the current permissions of one class of users. The product repeats them for all three.
+                'u' => ((mode >> 6) & 7) * 0o111,
+                'g' => ((mode >> 3) & 7) * 0o111,
+                'o' => (mode & 7) * 0o111,
                 _ => 0,
             };
-            let bits = clause.permissions.chars().map(bits).fold(0, |all, bits| all | bits) & clause.mask;
-            match clause.operator {
-                '+' => current | bits,
-                '-' => current & !bits,
-                _ => (current & !clause.mask) | bits,
-            }
-        };
-        match self {
-            Self::Octal(mode) => *mode,
-            Self::Symbolic(clauses) => clauses.iter().fold(mode, change),
+        }
+        bits &= self.mask;
+        match self.operator {
+            '+' => mode | bits,
+            '-' => mode & !bits,
+            // The operator is `=`.
+            _ => (mode & !self.mask) | bits,
         }
     }
 }
@@ -64,18 +80,18 @@ impl Chmod {
 fn clauses(text: &str) -> Option<Vec<Clause>> {
     const OPERATORS: [char; 3] = ['+', '-', '='];
     let (users, actions) = text.split_at(text.find(OPERATORS)?);
-    let bits = |user| match user {
-        'u' => Some(0o4700),
-        'g' => Some(0o2070),
-        'o' => Some(0o1007),
-        'a' => Some(0o7777),
-        _ => None,
-    };
-    let mask = users
-        .chars()
-        .try_fold(if users.is_empty() { 0o7777 } else { 0 }, |mask, user| {
-            Some(mask | bits(user)?)
-        })?;
+    // Naming no users means all of them.
+    let users = if users.is_empty() { "a" } else { users };
+    let mut mask = 0;
+    for user in users.chars() {
+        mask |= match user {
+            'u' => 0o4700,
+            'g' => 0o2070,
+            'o' => 0o1007,
+            'a' => 0o7777,
+            _ => return None,
+        };
+    }
     let operators = actions.chars().filter(|char| OPERATORS.contains(char));
     let clause = |(operator, permissions): (char, &str)| {
         let is_valid = permissions.chars().all(|permission| "rwxXstugo".contains(permission));
@@ -85,6 +101,7 @@ fn clauses(text: &str) -> Option<Vec<Clause>> {
             permissions: permissions.to_owned(),
         })
     };
+    // `actions` begins with an operator, so the first piece of the split is empty.
     operators.zip(actions.split(OPERATORS).skip(1)).map(clause).collect()
 }
 

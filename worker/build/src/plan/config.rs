@@ -44,7 +44,7 @@ pub(super) struct Editor {
 }
 
 impl Editor {
-    /// Returns the instruction as the image's history shows it.
+    /// Applies one instruction to the configuration. Returns the instruction as the image's history shows it.
     pub(super) fn apply(
         &mut self,
         image: &mut ImageConfig,
@@ -61,7 +61,8 @@ impl Editor {
                 format!("CMD {:?}", config.cmd.insert(words))
             }
             Setting::Entrypoint(command) => {
-                // The base image's command was meant for its own entrypoint.
+                // The base image's command was meant for its own entrypoint, so it is dropped unless this stage has set
+                // one.
                 if !self.has_cmd {
                     config.cmd = None;
                 }
@@ -137,7 +138,8 @@ pub(super) fn command_line(config: &ContainerConfig, command: &Command) -> Vec<S
     }
 }
 
-/// Expands `name=value ...` or `name value`, and returns the history's text. No value sees another of the instruction.
+/// Expands `name=value ...` or `name value`, calls `set` for each pair, and returns the text for the image's history.
+/// All values are expanded in the same scope, so in `ENV a=1 b=$a`, `b` gets the earlier value of `a`.
 fn assign(keyword: &str, text: &str, scope: &Scope, mut set: impl FnMut(&str, &str)) -> Result<String, BuildError> {
     let words: Vec<&str> = scope.split(text).collect();
     let pairs = if words.first().is_some_and(|first| first.contains('=')) {
@@ -219,6 +221,7 @@ fn health_check(instruction: &Instruction, command: Option<&Command>) -> Result<
         }
         Some(Command::Shell(text)) => vec!["CMD-SHELL".to_owned(), text.clone()],
     };
+    // A missing flag gives 0, which means the default. Any other duration must be at least a millisecond.
     let nanos = |name: &str| match instruction.flag(name).map_or(Ok(0), duration::parse_nanos) {
         Ok(nanos @ (0 | 1_000_000..)) => Ok(nanos),
         Ok(_) => Err(BuildError::invalid(format!(

@@ -17,13 +17,14 @@ use crate::select::Query;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct CopyFiles {
-    /// The cache key has the digest of the selected files instead.
+    /// Where the files come from. It is left out of the cache key, which has the digest of the selected files instead.
     #[serde(skip)]
     pub(crate) from: Origin,
     pub(crate) sources: Vec<CopySource>,
     /// An absolute path.
     pub(crate) destination: String,
-    /// The destination was written as a directory. If not, it still is one if it exists as one.
+    /// Whether the destination was written as a directory, such as `dir/` or `.`. Otherwise it counts as a directory
+    /// only if one exists at that path.
     pub(crate) into_directory: bool,
     /// `USER[:GROUP]`, as names or numbers.
     pub(crate) chown: Option<String>,
@@ -54,6 +55,7 @@ pub(crate) enum CopySource {
 }
 
 impl CopyFiles {
+    /// Returns the equivalent of `COPY --from=ORIGIN . /`.
     pub(crate) fn everything(from: Origin) -> Self {
         let sources = vec![CopySource::Files {
             query: Query::default(),
@@ -72,7 +74,8 @@ impl CopyFiles {
 }
 
 impl CopySource {
-    /// Returns the path that a client must send. Clients match wildcards within one component only.
+    /// Returns the path that a client must send for this source, if it reads files. Clients match wildcards within one
+    /// component only, so the path ends before the first component with `**`.
     pub(super) fn path_to_transfer(&self) -> Option<String> {
         let Self::Files { query, .. } = self else { return None };
         let path = query.full_path();
@@ -104,14 +107,14 @@ pub(super) fn plan_copy(
     destination: &str,
     scope: &Scope,
 ) -> Result<(String, Action), BuildError> {
-    let text = |name| expanded_flag(instruction, name, scope);
-    let boolean = |name| text(name)?.map(|value| parse_bool(name, &value)).transpose();
+    let text_flag = |name| expanded_flag(instruction, name, scope);
+    let boolean_flag = |name| text_flag(name)?.map(|value| parse_bool(name, &value)).transpose();
     let options = SourceOptions {
         is_add,
-        parents: boolean("parents")?.unwrap_or(false),
-        unpack: boolean("unpack")?,
-        keep_git_dir: boolean("keep-git-dir")?,
-        checksum: text("checksum")?,
+        parents: boolean_flag("parents")?.unwrap_or(false),
+        unpack: boolean_flag("unpack")?,
+        keep_git_dir: boolean_flag("keep-git-dir")?,
+        checksum: text_flag("checksum")?,
         excludes: instruction
             .flag_values("exclude")
             .map(|value| scope.expand(value))
@@ -119,14 +122,15 @@ pub(super) fn plan_copy(
     };
     // As with Docker's classic image store, `--link` writes into the stage. A layer made without the stage's files
     // would replace symlinks such as `/bin`, and reset the modes of directories such as `/tmp`.
-    let is_linked = boolean("link")?.unwrap_or(false);
+    let is_linked = boolean_flag("link")?.unwrap_or(false);
     scope
         .budget
         .charge(options.excludes.iter().map(String::len).sum::<usize>() * PATTERN_BYTES_PER_BYTE)?;
+    // The patterns are compiled here only to report a malformed one before the build starts.
     Matcher::new(&options.excludes)?;
     let mut history = vec![if is_add { "ADD" } else { "COPY" }.to_owned()];
     for name in ["from", "chown", "chmod"] {
-        if let Some(value) = text(name)? {
+        if let Some(value) = text_flag(name)? {
             history.push(format!("--{name}={value}"));
         }
     }
@@ -167,12 +171,12 @@ pub(super) fn plan_copy(
         check_literal_source(from)?;
     }
     let copy = CopyFiles {
-        from: stage.source(text("from")?.as_deref())?,
+        from: stage.source(text_flag("from")?.as_deref())?,
         sources: planned,
         destination: absolute(&stage.config().config.working_dir, &destination),
         into_directory: matches!(destination.rsplit('/').next(), Some("" | "." | "..")),
-        chown: text("chown")?,
-        chmod: text("chmod")?.as_deref().map(Chmod::parse).transpose()?,
+        chown: text_flag("chown")?,
+        chmod: text_flag("chmod")?.as_deref().map(Chmod::parse).transpose()?,
         replaces: is_linked || stage.request().is_classic,
     };
     Ok((format!("{} {destination}", history.join(" ")), Action::Copy(copy)))
@@ -188,6 +192,7 @@ fn expanded_flag(instruction: &Instruction, name: &str, scope: &Scope) -> Result
 }
 
 impl SourceOptions {
+    /// Plans one source, which is a Git repository, a URL or a path.
     fn source(&self, word: &str) -> Result<CopySource, BuildError> {
         if self.is_add && is_git(word) {
             let mut source = GitSource::parse(word)?;
@@ -212,7 +217,8 @@ impl SourceOptions {
                 unpack,
             });
         }
-        // With --parents, the directories after `/./` are kept, or all of them.
+        // With `--parents`, the destination gets the directories that follow `/./` in the source. Without that marker,
+        // it gets all of them.
         let (path, include) = if self.parents {
             let (path, kept) = word.split_once("/./").unwrap_or(("", word));
             (path, Some(relative(kept)).filter(|kept| !kept.is_empty()))

@@ -13,8 +13,9 @@ use crate::request::{BuildRequest, NamedContext};
 #[derive(Debug)]
 pub(super) struct Draft {
     pub(super) stage: Stage,
-    /// The stages, images and contexts that it reads, each with the line that does.
+    /// The stages, images and contexts that the stage reads, each with the line of the instruction that reads it.
     pub(super) uses: Vec<(Origin, usize)>,
+    /// The error that ended the planning. It fails the build only if the target needs this stage.
     pub(super) error: Option<BuildError>,
     /// The arguments that have a value which no `ENV` hides. Stages that are based on this one inherit them.
     pub(super) args: BTreeMap<String, String>,
@@ -22,6 +23,7 @@ pub(super) struct Draft {
     pub(super) history_bytes: usize,
 }
 
+/// Plans one stage. `earlier` has the drafts of all stages before it, so its length is this stage's index.
 pub(super) struct StagePlanner<'a> {
     pub(super) inputs: &'a Inputs<'a>,
     pub(super) earlier: &'a [Draft],
@@ -52,10 +54,12 @@ impl StagePlanner<'_> {
             return Ok(Origin::Context(None));
         };
         let file = self.inputs.file;
-        let named = file
+        // Prefer an earlier stage of this name. A later one is looked up only to report that it comes too late.
+        let stage_by_name = file
             .stage_named(name, self.earlier.len())
             .or_else(|| file.stage_named(name, file.stages.len()));
-        let stage = name.parse().ok().or(named);
+        let stage_by_number = name.parse::<usize>().ok();
+        let stage = stage_by_number.or(stage_by_name);
         let origin = match (self.named_context(name), stage) {
             (Some(origin), _) => origin,
             (None, Some(index)) if index < self.earlier.len() => Origin::Stage(index),
@@ -71,7 +75,8 @@ impl StagePlanner<'_> {
         Ok(origin)
     }
 
-    /// A context that is named like an image replaces it however the reference is spelled.
+    /// Returns the named context (`--build-context`) that replaces the stage or image `name`, if there is one. Image
+    /// references are compared after parsing, so `alpine` matches `docker.io/library/alpine`.
     pub(super) fn named_context(&self, name: &str) -> Option<Origin> {
         let reference = Reference::parse(name).ok();
         let is_same = |known: &str| known == name || (reference.is_some() && Reference::parse(known).ok() == reference);
@@ -97,7 +102,8 @@ impl StagePlanner<'_> {
     }
 }
 
-/// The images to pull are found before their variables are known, so a source's name must not depend on any.
+/// Refuses a variable in the value of `--from`. The planner must find the images to pull before it knows the variables
+/// that those images define.
 pub(super) fn check_literal_source(name: &str) -> Result<(), BuildError> {
     if name.contains('$') {
         let remedy = "define a stage with FROM and an ARG from the global scope, and use that";

@@ -32,7 +32,7 @@ use crate::select::Query;
 
 pub(crate) enum Planned {
     Ready(Plan),
-    /// The plan needs these images. Each has the line of an instruction that uses it.
+    /// The caller must get these images and plan again. Each comes with the line of an instruction that uses it.
     Needs(HashMap<ImageName, usize>),
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Stage {
     pub(crate) base: Origin,
     pub(crate) from: Step,
     pub(crate) steps: Vec<PlannedStep>,
-    /// After the last step. The history is still that of the image at the bottom.
+    /// The configuration after the last step. Its history is still that of the base image; the executor adds the steps.
     pub(crate) config: ImageConfig,
     pub(crate) ignores_cache: bool,
 }
@@ -134,15 +134,14 @@ pub(crate) fn plan(
         let draft = Draft::plan(&inputs, &drafts)?;
         drafts.push(draft);
     }
+    // A stage uses only earlier ones, so one backward pass finds all stages and images that the target needs.
     let mut needed = BTreeSet::from([target]);
     let mut missing = HashMap::new();
     for (index, draft) in drafts.iter().enumerate().rev() {
-        let uses = if needed.contains(&index) {
-            draft.uses.as_slice()
-        } else {
-            &[]
-        };
-        for (origin, line) in uses {
+        if !needed.contains(&index) {
+            continue;
+        }
+        for (origin, line) in &draft.uses {
             match origin {
                 Origin::Stage(earlier) => {
                     needed.insert(*earlier);
@@ -154,7 +153,7 @@ pub(crate) fn plan(
             }
         }
     }
-    // An error may only be due to the missing environment of an image.
+    // Missing images come before errors, because an error may be due only to a variable that such an image defines.
     if !missing.is_empty() {
         return Ok(Planned::Needs(missing));
     }
@@ -176,7 +175,7 @@ pub(crate) fn plan(
 }
 
 impl Plan {
-    /// Returns the paths that the steps read from a context, or none if they read all of it.
+    /// Returns the paths that the steps read from a context. An empty list means that they read all of it.
     pub(crate) fn context_paths(&self, name: Option<&str>) -> Vec<String> {
         let context = Origin::Context(name.map(str::to_owned));
         let mut paths = BTreeSet::new();
@@ -192,6 +191,7 @@ impl Plan {
                 Action::Copy(_) | Action::None | Action::Workdir { .. } => {}
             }
         }
+        // The empty path is the context's root.
         if paths.contains("") {
             Vec::new()
         } else {
@@ -248,6 +248,7 @@ fn global_args(
         "TARGETSTAGE".to_owned(),
         file.stages[target].name.clone().unwrap_or_else(|| "default".to_owned()),
     );
+    // The request may override a predefined argument.
     for (name, value) in &mut globals {
         if let Some(given) = request.args.get(name) {
             value.clone_from(given);

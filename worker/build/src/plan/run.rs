@@ -20,7 +20,8 @@ pub(crate) struct RunCommand {
     pub(crate) script: Option<String>,
     /// The image's environment and the declared arguments.
     pub(crate) env: Vec<String>,
-    /// Proxy arguments that the Dockerfile does not declare. They differ between hosts and may hold passwords.
+    /// Proxy arguments that the Dockerfile does not declare. They are left out of the cache key, because they differ
+    /// between hosts and may hold passwords.
     #[serde(skip)]
     pub(crate) proxies: Vec<String>,
     pub(crate) user: String,
@@ -55,7 +56,7 @@ pub(crate) struct Mount {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) enum MountKind {
     Bind {
-        /// The cache key has the digest of its files instead.
+        /// Left out of the cache key, which has the digest of the source's files instead.
         #[serde(skip)]
         from: Origin,
         /// A relative path.
@@ -125,7 +126,26 @@ pub(super) fn is_proxy(name: &str) -> bool {
         .any(|proxy| proxy.eq_ignore_ascii_case(name))
 }
 
-/// Returns the history's text and the action.
+/// Combines a command with its here-documents. Returns the command to run and, if the whole command is a here-document
+/// that begins with `#!`, that script.
+fn command_and_script(command: &Command, instruction: &Instruction) -> (Command, Option<String>) {
+    match (command, instruction.heredocs.as_slice()) {
+        (Command::Shell(text), [heredoc]) if heredoc.is_all_of(text) => {
+            let content = heredoc.content();
+            if content.starts_with("#!") {
+                // The script is mounted below /dev, which is a tmpfs, so its mount point leaves no trace in the layer.
+                let path = absolute("/dev/pipes", &heredoc.name);
+                (Command::Exec(vec![path]), Some(content))
+            } else {
+                (Command::Shell(content), None)
+            }
+        }
+        (Command::Shell(text), heredocs) => (Command::Shell(with_heredocs(text, heredocs)), None),
+        (Command::Exec(_), _) => (command.clone(), None),
+    }
+}
+
+/// Plans a `RUN` instruction. Returns the text for the image's history, and the action.
 pub(super) fn plan_run(
     stage: &mut StagePlanner<'_>,
     instruction: &Instruction,
@@ -133,25 +153,15 @@ pub(super) fn plan_run(
     scope: &Scope,
 ) -> Result<(String, Action), BuildError> {
     let config = &stage.config().config;
-    let (command, script) = match (command, instruction.heredocs.as_slice()) {
-        (Command::Shell(text), [only]) if only.is_all_of(text) => match only.content() {
-            // /dev is a tmpfs, so the mount point leaves no trace.
-            script if script.starts_with("#!") => {
-                (Command::Exec(vec![absolute("/dev/pipes", &only.name)]), Some(script))
-            }
-            script => (Command::Shell(script), None),
-        },
-        (Command::Shell(text), heredocs) => (Command::Shell(with_heredocs(text, heredocs)), None),
-        (exec, _) => (exec.clone(), None),
-    };
-    let args: Vec<String> = stage
+    let (command, script) = command_and_script(command, instruction);
+    let build_args: Vec<String> = stage
         .args()
         .iter()
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
     let mut env = config.env.clone();
     env.retain(|entry| !stage.args().contains_key(entry.split('=').next().unwrap_or(entry)));
-    env.extend_from_slice(&args);
+    env.extend_from_slice(&build_args);
     let mut run = RunCommand {
         args: command_line(config, &command),
         script,
@@ -188,15 +198,18 @@ pub(super) fn plan_run(
     {
         run.env.push(format!("SSH_AUTH_SOCK={}", first.target));
     }
-    let args = if args.is_empty() {
+    // As in Docker, the history shows the build arguments and their count: `RUN |2 A=1 B=2 COMMAND`.
+    let args_prefix = if build_args.is_empty() {
         String::new()
     } else {
-        format!("|{} {} ", args.len(), args.join(" "))
+        format!("|{} {} ", build_args.len(), build_args.join(" "))
     };
-    Ok((format!("RUN {args}{}", run.args.join(" ")), Action::Run(run)))
+    Ok((format!("RUN {args_prefix}{}", run.args.join(" ")), Action::Run(run)))
 }
 
-/// Programs disagree about the case of these variables, so each is set in both unless the request has both.
+/// Returns the request's proxy arguments as `NAME=value`, except those that the Dockerfile sets itself. Programs
+/// disagree about the case of these names, so each is set in upper and lower case, unless the request gives the two
+/// separately.
 fn proxies(given: &BTreeMap<String, String>, scope: &Scope) -> Vec<String> {
     let mut proxies = BTreeMap::new();
     for (name, value) in given.iter().filter(|(name, _)| is_proxy(name)) {
@@ -226,6 +239,7 @@ fn network(stage: &StagePlanner<'_>, instruction: &Instruction) -> Result<Networ
 /// The fields of one `--mount`. Each is removed when it is used, so that those that remain can be refused.
 struct Fields(BTreeMap<String, String>);
 
+/// Parses one `--mount` and adds it to the command's secrets, SSH sockets or other mounts.
 fn add_mount(stage: &mut StagePlanner<'_>, run: &mut RunCommand, text: &str) -> Result<(), BuildError> {
     let mut fields = Fields::parse(text)?;
     let kind = fields
@@ -278,8 +292,10 @@ fn add_mount(stage: &mut StagePlanner<'_>, run: &mut RunCommand, text: &str) -> 
             kind: mount,
         });
     }
-    // BuildKit accepts these where they have no meaning, and published Dockerfiles have them.
+    // These fields are tolerated where they have no meaning, because BuildKit accepts them and published Dockerfiles
+    // have them.
     let is_meaningless = |key: &str| matches!((kind.as_str(), key), (_, "id" | "env") | ("tmpfs", "from" | "source"));
+    // Any other field that is still left is unknown for this type.
     match fields.0.keys().find(|key| !is_meaningless(key)) {
         Some(key) => Err(BuildError::invalid(format!(
             "unexpected key '{key}' for mount type '{kind}'"
@@ -292,7 +308,7 @@ fn cache(stage: &mut StagePlanner<'_>, fields: &mut Fields, target: &str) -> Res
     let source = relative(&fields.take("source").unwrap_or_default());
     let has_owner_or_mode = ["uid", "gid", "mode"].iter().any(|key| fields.0.contains_key(*key));
     let seed = match fields.take("from") {
-        // As in BuildKit, this asks for a new directory.
+        // As in BuildKit, `from` with an owner or a mode but no `source` gives an empty directory, without a seed.
         Some(_) if source.is_empty() && has_owner_or_mode => None,
         Some(from) => Some((stage.source(Some(&from))?, source)),
         None if source.is_empty() => None,
@@ -351,9 +367,10 @@ fn secret(fields: &mut Fields, target: Option<String>) -> Result<Secret, BuildEr
 impl Fields {
     fn parse(text: &str) -> Result<Self, BuildError> {
         let field = |field: &str| {
-            let (key, value) = field
-                .split_once('=')
-                .map_or((field, None), |(key, value)| (key, Some(value)));
+            let (key, value) = match field.split_once('=') {
+                Some((key, value)) => (key, Some(value)),
+                None => (field, None),
+            };
             let key = key.to_ascii_lowercase();
             let key = match key.as_str() {
                 "src" => "source",
@@ -385,7 +402,7 @@ impl Fields {
 
     fn number(&mut self, key: &str, radix: u32) -> Result<Option<u32>, BuildError> {
         let parse = |value: String| {
-            // chown(2) reads the largest ID as "unchanged".
+            // The largest value is refused, because chown(2) reads that ID as "unchanged".
             let number = u32::from_str_radix(&value, radix)
                 .ok()
                 .filter(|number| *number < u32::MAX);

@@ -77,9 +77,13 @@ impl StagePlanner<'_> {
     fn plan(&mut self) -> Result<(), BuildError> {
         let inputs = self.inputs;
         let name = inputs.file.stages[self.earlier.len()].name.as_deref();
-        match name.and_then(|name| Some((name, self.named_context(name)?))) {
-            Some((name, replacement)) => self.start_from(name, replacement)?,
-            None => self.plan_instructions()?,
+        // A named context with the stage's name replaces the whole stage, including its instructions.
+        if let Some(name) = name
+            && let Some(replacement) = self.named_context(name)
+        {
+            self.start_from(name, replacement)?;
+        } else {
+            self.plan_instructions()?;
         }
         self.plan_labels()
     }
@@ -92,7 +96,7 @@ impl StagePlanner<'_> {
             config.env.insert(0, format!("PATH={PATH}"));
         }
         for trigger in config.on_build.take().unwrap_or_default() {
-            // Errors have the line of `FROM`.
+            // A line within the trigger would mislead, so it is dropped, and the error gets the line of `FROM`.
             let parsed = parse_instructions(&trigger, '\\').map_err(|error| BuildError { line: None, ..error })?;
             for mut instruction in parsed {
                 instruction.text.insert_str(0, "ONBUILD ");
@@ -106,6 +110,7 @@ impl StagePlanner<'_> {
         Ok(())
     }
 
+    /// Adds a last step with the request's labels, if this is the target stage.
     fn plan_labels(&mut self) -> Result<(), BuildError> {
         let inputs = self.inputs;
         let labels = &inputs.request.labels;
@@ -114,6 +119,7 @@ impl StagePlanner<'_> {
             let text = labels.iter().fold("LABEL".to_owned(), |text, (name, value)| {
                 format!("{text} {name}={value}")
             });
+            // Line 0 marks a step that is not in the Dockerfile.
             self.line = 0;
             self.push(&text, text.clone(), Action::None)?;
         }
@@ -146,6 +152,8 @@ impl StagePlanner<'_> {
         self.start_from(&name, base)
     }
 
+    /// Makes `base` the stage's base, and inherits its configuration. A context has no layers, so it is copied onto
+    /// `scratch` by a first step instead.
     fn start_from(&mut self, name: &str, base: Origin) -> Result<(), BuildError> {
         let inputs = self.inputs;
         inputs.budget.charge_for(&base)?;
@@ -188,6 +196,7 @@ impl StagePlanner<'_> {
                 let created_by = self
                     .editor
                     .apply(&mut self.draft.stage.config, instruction, setting, &scope)?;
+                // `ENV` hides an earlier `ARG` of the same name.
                 for name in self.editor.assigned.drain(..) {
                     self.draft.args.remove(&name);
                 }
@@ -203,6 +212,7 @@ impl StagePlanner<'_> {
                 (created_by, action)
             }
         };
+        // A source of `ADD` may be a URL with a password, which must not appear in the progress.
         let text = if matches!(action, Action::Copy(_)) {
             redact(&instruction.text)
         } else {
@@ -283,17 +293,20 @@ pub(super) fn arguments(
 ) -> Result<Vec<(String, Option<String>)>, BuildError> {
     let mut declared = Vec::new();
     for word in scope.split(text) {
-        let (name, default) = word
-            .split_once('=')
-            .map_or((word, None), |(name, default)| (name, Some(default)));
-        // The words of a trailing comment count as names, and may have an unmatched quote.
+        let (name, default) = match word.split_once('=') {
+            Some((name, default)) => (name, Some(default)),
+            None => (word, None),
+        };
+        // A name that cannot be expanded is kept as it is, because the words of a trailing comment count as names too,
+        // and may have an unmatched quote.
         let name = scope.expand(name).unwrap_or_else(|_| name.to_owned());
         if name.is_empty() {
             return Err(BuildError::invalid("ARG names can not be blank"));
         }
         let value = match (given.get(&name), default) {
+            (Some(value), _) => Some(value.clone()),
             (None, Some(default)) => Some(scope.expand(default)?),
-            (given, _) => given.or(inherited.get(&name)).cloned(),
+            (None, None) => inherited.get(&name).cloned(),
         };
         scope.budget.charge_for(&value)?;
         // A later default in the same instruction may use it.

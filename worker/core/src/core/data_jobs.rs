@@ -1,7 +1,9 @@
 //! Holds back data jobs, and the tasks that have a standby copy, until a quorum has confirmed the assignments.
+//!
+//! A deposed leader may send obsolete assignments. The leader renews a lease only after a quorum has confirmed it, so
+//! the core requests a renewal to get that confirmation.
 
 use super::WorkerCore;
-use crate::Action;
 use crate::outputs::Outputs;
 use crate::task::TaskMachine;
 
@@ -9,12 +11,13 @@ impl WorkerCore {
     pub(super) fn step_data_jobs(&mut self, out: &mut Outputs) {
         if self.moves.is_leader_confirmed() {
             out.actions.extend(self.data_jobs.step(out.now));
-        } else if self.revision.is_some()
-            && (!self.data_jobs.is_empty() || self.tasks.values().any(TaskMachine::has_standby))
-        {
-            let number = self.lease.request_renewal(out.now, &self.config.limits);
-            out.actions.extend(number.map(|number| Action::RenewLease { number }));
+        } else if self.revision.is_some() && self.has_work_awaiting_leader() {
+            self.request_renewal_if_due(out);
         }
+    }
+
+    fn has_work_awaiting_leader(&self) -> bool {
+        !self.data_jobs.is_empty() || self.tasks.values().any(TaskMachine::has_standby)
     }
 
     /// Returns whether the task must not start, because it may have failed over while this node was away.

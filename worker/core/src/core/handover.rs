@@ -1,4 +1,5 @@
-//! Makes a task with Compose's life cycle wait for the earlier tasks of its slot, whose files and addresses it gets.
+//! Makes a task with Compose's life cycle wait for the earlier tasks of its slot. The new task, their successor,
+//! continues the same Compose container, so it takes over their files and IP addresses.
 //!
 //! Invariant: of the tasks that share a container, at most one has a process or is about to get one.
 
@@ -34,9 +35,11 @@ fn holds_up(machine: &TaskMachine, successor: &Task) -> bool {
     if !is_same_slot || task.meta.created_at >= successor.meta.created_at {
         return false;
     }
-    // The managers give its addresses to the successor as soon as it has ended.
+    // The managers give a task's addresses to the successor as soon as the task has ended, so the successor must wait
+    // until the old endpoint is removed.
     let holds_addresses = machine.is_finished() && machine.endpoint.is_some();
-    // A container that was only created has mounted the files too.
+    // A task holds the files until it has finished. A container that was created but never started has mounted them
+    // too, and holds them until it is removed.
     let holds_files = !machine.is_finished() || machine.container == ContainerPhase::Created;
     holds_addresses || (holds_files && successor.shares_container_with(task))
 }

@@ -1,4 +1,5 @@
-//! At-most-one tasks, which run only while the managers renew this host's lease.
+//! Renews this host's lease while at-most-one tasks need it, and stops those tasks when the managers no longer renew
+//! it.
 
 use shoal_proto::model::Timestamp;
 
@@ -18,12 +19,10 @@ impl WorkerCore {
         if leased.peek().is_none() {
             return;
         }
-        if self.outbox.is_connected() {
-            out.actions.extend(
-                self.lease
-                    .request_renewal(out.now, limits)
-                    .map(|number| Action::RenewLease { number }),
-            );
+        if self.outbox.is_connected()
+            && let Some(number) = self.lease.request_renewal(out.now, limits)
+        {
+            out.actions.push(Action::RenewLease { number });
         }
         if self.lease.is_expired(out.now, limits) {
             for machine in leased.filter(|machine| machine.is_running() && machine.is_wanted()) {
@@ -34,9 +33,19 @@ impl WorkerCore {
         }
     }
 
+    /// Asks the leader to renew the lease, unless the last request is still recent.
+    pub(super) fn request_renewal_if_due(&mut self, out: &mut Outputs) {
+        if let Some(number) = self.lease.request_renewal(out.now, &self.config.limits) {
+            out.actions.push(Action::RenewLease { number });
+        }
+    }
+
+    /// Handles a granted renewal. It also shows that a quorum has confirmed the leader, which tasks with a standby copy
+    /// and contested floating addresses wait for.
     pub(super) fn lease_renewed(&mut self, number: u64, out: &mut Outputs) {
-        out.actions
-            .extend(self.lease.renewed(number).map(|until| Action::HoldLease { until }));
+        if let Some(until) = self.lease.renewed(number) {
+            out.actions.push(Action::HoldLease { until });
+        }
         let waiting = self
             .tasks
             .values()

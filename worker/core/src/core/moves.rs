@@ -6,7 +6,7 @@ use super::WorkerCore;
 use crate::outputs::Outputs;
 use crate::step::Step;
 use crate::task::TaskMachine;
-use crate::{Action, MoveInput, Operation};
+use crate::{MoveInput, Operation};
 
 impl WorkerCore {
     pub(super) fn on_move_input(&mut self, input: MoveInput, out: &mut Outputs) {
@@ -25,24 +25,26 @@ impl WorkerCore {
             out.actions.extend(self.moves.step(out.now, may_run));
         }
         if self.moves.needs_confirmation() {
-            let number = self.lease.request_renewal(out.now, &self.config.limits);
-            out.actions.extend(number.map(|number| Action::RenewLease { number }));
+            // The leader renews a lease only after a quorum has confirmed it.
+            self.request_renewal_if_due(out);
         }
         out.actions.extend(self.moves.report());
     }
 
-    /// Makes a task wait instead of mounting volumes that are fenced, have not arrived or may no longer be current.
+    /// Returns `Step::Wait` in place of a step that would mount volumes which the task must not use now: a move has
+    /// fenced (locked) them or has not delivered them yet, or they may have failed over to another node.
     pub(super) fn unless_volumes_are_held(&self, machine: &TaskMachine, step: Step) -> Step {
-        let mounts = matches!(
+        let mounts_volumes = matches!(
             step,
             Step::Perform(Operation::CreateContainer | Operation::StartContainer)
         );
         let is_held = || self.awaits_leader(machine) || machine.task().is_some_and(|task| self.moves.holds(task));
-        if mounts && is_held() { Step::Wait } else { step }
+        if mounts_volumes && is_held() { Step::Wait } else { step }
     }
 }
 
-/// Returns whether the machine may have a process in a slot that moves. An adopted container without a task may be in any.
+/// Returns whether the machine may have a process that belongs to a task for which `is_moved` holds. An adopted
+/// container without a known task could belong to any task, so it always counts.
 fn may_run_in(machine: &TaskMachine, is_moved: &dyn Fn(&Task) -> bool) -> bool {
     let is_starting = matches!(
         machine.operation,

@@ -1,7 +1,8 @@
-//! Ties the tasks that join namespaces (`shoal.namespaces`) to the tasks on this host that own them.
+//! Ties the tasks that join namespaces (`shoal.namespaces`), the joiners, to the tasks on this host that own those
+//! namespaces.
 //!
-//! A container is created and started only while its owners run. When one of them stops, a task that has started is
-//! stopped too and ends as shut down, so that the managers replace it whatever its restart policy.
+//! A joiner's container is created and started only while its owners run. When an owner stops, a joiner that has
+//! started is stopped too and ends as shut down, so that the managers replace it whatever its restart policy.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use crate::step::Step;
 use crate::task::{ContainerPhase, TaskMachine};
 use crate::{JoinedTasks, Operation};
 
-/// How long a killed task waits for the exit of its PID namespace's owner, which the kernel reports after its own.
+/// How long a killed joiner waits to learn whether the owner of its PID namespace has exited. The owner's exit kills
+/// the joiner, but the kernel reports the joiner's exit first.
 const OWNER_EXIT_WAIT: Duration = Duration::from_secs(1);
 
 /// The exit code after SIGKILL.
@@ -35,11 +37,14 @@ impl WorkerCore {
         match step {
             Step::End(_) => match killed_in_joined_pid_namespace(machine) {
                 Some(_) if has_lost_owner => Step::LoseOwner,
-                // The clock may have been set back since the exit.
+                // Wait briefly for the owner's exit. The distance is taken in both directions, because the clock may
+                // have been set back since the joiner's exit.
                 Some(at) if now.since(at).max(at.since(now)) < OWNER_EXIT_WAIT => Step::WaitUntil(at + OWNER_EXIT_WAIT),
                 Some(_) | None => step,
             },
+            // The container was created in namespaces that are gone, so it must be created again.
             Step::Perform(Operation::StartContainer) if has_lost_owner => Step::Perform(Operation::RemoveContainer),
+            // Record the owners before the container is created. If one is missing, report that once and wait.
             Step::Perform(Operation::CreateContainer) => match self.find_owners(machine) {
                 Ok(owners) if owners == machine.joined => step,
                 Ok(owners) => Step::Join(owners),
@@ -65,13 +70,14 @@ impl WorkerCore {
         Ok(owners)
     }
 
-    /// Prefers the newest task, because a start-first update is about to stop the other.
+    /// Returns a running task of `service` in the joiner's stack. During a start-first update there are two, and it
+    /// chooses the newer, because the older is about to stop.
     fn find_owner(&self, joiner: &Task, service: &str, needs_health: bool) -> Option<TaskId> {
         let is_up = |machine: &&TaskMachine| {
             let is_healthy_enough = machine.is_healthy() || !needs_health;
             machine.is_wanted() && keeps_running(machine) && is_healthy_enough
         };
-        let is_named = |task: &&Task| {
+        let is_of_service = |task: &&Task| {
             task.service_name.eq_ignore_ascii_case(service)
                 && task.service_labels.get(STACK_LABEL) == joiner.service_labels.get(STACK_LABEL)
         };
@@ -80,7 +86,7 @@ impl WorkerCore {
             .values()
             .filter(is_up)
             .filter_map(TaskMachine::task)
-            .filter(is_named);
+            .filter(is_of_service);
         candidates.max_by_key(|task| task.meta.created_at).map(|task| task.id)
     }
 }

@@ -13,6 +13,8 @@ use crate::task::ImageStatus;
 use crate::{Action, Failure, PullId};
 
 impl WorkerCore {
+    /// Returns whether there is a session with a leader that chooses the sources of images, as leaders do from format
+    /// version 5 on.
     pub(super) fn leader_distributes_images(&self) -> bool {
         self.leader_version >= Some(FormatVersion::V5)
     }
@@ -37,7 +39,8 @@ impl WorkerCore {
         if let Some(keep) = plan.keep.filter(|keep| *keep != self.assignments.kept_images) {
             Arc::make_mut(&mut self.assignments).kept_images = keep;
             self.images.assignments_changed();
-            // An empty set on disk would mean that no container is wanted. The first assignments are saved anyway.
+            // Before the first assignments, saving would write an empty set, which after a restart would mean that no
+            // container is wanted. The kept images are then saved later, with the first assignments.
             if self.has_assignments {
                 out.actions
                     .push(Action::PersistAssignments(Arc::clone(&self.assignments)));
@@ -63,7 +66,8 @@ impl WorkerCore {
         };
         for id in self.images.finish(pull) {
             if let Some(machine) = self.tasks.get_mut(&id) {
-                // Keep the failure count, because the step that failed before may be the next one.
+                // This does not reset the task's failure count, because the step that failed before may be the next
+                // one.
                 machine.image_arrived(&reference, image);
                 out.touched.insert(id);
             }
@@ -79,6 +83,7 @@ impl WorkerCore {
         }
     }
 
+    /// Passes a pull's progress or failure to the tasks that wait for it. A failure also ends the pull.
     fn tell_tasks(&mut self, pull: PullId, news: PullNews, out: &mut Outputs) {
         match news {
             PullNews::Status(status) => {

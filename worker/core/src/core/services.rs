@@ -32,10 +32,12 @@ impl WorkerCore {
                 continue;
             };
             if let Some(canary) = &service.canary {
-                // Together with the stable tasks, an unreachable canary is not kept as the last resort.
-                let mut all = service.backends.clone();
-                all.extend(canary.backends.clone());
-                if let Some(remaining) = self.connectable(&all, Traffic::Routed, None, |backend| backend.node)
+                // `connectable` keeps unreachable backends if no others remain. The canary's backends are therefore
+                // filtered together with the stable ones, so that an unreachable canary is dropped while a stable task
+                // can serve.
+                let mut all_backends = service.backends.clone();
+                all_backends.extend(canary.backends.clone());
+                if let Some(remaining) = self.connectable(&all_backends, Traffic::Routed, None, |backend| backend.node)
                     && let Some(canary) = &mut Arc::make_mut(service).canary
                 {
                     canary.backends.retain(|task, _| remaining.contains_key(task));
@@ -54,8 +56,11 @@ impl WorkerCore {
         }
     }
 
-    /// Filters out local tasks that take no such traffic and tasks on unreachable hosts. Returns `None` if nothing is
-    /// removed. `network` is `None` for the ingress network, which the probes themselves use.
+    /// Returns the backends in `tasks` that may receive `traffic`, or `None` if all of them may. It drops local tasks
+    /// that do not take such traffic, and tasks on unreachable hosts unless no others remain.
+    ///
+    /// `network` is the network that carries the connections, or `None` for the ingress network. The probes run on the
+    /// ingress network, so their result applies to it without a check of the host's tunnel.
     fn connectable<V: Clone>(
         &self,
         tasks: &BTreeMap<TaskId, V>,
@@ -80,7 +85,8 @@ impl WorkerCore {
         (remaining.len() < tasks.len()).then_some(remaining)
     }
 
-    /// Returns whether the network's traffic passes through the host's daemon, as it did before format version 15.
+    /// Returns whether the network's traffic to `host` stops while that host's daemon is down. That is so on an
+    /// encrypted network if the host runs the tunnel inside its daemon, as releases before format version 15 do.
     fn has_tunnel_in_daemon(&self, network: NetworkId, host: NodeId) -> bool {
         let is_encrypted = self
             .assignments

@@ -1,7 +1,7 @@
 //! Host shutdown: the core announces it, stops every task and starts nothing afterwards.
 //!
 //! A task that is still wanted is interrupted, not ended. If the managers replace it, it ends as shut down. Otherwise
-//! the next core starts it again, with or without a manager.
+//! the core that runs after the reboot starts it again, with or without a manager.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use crate::task::{ContainerPhase, TaskMachine};
 use crate::{Action, Operation};
 
 impl WorkerCore {
-    /// Returns whether the host is shutting down, no task has a process any more or is about to get one, and no floating
-    /// address is still worth waiting for.
+    /// Returns whether a host shutdown is complete: no task has a process or is about to get one, and the wait for
+    /// floating addresses to move to other hosts is over.
     #[must_use]
     pub fn is_shut_down(&self) -> bool {
         let has_process = |machine: &TaskMachine| {
@@ -28,8 +28,9 @@ impl WorkerCore {
         self.is_shutting_down && self.adopted && !awaits_handover && !self.tasks.values().any(has_process)
     }
 
-    /// Returns the longest stop grace period of the tasks that have not finished. That of a routed task counts twice,
-    /// because its open requests may use up one before the signal. The time for `shoal.pre-stop` is included.
+    /// Returns the longest time that an unfinished task may need to stop, and at least the default grace period. It
+    /// includes the time for `shoal.pre-stop`. A task with routes gets its grace period twice: once for its open
+    /// requests to finish, and once after the stop signal.
     #[must_use]
     pub fn longest_stop_grace(&self) -> Duration {
         let limits = &self.config.limits;

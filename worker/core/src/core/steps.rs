@@ -15,10 +15,12 @@ impl WorkerCore {
         if out.touched.is_empty() {
             return;
         }
-        // A change of one task may concern those that join its namespaces.
+        // Also step all tasks that join namespaces, because a touched task may be the owner of those namespaces.
         for id in std::mem::take(&mut out.touched).into_iter().chain(self.joiners.clone()) {
             while self.step_task(id, out) {}
         }
+        // Then step the tasks that wait for an earlier task of their slot. Each adds itself again if it must still
+        // wait.
         for id in std::mem::take(&mut self.successors) {
             while self.step_task(id, out) {}
         }
@@ -54,14 +56,18 @@ impl WorkerCore {
         self.apply_step(id, step, out)
     }
 
-    /// Returns whether removing a deleted task's container would delete anonymous volumes that a later task of its slot
-    /// has yet to take over. That happens when the first such task gets its container.
+    /// Returns whether a deleted task's container must be kept for its anonymous volumes.
+    ///
+    /// A later task of the same slot may mount named volumes that replace those anonymous ones. It takes their data
+    /// over when its container is created, and removing the old container before that would delete the data.
     fn awaits_takeover(&self, machine: &TaskMachine) -> bool {
-        let takes_over = |task: &Task| task.spec.container.mounts.iter().any(Mount::replaces_anonymous);
-        let Some(old) = machine.task().filter(|task| machine.withdrawn && !takes_over(task)) else {
+        let replaces_anonymous_volumes = |task: &Task| task.spec.container.mounts.iter().any(Mount::replaces_anonymous);
+        let Some(old) = machine.task() else { return false };
+        if !machine.withdrawn || replaces_anonymous_volumes(old) {
             return false;
-        };
-        let is_successor = |task: &Task| task.service == old.service && task.slot == old.slot && takes_over(task);
+        }
+        let is_successor =
+            |task: &Task| task.service == old.service && task.slot == old.slot && replaces_anonymous_volumes(task);
         let successors = self
             .tasks
             .values()
@@ -70,6 +76,7 @@ impl WorkerCore {
         successors.peek().is_some() && successors.all(|other| other.container == ContainerPhase::Absent)
     }
 
+    /// Applies a step to a task. Returns whether another step may follow at once.
     fn apply_step(&mut self, id: TaskId, step: Step, out: &mut Outputs) -> bool {
         let Some(machine) = self.tasks.get_mut(&id) else {
             return false;

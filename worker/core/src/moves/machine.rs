@@ -1,5 +1,9 @@
 //! The state machine of one move on its source or its target.
 //!
+//! The leader sets the move's phase, and [`State`] is what this node has done. The commit is the phase from which the
+//! target's copy is authoritative. The outcomes are the final phases: `Started`, `Aborted` and `Abandoned`. The fence
+//! keeps the source's copy from being started or changed, and publishing makes the target's copy usable.
+//!
 //! Before the commit, a step is tried once: its failure is reported, and the leader aborts the move. Later steps are
 //! retried until they succeed.
 //!
@@ -28,11 +32,12 @@ pub(super) struct MoveMachine {
     phase: MovePhase,
     state: State,
     running: Option<MoveStep>,
+    /// Whether `Cancel` has been issued for the running transfer.
     is_cancelled: bool,
     /// Why this node cannot do its part before the commit.
     failure: Option<String>,
-    /// Why the last step after the commit failed.
-    obstacle: Option<String>,
+    /// Why the last step after the commit failed. That step is being retried.
+    retry_error: Option<String>,
 }
 
 /// What this node has done.
@@ -52,12 +57,13 @@ enum State {
 }
 
 impl MoveMachine {
-    /// Creates the machine of a move of which the node `own` has no record.
-    pub(super) fn new(assignment: &MoveAssignment, own: NodeId) -> Self {
-        Self::with_state(assignment.subject.clone(), assignment.source == own, State::New)
+    /// Creates the machine of a move of which the node `this_node` has no record.
+    pub(super) fn new(assignment: &MoveAssignment, this_node: NodeId) -> Self {
+        Self::with_state(assignment.subject.clone(), assignment.source == this_node, State::New)
     }
 
-    /// Creates the machine of a move that an earlier process began. A transfer does not survive its process.
+    /// Creates the machine of a move that an earlier process began. A transfer does not survive its process, so the
+    /// move fails unless the target's copy was already verified.
     pub(super) fn from_record(record: &MoveRecord) -> Self {
         let state = match record.stage {
             MoveStage::Fenced => State::Fenced,
@@ -84,32 +90,35 @@ impl MoveMachine {
             running: None,
             is_cancelled: false,
             failure: None,
-            obstacle: None,
+            retry_error: None,
         }
     }
 
     pub(super) fn assign(&mut self, assignment: Arc<MoveAssignment>) {
         self.advance(assignment.phase);
         self.assignment = Some(assignment);
-        // The phase has passed the one in which this process would have begun.
-        let first = if self.is_source {
+        let starting_phase = if self.is_source {
             MovePhase::Checking
         } else {
             MovePhase::Copying
         };
-        if self.state == State::New && self.running.is_none() && self.phase > first {
+        // If this process has done nothing although the move is past the phase in which this node begins, an earlier
+        // process began the work, and it is lost.
+        let has_done_nothing = self.state == State::New && self.running.is_none();
+        if has_done_nothing && self.phase > starting_phase {
             self.failure.get_or_insert_with(|| RESTARTED.to_owned());
             if !self.is_source && self.phase == MovePhase::Committed {
-                self.obstacle = Some("the verified copy is missing".to_owned());
+                self.retry_error = Some("the verified copy is missing".to_owned());
             }
         }
     }
 
-    /// Records a phase. A deposed leader may send an earlier one.
+    /// Moves on to a later phase, unless an outcome has been reached. An earlier phase, which a deposed leader may
+    /// send, is ignored.
     pub(super) fn advance(&mut self, phase: MovePhase) {
         if !self.phase.is_outcome() && phase > self.phase {
             self.phase = phase;
-            self.obstacle = None;
+            self.retry_error = None;
             self.retry.succeeded();
         }
     }
@@ -118,12 +127,13 @@ impl MoveMachine {
         self.state == State::Finished
     }
 
+    /// Returns whether the move's subject is a standalone container, and not the volumes of a slot.
     pub(super) fn is_of_container(&self) -> bool {
         self.subject.slot().is_none()
     }
 
-    /// Returns whether the task's slot moves. A service that has joined the group during the move is known only by its
-    /// mounts.
+    /// Returns whether the move includes the task's slot. A service that has joined the moving group since the move
+    /// began is not listed in the subject, so its tasks are recognized by the volumes that they mount.
     pub(super) fn affects(&self, task: &Task) -> bool {
         let is_group = !self.subject.members().is_empty();
         let mounts_moved_volume = || {
@@ -218,11 +228,11 @@ impl MoveMachine {
         match result {
             Ok(()) => {
                 self.state = state;
-                self.obstacle = None;
+                self.retry_error = None;
                 self.retry.succeeded();
             }
             Err(reason) if is_retried => {
-                self.obstacle = Some(reason);
+                self.retry_error = Some(reason);
                 self.retry.failed(now, limits);
             }
             Err(reason) => self.failure = Some(reason),
@@ -234,6 +244,7 @@ impl MoveMachine {
             State::New => None,
             State::Offered | State::Fencing | State::Fenced => Some(MovePhase::Checking),
             State::Received => Some(MovePhase::Copying),
+            // A standalone container completes the phase `Committed` only once it has been started.
             State::Published if self.is_of_container() => Some(MovePhase::Stopping),
             State::Sent | State::Verified => Some(MovePhase::Stopping),
             State::Published | State::Started => Some(MovePhase::Committed),
@@ -242,7 +253,7 @@ impl MoveMachine {
         let error = if self.phase < MovePhase::Committed {
             &self.failure
         } else {
-            &self.obstacle
+            &self.retry_error
         };
         MoveReport {
             completed,

@@ -3,6 +3,10 @@
 //! A move has at most one step in progress on a node. Every step is idempotent, because the core repeats it after a
 //! failure or a restart. The shell keeps one durable record for each move, whose changes are synced before the step
 //! that makes them is reported as done.
+//!
+//! The subject of a move is the standalone container or the volumes that it transfers. The source fences the subject to
+//! keep it from being used or changed. The staging is the target's copy until it is published. The final pass copies
+//! what changed while the subject was still running.
 
 use std::fmt;
 use std::sync::Arc;
