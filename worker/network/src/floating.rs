@@ -1,8 +1,10 @@
 //! This host's floating addresses. The worker core decides which of them it holds and announces.
 //!
-//! They have a thread of their own, so that a failover does not wait for the network actor. It runs only while the host
-//! has an address. The routing mesh and the proxy answer on every local address, so neither is told. Invariant: only an
-//! address that carries this daemon's tag is removed.
+//! A floating address is an IP address that moves to another node when its holder fails. The addresses have a thread of
+//! their own, so that a failover does not wait for the network actor. That thread runs only while the host has a
+//! floating address. The routing mesh and the proxy answer on every local address, so neither needs to know about them.
+//!
+//! Invariant: only an address that carries this daemon's [`Tag`] is removed.
 
 mod announcer;
 mod holder;
@@ -52,7 +54,7 @@ impl FloatingAddresses {
     /// Returns the addresses that an earlier run left in the kernel.
     pub fn existing(&self) -> Result<BTreeSet<IpAddr>, NetworkError> {
         let tag = Tag::of_path(&self.exec_root);
-        let found = RouteChannel::open(0)
+        let found = RouteChannel::open_without_retiring()
             .and_then(|mut routes| routes.owned_addresses())
             .map_err(failed("list addresses"))?;
         Ok(found
@@ -62,19 +64,21 @@ impl FloatingAddresses {
             .collect())
     }
 
-    /// Watches why an address cannot be added, announced or removed. That is retried.
+    /// Watches the latest failure to add, announce or remove an address. The thread retries the operation, and the
+    /// value returns to `None` when it succeeds.
     #[must_use]
     pub fn error(&self) -> watch::Receiver<Option<String>> {
         self.error.subscribe()
     }
 
-    /// Replaces the addresses in the caller's network namespace, without waiting. `heard` is called when another host
-    /// announces one.
+    /// Replaces the addresses in the caller's network namespace, without waiting. `announced` has the addresses that
+    /// this host announces to its neighbours. `on_rival_announcement` is called when another host announces one of this
+    /// host's addresses.
     pub fn set(
         &self,
         roles: BTreeMap<IpAddr, FloatingRole>,
         announced: BTreeSet<IpAddr>,
-        heard: Box<dyn Fn(IpAddr) + Send>,
+        on_rival_announcement: Box<dyn Fn(IpAddr) + Send>,
     ) {
         let mut mailbox = lock(&self.mailbox);
         mailbox.next = Some(Wanted { roles, announced });
@@ -86,7 +90,7 @@ impl FloatingAddresses {
         let error = self.error.clone();
         let spawned = std::thread::Builder::new()
             .name("floating".to_owned())
-            .spawn(move || run(holder, &thread_mailbox, &error, &heard));
+            .spawn(move || run(holder, &thread_mailbox, &error, &on_rival_announcement));
         match spawned {
             Ok(thread) => mailbox.thread = Some(thread.thread().clone()),
             Err(error) => report(
@@ -97,12 +101,12 @@ impl FloatingAddresses {
     }
 }
 
-/// The thread. It ends once there is nothing to hold or to retry, or its owner has been dropped.
+/// Runs the thread. It ends once there is nothing to hold or to retry, or [`FloatingAddresses`] has been dropped.
 fn run(
     mut holder: Holder,
     mailbox: &Arc<Mutex<Mailbox>>,
     error: &watch::Sender<Option<String>>,
-    heard: &dyn Fn(IpAddr),
+    on_rival_announcement: &dyn Fn(IpAddr),
 ) {
     loop {
         let is_dropped = Arc::strong_count(mailbox) == 1;
@@ -115,21 +119,21 @@ fn run(
             return;
         }
         drop(state);
-        if let Some(outcome) = holder.tick(heard) {
+        if let Some(outcome) = holder.tick(on_rival_announcement) {
             report(error, outcome);
         }
         std::thread::park_timeout(FLOATING_TICK);
     }
 }
 
-/// Publishes and logs the outcome of a refresh, if it differs from the last one.
-fn report(last: &watch::Sender<Option<String>>, outcome: Result<(), NetworkError>) {
+/// Publishes and logs the outcome of a refresh, if it differs from the outcome that was published before.
+fn report(published_error: &watch::Sender<Option<String>>, outcome: Result<(), NetworkError>) {
     let error = outcome.err().map(|error| shoal_fs::chain(&error));
-    if *last.borrow() != error {
+    if *published_error.borrow() != error {
         if let Some(error) = &error {
             tracing::error!(error, "failed to maintain the floating addresses; retrying");
         }
-        last.send_replace(error);
+        published_error.send_replace(error);
     }
 }
 
@@ -137,15 +141,17 @@ fn report(last: &watch::Sender<Option<String>>, outcome: Result<(), NetworkError
 pub fn release_floating_addresses(exec_root: &Path) -> Result<BTreeSet<IpAddr>, NetworkError> {
     let found = FloatingAddresses::new(exec_root.to_owned()).existing()?;
     if !found.is_empty() {
+        // A new holder wants no addresses, so its refresh removes all that carry the tag.
         Holder::new(exec_root.to_owned()).refresh()?;
     }
     Ok(found)
 }
 
-/// Returns the floating addresses that any daemon has added to this host, which must not be taken for its own.
+/// Returns the floating addresses that any daemon has added to this host. They can move to another host, so callers
+/// exclude them when they look for the host's permanent addresses.
 #[must_use]
 pub fn floating_addresses() -> BTreeSet<IpAddr> {
-    let found = RouteChannel::open(0)
+    let found = RouteChannel::open_without_retiring()
         .and_then(|mut routes| routes.owned_addresses())
         .unwrap_or_default();
     found

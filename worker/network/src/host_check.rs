@@ -4,7 +4,6 @@
 //! kernels. That may load kernel modules. The host's own namespace is only read.
 
 use std::io;
-use std::ops::RangeInclusive;
 
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use shoal_proto::model::PortProtocol;
@@ -37,7 +36,7 @@ pub struct HostCheck {
     pub fix: String,
 }
 
-/// Tells the checks apart that a caller may judge for itself.
+/// What a check is about. A caller uses this to recognize the checks whose importance depends on how the node is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CheckSubject {
     /// Whether the host firewall admits this port.
@@ -95,7 +94,8 @@ pub fn check_host(ports: &[(PortProtocol, u16)]) -> Vec<HostCheck> {
     checks
 }
 
-/// Fails if another program's interface keeps a swarm with this data path port from having its ingress network.
+/// Fails if another program's interface already uses the ingress network's VXLAN ID on this UDP port. A swarm with that
+/// data path port could then not create its ingress network.
 pub fn check_vxlan_port(port: u16) -> Result<(), NetworkError> {
     links()
         .iter()
@@ -103,13 +103,13 @@ pub fn check_vxlan_port(port: u16) -> Result<(), NetworkError> {
 }
 
 fn links() -> Vec<FoundLink> {
-    RouteChannel::open(0)
+    RouteChannel::open_without_retiring()
         .and_then(|mut routes| routes.links())
         .unwrap_or_default()
 }
 
-/// Looks for another program's interface with the ingress network's VXLAN ID. If Shoal has its own, there is no clash.
-/// Otherwise the swarm's port is unknown, so every port counts.
+/// Looks for another program's interface with the ingress network's VXLAN ID. If Shoal's own interface with that ID
+/// exists, there is no clash. Otherwise the swarm's UDP port is unknown, so an interface on any port is reported.
 fn check_vxlan_ids() -> HostCheck {
     let links = links();
     let has_tunnel = links
@@ -128,7 +128,8 @@ fn check_vxlan_ids() -> HostCheck {
     )
 }
 
-/// Names the traffic that eBPF cannot take past a firewall that drops forwarded packets by default.
+/// Checks a host firewall that drops forwarded packets by default. eBPF takes most container traffic past such a
+/// firewall, and the problem names the traffic for which it cannot. Returns `None` if there is no such firewall.
 fn check_forwarding(chains: &[FoundChain]) -> Option<HostCheck> {
     let chain = chains
         .iter()
@@ -191,7 +192,8 @@ fn check_kernel(scratch: &mut Namespace) -> Vec<HostCheck> {
         mtu,
         lower: None,
     };
-    let return_path = test_reply_hooks(scratch, true).and_then(|hook| supported(hook != ReplyHook::Missing));
+    let use_egress_hook = true;
+    let return_path = test_reply_hooks(scratch, use_egress_hook).and_then(|hook| supported(hook != ReplyHook::Missing));
     vec![
         HostCheck::required("bridges", "run `modprobe bridge`", create(scratch, &bridge)),
         HostCheck::required("veth interfaces", "run `modprobe veth`", create(scratch, &veth)),
@@ -269,38 +271,18 @@ fn read_firewall() -> io::Result<(Vec<FoundChain>, Vec<FoundTable>)> {
     Ok((found, tables))
 }
 
-/// The result is advice, because the other nodes' addresses are unknown and not every rule is understood.
+/// Checks whether the host firewall admits a port. The result is only advice, because the other nodes' addresses are
+/// unknown and not every rule is understood.
 fn check_port(chains: &[FoundChain], tables: &[FoundTable], key @ (protocol, port): PortKey) -> HostCheck {
     let found = verdicts(tables, (IpFamily::V4, key));
     let is_denied = !found.is_empty() && found.iter().all(|verdict| verdict.denied);
-    let ends_with_deny = |table: &FoundTable| {
-        table
-            .input
-            .iter()
-            .filter_map(|base| table.chains.get(base))
-            .flatten()
-            .any(FoundRule::denies_all)
-    };
     let denies_by_default =
-        chains.iter().any(|chain| chain.input && chain.drops_by_policy) || tables.iter().any(ends_with_deny);
-    let accepts = |FoundRule { conditions, verdict }: &FoundRule| {
-        let names_port = |ports: &Vec<RangeInclusive<u16>>| ports.iter().any(|range| range.contains(&port));
-        let has_protocol = conditions
-            .protocols
-            .as_ref()
-            .is_none_or(|protocols| protocols.contains(&protocol));
-        // A rule that admits certain sources on all ports is probably meant for the other nodes.
-        let has_port = conditions
-            .ports
-            .as_ref()
-            .map_or(conditions.path.sources.is_some(), names_port);
-        *verdict == FoundVerdict::Accept && has_protocol && has_port
-    };
+        chains.iter().any(|chain| chain.input && chain.drops_by_policy) || tables.iter().any(has_deny_all_rule);
     let is_accepted = tables
         .iter()
         .flat_map(|table| table.chains.values())
         .flatten()
-        .any(accepts);
+        .any(|rule| accepts_port(rule, key));
     let problem = if is_denied {
         Some("a rule denies the port")
     } else if denies_by_default && !is_accepted {
@@ -317,6 +299,27 @@ fn check_port(chains: &[FoundChain], tables: &[FoundTable], key @ (protocol, por
         problem: problem.map(str::to_owned),
         fix: format!("allow {port} from the other nodes"),
     }
+}
+
+/// Returns whether one of a table's input chains has a rule that denies every packet.
+fn has_deny_all_rule(table: &FoundTable) -> bool {
+    let input_chains = table.input.iter().filter_map(|name| table.chains.get(name));
+    input_chains.flatten().any(FoundRule::denies_all)
+}
+
+/// Returns whether a rule appears to accept the other nodes' packets to a port.
+fn accepts_port(rule: &FoundRule, (protocol, port): PortKey) -> bool {
+    let conditions = &rule.conditions;
+    let has_protocol = conditions
+        .protocols
+        .as_ref()
+        .is_none_or(|protocols| protocols.contains(&protocol));
+    let has_port = match &conditions.ports {
+        Some(ranges) => ranges.iter().any(|range| range.contains(&port)),
+        // A rule that admits certain sources on all ports is probably meant for the other nodes.
+        None => conditions.path.sources.is_some(),
+    };
+    rule.verdict == FoundVerdict::Accept && has_protocol && has_port
 }
 
 /// The VXLAN ID of the ingress network, in Shoal and in Docker.

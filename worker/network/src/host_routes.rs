@@ -10,7 +10,7 @@ use super::netlink::RouteChannel;
 /// container networks. Returns an empty list if the routes cannot be read. Blocks briefly.
 #[must_use]
 pub fn host_routes() -> Vec<HostRoute> {
-    let found = RouteChannel::open(0).and_then(|mut routes| routes.host_routes());
+    let found = RouteChannel::open_without_retiring().and_then(|mut routes| routes.host_routes());
     let mut routes = found.unwrap_or_else(|error| {
         tracing::warn!(
             error = &error as &dyn std::error::Error,

@@ -16,6 +16,8 @@
 //! Invariants: an object is modified only if its name contains this daemon's tag. Each ruleset change is one
 //! transaction. Removing something from the desired state leaves nothing of it in the kernel. The state on disk lists
 //! at least everything that exists in the kernel.
+//!
+//! A *tag* is a short number that is derived from the daemon's exec root. It lets several daemons share a host.
 
 mod actor;
 mod bridge_settings;

@@ -9,12 +9,14 @@ pub(super) const COMMAND_QUEUE_LENGTH: usize = 256;
 /// The number of pre-created namespaces. They absorb a burst of task starts while more are created.
 pub(super) const SPARE_NAMESPACES: usize = 8;
 
-/// How long a full pool waits to replace a namespace, unless it runs empty. Creating one takes the lock that the new
-/// container's interfaces need (RTNL), and a CPU. A short `run` has ended by then.
+/// How long a full pool waits before it replaces a namespace that was taken, unless it runs empty. Creating a namespace
+/// takes a CPU and the kernel's RTNL lock, which the new container needs for its interfaces. The delay lets a short
+/// `docker run` finish first.
 pub(super) const SPARE_REFILL_DELAY: Duration = Duration::from_millis(50);
 
-/// The spare namespaces whose sysctls are written through one mount of procfs. Each leaves dentries of the same names
-/// there, which a lookup compares one by one. With one mount, 1,000 namespaces take five times as long.
+/// The number of spare namespaces whose sysctls are written through the same mount of procfs. Each namespace leaves
+/// dentries with the same names in the mount, and a lookup compares them one by one. With a single mount, creating
+/// 1,000 namespaces takes five times as long.
 pub(super) const NAMESPACES_PER_PROCFS: u64 = 64;
 
 /// The maximum number of local networks on one host. The default pools hold 31 subnets, and each bridge adds a rule or
@@ -30,8 +32,9 @@ pub(super) const VXLAN_OVERHEAD_V6: u32 = 70;
 /// The minimum MTU for IPv6, in bytes (RFC 8200). The kernel disables IPv6 on interfaces with less.
 pub(super) const IPV6_MTU: u32 = 1280;
 
-/// A namespace with virtual IPs has a chain for each number of backends up to this, whether or not a service has that
-/// many. The kernel reads all backends when a chain is added, which takes a millisecond for 10,000 in every namespace.
+/// A virtual IP uses the nftables chain for its number of backends. The chains for up to this many backends always
+/// exist in a namespace with virtual IPs, because adding one is slow: the kernel reads all backends, which takes a
+/// millisecond for 10,000, in every namespace.
 pub(super) const VIP_CHAINS_KEPT: u32 = 16;
 
 /// Elements in one netlink message: an attribute holds at most 65,535 bytes and an element takes at most 64.
@@ -89,7 +92,8 @@ pub(super) const PROBE_ETHERTYPE: u16 = 0x88b5;
 /// at boot.
 pub(super) const PORT_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
-/// How often a published port that Docker has bound is tried. A try costs two sockets, and a migration waits for it.
+/// How often to retry reserving a published port that Docker has bound. An attempt costs only two sockets, and a
+/// migration from Docker waits until one succeeds.
 pub(super) const DOCKER_PORT_RETRY: Duration = Duration::from_millis(100);
 
 /// The maximum number of a service's ports of one protocol that are reserved against other processes. A reservation
@@ -105,8 +109,8 @@ pub(super) const EBPF_PORTS_MAX: usize = 65_536;
 pub(super) const COUNTED_PORTS_MAX: usize = 1024;
 
 /// Half the capacity of the eBPF map `judgements`, because new entries are added before old ones are removed. A port
-/// that the host firewall restricts takes one entry per IP family and interface, and nftables forwards those that do not
-/// fit.
+/// that the host firewall restricts takes one entry per IP family and interface, and nftables forwards those that do
+/// not fit.
 pub(super) const EBPF_DENY_RULES_MAX: usize = 32_768;
 
 /// Bytes that the tunnel of encrypted networks adds over IPv4: IPv4 20, UDP 8, WireGuard 32.
@@ -162,8 +166,9 @@ pub(super) const CONNTRACK_FLUSH_IDLE_RATIO: u32 = 20;
 /// The initial polling interval for a container's listening sockets. It is the resolution of the timer.
 pub(super) const LISTEN_PAUSE_FIRST: Duration = Duration::from_millis(1);
 
-/// The maximum of that interval. It grows slowly, because a request may be waiting for the task. A task receives traffic at
-/// most this much late, and 200 waiting tasks cost 2,000 short queries a second.
+/// The maximum polling interval for a container's listening sockets. The interval grows slowly, because a request may
+/// be waiting for the task. A task receives traffic at most this much late, and 200 waiting tasks cost 2,000 short
+/// queries a second.
 pub(super) const LISTEN_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// How long to wait for sockets of the second IP family after finding the first. Programs open both together.
@@ -280,7 +285,7 @@ pub(crate) const PROBE_FRAMES_PER_ITERATION: usize = 320;
 pub(crate) const FLOATING_TICK: Duration = Duration::from_millis(100);
 /// Announcements, one per tick, after a change. keepalived sends as many.
 pub(crate) const FLOATING_BURST_TICKS: u64 = 5;
-/// As above, during a handover, which takes about half as long.
+/// Announcements, one per tick, after a change during a handover. They last about twice as long as the handover.
 pub(crate) const FLOATING_HANDOVER_TICKS: u64 = 100;
 /// Ticks between later announcements, each of which also restores a deleted address.
 pub(crate) const FLOATING_PERIOD_TICKS: u64 = 20;
@@ -290,6 +295,6 @@ pub(crate) const FLOATING_PACKETS_PER_TICK: usize = 512;
 /// Age at which the key for encrypted networks is rotated, as in dockerd.
 pub const TUNNEL_KEY_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 
-/// How long a standalone container waits for an address on an overlay network. This covers a leader election and the search
-/// for the new leader, and is shorter than a client's timeout.
+/// How long a standalone container waits for an address on an overlay network. This covers a leader election and the
+/// search for the new leader, and is shorter than a client's timeout.
 pub(crate) const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(10);

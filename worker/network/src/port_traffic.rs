@@ -46,7 +46,7 @@ pub(crate) fn counted_ports(groups: &BTreeMap<PortKey, PortGroup>) -> BTreeSet<P
     groups.sort_by_key(|(_, group)| group.ports.len());
     let ports = groups
         .into_iter()
-        .flat_map(|(id, group)| group.ports.keys().map(|port| (id.0, *port)));
+        .flat_map(|(&(protocol, _), group)| group.ports.keys().map(move |port| (protocol, *port)));
     ports.take(COUNTED_PORTS_MAX).collect()
 }
 

@@ -77,8 +77,14 @@ fn try_hold(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16
         PortProtocol::Tcp | PortProtocol::Sctp => SockType::Stream,
         PortProtocol::Udp => SockType::Datagram,
     };
-    let open = |own: Option<SockProtocol>| socket(family, kind, SockFlag::SOCK_CLOEXEC, own);
-    let held = match open((protocol == PortProtocol::Sctp).then_some(SockProtocol::Sctp)) {
+    let open = |ip_protocol: Option<SockProtocol>| socket(family, kind, SockFlag::SOCK_CLOEXEC, ip_protocol);
+    // TCP and UDP are the defaults of their socket types.
+    let ip_protocol = if protocol == PortProtocol::Sctp {
+        Some(SockProtocol::Sctp)
+    } else {
+        None
+    };
+    let held = match open(ip_protocol) {
         // Containers may implement SCTP in user space if the kernel lacks it. Reserve the TCP port with that number
         // instead.
         Err(Errno::EPROTONOSUPPORT) => open(None)?,
@@ -93,6 +99,7 @@ fn try_hold(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16
     }
     bind(held.as_raw_fd(), &SockaddrStorage::from(address))?;
     if kind == SockType::Stream {
+        // While the option is set, another socket that sets it could bind the same port.
         setsockopt(&held, sockopt::ReuseAddr, &false)?;
     }
     let bound: SockaddrStorage = getsockname(held.as_raw_fd())?;
@@ -115,7 +122,8 @@ pub fn describe_holder(protocol: PortProtocol, port: u16) -> String {
     }
 }
 
-/// Returns whether Docker has bound a port, or had until a moment ago.
+/// Returns whether Docker has bound a port that could not be reserved. A port that has become free since then counts
+/// too, because Docker may just have released it.
 pub(super) fn is_docker_port(protocol: PortProtocol, port: u16) -> bool {
     match find_holder(protocol, port) {
         Some((_, command)) => matches!(command.as_str(), "dockerd" | "docker-proxy"),
@@ -137,9 +145,9 @@ fn find_holder(protocol: PortProtocol, port: u16) -> Option<(String, String)> {
         let Ok(files) = fs::read_dir(process.path().join("fd")) else {
             continue;
         };
-        let has =
+        let is_wanted_socket =
             |path: std::path::PathBuf| fs::read_link(path).is_ok_and(|target| target.as_os_str() == wanted.as_str());
-        if files.flatten().any(|file| has(file.path())) {
+        if files.flatten().any(|file| is_wanted_socket(file.path())) {
             let command = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
             return Some((pid.to_owned(), command.trim().to_owned()));
         }
@@ -161,21 +169,13 @@ pub fn bound_addresses(binding: &HostBinding) -> Result<Vec<IpAddr>, NetworkErro
         step: "list addresses".to_owned(),
         source: error.into(),
     };
-    let own = nix::ifaddrs::getifaddrs()
+    let of_interface = nix::ifaddrs::getifaddrs()
         .map_err(failed)?
         .filter(|found| found.interface_name == *name);
-    let to_ip = |address: SockaddrStorage| {
-        let ipv6 = address
-            .as_sockaddr_in6()
-            .map(SockaddrIn6::ip)
-            .filter(|own| !own.is_unicast_link_local());
-        ipv6.map(IpAddr::V6)
-            .or_else(|| address.as_sockaddr_in().map(|own| own.ip().into()))
-    };
     let floating = crate::floating_addresses();
-    let addresses: Vec<IpAddr> = own
-        .filter_map(|found| to_ip(found.address?))
-        .filter(|own| !floating.contains(own))
+    let addresses: Vec<IpAddr> = of_interface
+        .filter_map(|found| bindable_ip(&found.address?))
+        .filter(|address| !floating.contains(address))
         .collect();
     if addresses.is_empty() {
         let remedy = "use an address of this host, or an interface that has one";
@@ -186,6 +186,16 @@ pub fn bound_addresses(binding: &HostBinding) -> Result<Vec<IpAddr>, NetworkErro
         });
     }
     Ok(addresses)
+}
+
+/// Returns the IP address in a socket address, unless it is an IPv6 link-local address.
+fn bindable_ip(address: &SockaddrStorage) -> Option<IpAddr> {
+    if let Some(ipv6) = address.as_sockaddr_in6()
+        && !ipv6.ip().is_unicast_link_local()
+    {
+        return Some(IpAddr::V6(ipv6.ip()));
+    }
+    address.as_sockaddr_in().map(|ipv4| ipv4.ip().into())
 }
 
 /// The addresses on which the host's own servers have bound a port.
@@ -200,9 +210,10 @@ pub(super) enum BoundAt {
 /// Returns where trusted servers have bound a port: processes of root, and any process if the port is privileged. Other
 /// processes are ignored, because they could otherwise steal a service's clients.
 pub(super) fn bound_at(protocol: PortProtocol, port: u16) -> BoundAt {
+    const ROOT_UID: &str = "0";
     let is_privileged = port < first_unprivileged_port();
     let sockets = sockets_with(protocol, port);
-    let trusted = sockets.iter().filter(|socket| is_privileged || socket.user == "0");
+    let trusted = sockets.iter().filter(|socket| is_privileged || socket.user == ROOT_UID);
     let addresses: BTreeSet<IpAddr> = trusted
         .filter_map(|socket| parse_proc_address(&socket.address))
         .collect();

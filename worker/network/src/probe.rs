@@ -10,6 +10,9 @@
 //!
 //! The worker core decides what to do about unreachable hosts. Invariant: while there are hosts to probe, the sockets
 //! are open or opening them is being retried.
+//!
+//! A few hosts are *watched*: they are probed continuously for liveness, checksums and TCP. A `ProbedHost` has two
+//! addresses: `host` on the underlay, and `address` on the probed network.
 
 mod checksum_probe;
 mod fallback_port;
@@ -190,7 +193,8 @@ impl<I: From<PathFaults>> ProbeActor<I> {
                 .collect(),
             bad_checksum: self.checksums.bad_checksum_nodes(),
             tcp_black_hole: tcp.map(TcpProbes::black_holed_nodes).unwrap_or_default(),
-            // An older node's tunnel stops with its daemon, which is no fault of the path.
+            // On a node with an older release, the WireGuard tunnel stops with the daemon. That is no fault of the
+            // path, so such nodes are left out.
             tunnel_unreachable: self
                 .tunnel_unreachable_nodes()
                 .difference(&daemon_away)
@@ -204,7 +208,8 @@ impl<I: From<PathFaults>> ProbeActor<I> {
         }
     }
 
-    /// Returns the watched nodes that use the fallback port. For other nodes it is not known whether it helps.
+    /// Returns the watched nodes that use the fallback port. Other nodes get no liveness probes, so it is not known
+    /// whether the fallback port works for them.
     fn nodes_on_fallback_port(&self) -> BTreeSet<NodeId> {
         let targets = self.targets.borrow();
         let active: BTreeSet<IpAddr> = self.fallback_ports.active().collect();
@@ -309,11 +314,12 @@ impl<I: From<PathFaults>> ProbeActor<I> {
     }
 
     async fn probe_fallback_ports(&mut self) {
-        let has_port = self
+        // An encrypted network has no fallback port.
+        let can_use_fallback_port = self
             .sockets
             .as_ref()
             .is_some_and(|sockets| !sockets.path.is_in_tunnel());
-        if !self.ticks.is_multiple_of(FALLBACK_PROBE_INTERVAL_TICKS) || !has_port {
+        if !self.ticks.is_multiple_of(FALLBACK_PROBE_INTERVAL_TICKS) || !can_use_fallback_port {
             return;
         }
         for node in self.liveness.unreachable_nodes() {
@@ -328,8 +334,8 @@ impl<I: From<PathFaults>> ProbeActor<I> {
         self.apply_fallbacks().await;
     }
 
-    /// Sends a port probe. On the standard port it goes to every node at that address, because it is not known which
-    /// one is there.
+    /// Sends a port probe. A host that left and rejoined is known as several nodes. A probe on the standard port is
+    /// addressed to a node's MAC address, so each of them gets one. On the fallback port, one probe reaches the host.
     fn send_port_probe(&self, host: IpAddr, port: ProbePort, frame: Frame) {
         let Some(Sockets {
             fallback: Some(socket), ..
@@ -339,7 +345,11 @@ impl<I: From<PathFaults>> ProbeActor<I> {
         };
         let targets = self.targets.borrow();
         let nodes = targets.hosts.values().filter(|node| node.host == host);
-        for node in nodes.take(if port == ProbePort::Standard { usize::MAX } else { 1 }) {
+        let node_limit = match port {
+            ProbePort::Standard => usize::MAX,
+            ProbePort::Fallback => 1,
+        };
+        for node in nodes.take(node_limit) {
             if let Err(error) = socket
                 .get_ref()
                 .send((host, MacAddress::from_ip(node.address)), port, &frame.encode())
@@ -349,8 +359,8 @@ impl<I: From<PathFaults>> ProbeActor<I> {
         }
     }
 
-    /// Handles a port probe or its reply. Ignores unknown hosts, and this host's own probes to a node ID that it had
-    /// before.
+    /// Handles a port probe or its reply, and ignores unknown hosts. It also ignores this host's own probes, which come
+    /// back if the host is still listed under a node ID that it had before.
     fn handle_port_probe(&mut self, frame: Frame, port: ProbePort, is_sender: impl Fn(&ProbedHost) -> bool) {
         let sender = self
             .targets
@@ -432,7 +442,7 @@ impl<I: From<PathFaults>> ProbeActor<I> {
             }
         };
         for (frame, from) in frames {
-            let kind = match frame.kind {
+            let reply_kind = match frame.kind {
                 FrameKind::Ping => FrameKind::Pong,
                 FrameKind::MtuProbe => FrameKind::MtuReply,
                 FrameKind::Pong => {
@@ -454,7 +464,11 @@ impl<I: From<PathFaults>> ProbeActor<I> {
             let Some(Sockets { frames: socket, .. }) = &self.sockets else {
                 return;
             };
-            if let Err(error) = socket.get_ref().send(from, &Frame { kind, ..frame }.encode()) {
+            let reply = Frame {
+                kind: reply_kind,
+                ..frame
+            };
+            if let Err(error) = socket.get_ref().send(from, &reply.encode()) {
                 tracing::trace!(%from, %error, "failed to send a probe reply");
             }
         }
@@ -468,7 +482,7 @@ impl<I: From<PathFaults>> ProbeActor<I> {
         else {
             return;
         };
-        // An error belongs to an earlier datagram and is reported only once.
+        // A read error is ignored. It belongs to an earlier datagram and is reported once, so the socket still works.
         for (frame, from) in received.unwrap_or_default() {
             if frame.kind == FrameKind::Pong {
                 self.checksums.on_reply(from.ip(), &frame);
@@ -560,7 +574,10 @@ async fn next_frames<S: AsRawFd, A>(
     for _ in 0..PROBE_FRAMES_PER_ITERATION {
         match receive(socket.get_ref(), &mut buffer) {
             Ok((size, from)) => {
-                frames.extend(Frame::decode(buffer.get(..size).unwrap_or_default()).map(|frame| (frame, from)));
+                let packet = buffer.get(..size).unwrap_or_default();
+                if let Some(frame) = Frame::decode(packet) {
+                    frames.push((frame, from));
+                }
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 ready.clear_ready();

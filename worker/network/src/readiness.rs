@@ -37,9 +37,10 @@ pub async fn await_listeners(namespace: &Path, ports: &BTreeSet<u16>, limit: Dur
         // The kernel replies synchronously, so this does not block the thread.
         let readiness = PortReadiness::from_listeners(ports, &listeners.ports()?);
         let is_over = readiness.closed.is_empty() || Instant::now() >= deadline;
-        // A program with one socket per IP family opens them one after the other.
-        let may_follow = readiness.listening.only_family().is_some() && !has_waited_for_second_family;
-        if is_over && !may_follow {
+        // A program with one socket per IP family opens them one after the other. If only one family listens, wait once
+        // more for the second.
+        let second_family_may_follow = readiness.listening.only_family().is_some() && !has_waited_for_second_family;
+        if is_over && !second_family_may_follow {
             return Ok(readiness);
         }
         has_waited_for_second_family = is_over;
@@ -49,13 +50,13 @@ pub async fn await_listeners(namespace: &Path, ports: &BTreeSet<u16>, limit: Dur
 }
 
 impl PortReadiness {
-    fn from_listeners(ports: &BTreeSet<u16>, listened: &ListeningPorts) -> Self {
+    fn from_listeners(ports: &BTreeSet<u16>, ports_by_family: &ListeningPorts) -> Self {
         let (open, closed): (BTreeSet<u16>, BTreeSet<u16>) = ports
             .iter()
-            .partition(|port| listened.iter().any(|ports| ports.contains(port)));
-        let [ipv4, ipv6] = listened
+            .partition(|port| ports_by_family.iter().any(|ports| ports.contains(port)));
+        let [ipv4, ipv6] = ports_by_family
             .each_ref()
-            .map(|listened| !open.is_empty() && open.is_subset(listened));
+            .map(|family_ports| !open.is_empty() && open.is_subset(family_ports));
         let listening = match (ipv4, ipv6) {
             (true, true) => Some(AddressFamilies::Both),
             (true, false) => Some(AddressFamilies::Ipv4),

@@ -51,7 +51,8 @@ enum Socket {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Heard {
     Nothing,
-    /// An ordinary ARP request from the address, as a former holder sends after a partition. It misleads its target too.
+    /// An ordinary ARP request from the address, as a former holder sends after a partition. It counts as a claim
+    /// because the request's target learns the former holder's MAC address from it.
     Request,
     Announcement,
 }
@@ -69,6 +70,7 @@ impl Announcer {
             IpAddr::V6(address) => {
                 let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
                 let socket = socket(AddressFamily::Inet6, SockType::Raw, flags, SockProtocol::IcmpV6)?;
+                // Neighbours ignore an advertisement unless its hop limit is 255.
                 setsockopt(&socket, sockopt::Ipv6MulticastHops, &255)?;
                 // No router forwards packets for this group, so only neighbours are heard.
                 let group = SocketAddrV6::new(ALL_NODES, 0, 0, link);

@@ -2,6 +2,9 @@
 //!
 //! A *refresh* brings the kernel in line with the wanted addresses and announces them. After a change, every tick
 //! refreshes for a while (a *burst*), and later only one tick in each period.
+//!
+//! In a *handover*, an address moves from a host that is still running. The new holder forwards the packets of
+//! connections that it does not know to the previous holder, so that those connections can finish.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -79,23 +82,24 @@ impl Holder {
     }
 
     /// Listens for other hosts. Returns the outcome of a refresh if one was due.
-    pub(super) fn tick(&mut self, heard: &dyn Fn(IpAddr)) -> Option<Result<(), NetworkError>> {
-        // The previous holder still answers the neighbours' requests, and must be contradicted at once.
-        let burst = if self.wanted.handovers().next().is_some() {
+    pub(super) fn tick(&mut self, on_rival_announcement: &dyn Fn(IpAddr)) -> Option<Result<(), NetworkError>> {
+        // During a handover the burst is longer. The previous holder still answers ARP and neighbour requests, so this
+        // host must keep announcing to override those answers.
+        let burst_ticks = if self.wanted.handovers().next().is_some() {
             FLOATING_HANDOVER_TICKS
         } else {
             FLOATING_BURST_TICKS
         };
-        let is_due = self.ticks < burst || self.ticks.is_multiple_of(FLOATING_PERIOD_TICKS);
+        let is_due = self.ticks < burst_ticks || self.ticks.is_multiple_of(FLOATING_PERIOD_TICKS);
         let outcome = if is_due { Some(self.refresh()) } else { None };
         self.ticks += 1;
         for (address, held) in &self.held {
             let claim = held.announcer.as_ref().map_or(Heard::Nothing, Announcer::listen);
             if claim == Heard::Announcement {
-                heard(*address);
+                on_rival_announcement(*address);
             }
             if claim != Heard::Nothing {
-                // Start another burst, to contradict the other host.
+                // Start another burst, to override the claim of the other host.
                 self.ticks = 1;
             }
         }
@@ -104,7 +108,7 @@ impl Holder {
 
     /// Brings the kernel in line and announces once. A failure for one address does not affect the others.
     pub(super) fn refresh(&mut self) -> Result<(), NetworkError> {
-        let mut routes = RouteChannel::open(0).map_err(failed("open a netlink socket"))?;
+        let mut routes = RouteChannel::open_without_retiring().map_err(failed("open a netlink socket"))?;
         if let Err(error) = self.update_rules(&mut routes) {
             tracing::warn!(%error, "failed to set the rules for connections to a floating address that began on another host; a handover needs NFT_DUP_IPV4 and NFT_DUP_IPV6");
         }
@@ -132,7 +136,8 @@ impl Holder {
 
     /// Adds an address if it is missing, and announces it. `present_on` is the interface that already has the address.
     fn hold(&mut self, routes: &mut RouteChannel, address: IpAddr, present_on: Option<u32>) -> io::Result<()> {
-        // A deleted address returns to its interface, whose routes may not be back yet.
+        // If someone deleted the address, put it back on the same interface. `choose_link` could pick another one,
+        // because the routes of that interface may not be back yet.
         let known_index = present_on.or(self.held.get(&address).map(|held| held.link.index));
         let known_link = match known_index {
             Some(index) => routes.link_by_index(index)?,
@@ -154,7 +159,8 @@ impl Holder {
             };
             self.held.insert(address, HeldAddress { link, announcer });
         }
-        // The kernel needs a moment to accept packets for a new IPv6 address, and the previous holder still serves.
+        // In a handover, the first announcement waits for the next refresh. The kernel needs a moment to accept packets
+        // for a new IPv6 address, and the previous holder serves the clients meanwhile.
         let is_early = is_new && self.wanted.handovers().any(|(moving, _)| moving == address);
         if is_early || !self.wanted.announced.contains(&address) {
             return Ok(());
@@ -187,6 +193,7 @@ impl Holder {
         for (address, previous) in self.wanted.handovers() {
             let next_hop = match (address, previous) {
                 (IpAddr::V6(_), IpAddr::V4(previous)) => routes.ipv6_next_hop(previous)?,
+                // IPv4 packets cannot be forwarded to a previous holder that is known only by an IPv6 address.
                 (IpAddr::V4(_), IpAddr::V6(_)) => None,
                 _ => Some(NextHop {
                     address: previous,

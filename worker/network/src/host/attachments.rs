@@ -1,7 +1,9 @@
-//! Attachments of standalone containers to overlay networks: which ones this node requests, and what the managers allocated.
+//! Attachments of standalone containers to overlay networks: which ones this node requests, and what the managers
+//! allocated.
 //!
-//! The agent sends the whole set of requests to the leader whenever the leader has a different one. A request exists from
-//! before the container gets its address until after it has released it. The ID of a withdrawn request is never used again.
+//! The agent sends the whole set of requests to the leader whenever the leader has a different one. A request exists
+//! from before the container gets its address until after it has released it. The ID of a withdrawn request is never
+//! used again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,6 +34,7 @@ pub(super) struct Attachments {
 #[derive(Debug, Default)]
 struct State {
     requests: BTreeMap<AttachmentId, AttachmentSpec>,
+    /// Whether the engine has restored the containers of an earlier run. Until then, `requests` may be incomplete.
     is_restored: bool,
 }
 
@@ -73,10 +76,11 @@ impl Attachments {
             .collect();
         self.update(|state| {
             for (id, StandaloneAttachment { spec: request, .. }) in kept {
-                let before = state.requests.len();
-                state.requests.retain(|_, other| !is_same(other, request));
-                let had_request = state.requests.len() < before;
-                // After the restore, a container without a request is known not to need one.
+                let count_before = state.requests.len();
+                state.requests.retain(|_, other| !is_same_attachment(other, request));
+                let had_request = state.requests.len() < count_before;
+                // The stored request replaces any that was made under a new ID. Once the restore has finished, every
+                // container that needs an address has made a request, so the other stored ones are dropped.
                 if !state.is_restored || had_request {
                     state.requests.insert(*id, request.clone());
                 }
@@ -101,8 +105,12 @@ impl Attachments {
 
     /// Adds a request. If the container already has one for the network, only its names are updated.
     pub(super) fn request(&self, request: AttachmentSpec) -> AttachmentId {
-        self.update(
-            |state| match state.requests.iter_mut().find(|(_, other)| is_same(other, &request)) {
+        self.update(|state| {
+            let found = state
+                .requests
+                .iter_mut()
+                .find(|(_, other)| is_same_attachment(other, &request));
+            match found {
                 Some((id, existing)) => {
                     existing.names = request.names;
                     *id
@@ -112,8 +120,8 @@ impl Attachments {
                     state.requests.insert(id, request);
                     id
                 }
-            },
-        )
+            }
+        })
     }
 
     /// Withdraws a container's request for one network, or all its requests.
@@ -123,6 +131,7 @@ impl Attachments {
         self.update(|state| state.requests.retain(|_, request| !matches(request)));
     }
 
+    /// Changes the container's name, which is the first DNS name of each of its requests.
     pub(super) fn rename(&self, container: &str, name: &str) {
         self.update(|state| {
             for request in state.requests.values_mut() {
@@ -135,8 +144,8 @@ impl Attachments {
         });
     }
 
-    /// Returns the container's address and the network's definition, and waits for the managers if it has no address yet.
-    /// The request is withdrawn if they reject it or do not reply in time.
+    /// Returns the container's address and the network's definition, and waits for the managers if it has no address
+    /// yet. The request is withdrawn if they reject it or do not reply in time.
     pub(super) async fn allocate(&self, request: AttachmentSpec) -> Result<(Cidr, NetworkPlanInput), HostNetworkError> {
         let container = request.container.clone();
         let network = request.network;
@@ -201,6 +210,6 @@ impl Attachments {
 }
 
 /// Returns whether two requests are for the same container and network.
-fn is_same(left: &AttachmentSpec, right: &AttachmentSpec) -> bool {
+fn is_same_attachment(left: &AttachmentSpec, right: &AttachmentSpec) -> bool {
     left.container == right.container && left.network == right.network
 }

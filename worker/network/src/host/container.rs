@@ -88,7 +88,7 @@ impl ContainerInterface {
         self.mac.unwrap_or_else(|| MacAddress::from_ip(self.address.address))
     }
 
-    /// The gateway for one IP version.
+    /// The IPv4 gateway if `ipv4` is set, and otherwise the IPv6 gateway.
     #[must_use]
     pub fn gateway_in(&self, ipv4: bool) -> Option<IpAddr> {
         if self.address.address.is_ipv4() == ipv4 {
@@ -112,10 +112,9 @@ impl ContainerInterface {
 
 impl EndpointConfig {
     pub(super) fn static_addresses(&self) -> impl Iterator<Item = IpAddr> {
-        self.address
-            .map(IpAddr::V4)
-            .into_iter()
-            .chain(self.address6.map(IpAddr::V6))
+        let ipv4 = self.address.map(IpAddr::V4);
+        let ipv6 = self.address6.map(IpAddr::V6);
+        ipv4.into_iter().chain(ipv6)
     }
 
     pub(super) fn interface_options(&self) -> Result<EndpointOptions, HostNetworkError> {
@@ -131,7 +130,7 @@ impl EndpointConfig {
             .collect()
     }
 
-    /// The default bridge has no DNS names, so links have no effect on it.
+    /// Returns the DNS aliases that `links` defines. There are none on the default bridge, which has no DNS names.
     pub(super) fn link_aliases(&self) -> impl Iterator<Item = LinkAlias> {
         self.links.iter().filter_map(|link| {
             let (name, alias) = link.split_once(':')?;
@@ -143,7 +142,8 @@ impl EndpointConfig {
         })
     }
 
-    /// The request for the managers, if this is an overlay network. `held` is the address that the container already has.
+    /// The request for the managers, if this is an overlay network. `held` is the address that the container already
+    /// has.
     pub(super) fn attachment_request(
         &self,
         container: ContainerRef<'_>,

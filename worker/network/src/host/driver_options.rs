@@ -17,9 +17,11 @@ pub(super) struct DriverOptions {
     pub(super) host_binding: Option<Ipv4Addr>,
     pub(super) mtu: Option<u32>,
     pub(super) medium: LocalMedium,
+    /// The host addresses to which the containers' outgoing traffic is translated.
     pub(super) source_addresses: Vec<IpAddr>,
     pub(super) interface_prefix: Option<String>,
-    /// The keys that mean nothing to Docker either. Tools keep their own notes in them.
+    /// The keys that have no effect, as in Docker. They are accepted because other programs store their own data in
+    /// them.
     ignored: Vec<String>,
 }
 
@@ -64,6 +66,7 @@ impl DriverOptions {
                 "com.docker.network.bridge.enable_ip_masquerade" => parsed.masquerade = flag()?,
                 "com.docker.network.bridge.host_binding_ipv4" => {
                     let address: Ipv4Addr = value.parse().map_err(|_| invalid("use an IPv4 address"))?;
+                    // 0.0.0.0 means all addresses, which is the default.
                     parsed.host_binding = (!address.is_unspecified()).then_some(address);
                 }
                 "com.docker.network.bridge.gateway_mode_ipv4" | "com.docker.network.bridge.gateway_mode_ipv6" => {
@@ -86,12 +89,13 @@ impl DriverOptions {
                     if value.len() > 13 || !has_valid_characters {
                         return Err(invalid("use at most 13 letters, digits, hyphens and underscores"));
                     }
+                    // `eth` is the default prefix, and an empty value also selects the default.
                     parsed.interface_prefix = (!matches!(value.as_str(), "" | "eth")).then(|| value.clone());
                 }
                 // Docker sets this to true on its default bridge only, so false changes nothing.
                 "com.docker.network.bridge.default_bridge" if !flag()? => {}
                 "com.docker.network.driver.mtu" | "com.docker.network.mtu" => parsed.mtu = parse_mtu(key, value)?,
-                _ if !has_meaning(key) => parsed.ignored.push(key.clone()),
+                _ if !is_driver_option(key) => parsed.ignored.push(key.clone()),
                 _ => return Err(invalid("the bridge driver does not support this option; remove it")),
             }
         }
@@ -135,7 +139,7 @@ impl DriverOptions {
                     }
                 }
                 "com.docker.network.driver.mtu" | "com.docker.network.mtu" => parsed.mtu = parse_mtu(key, value)?,
-                _ if !has_meaning(key) => parsed.ignored.push(key.clone()),
+                _ if !is_driver_option(key) => parsed.ignored.push(key.clone()),
                 _ => {
                     let driver = spec.driver.name();
                     return Err(invalid(&format!(
@@ -183,8 +187,9 @@ pub fn ignored_options(spec: &LocalNetworkSpec) -> Vec<String> {
         .unwrap_or_default()
 }
 
-/// Whether a user would expect an effect from the option, so that it must be refused if it has none.
-fn has_meaning(key: &str) -> bool {
+/// Whether the key belongs to one of Docker's network drivers. A user expects such an option to have an effect, so a
+/// driver that does not support it rejects it instead of ignoring it.
+fn is_driver_option(key: &str) -> bool {
     key.starts_with("com.docker.network.bridge.")
         || matches!(
             key,

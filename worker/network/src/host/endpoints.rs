@@ -32,14 +32,15 @@ impl HostNetworks {
         let addresses: Vec<IpAddr> = config.static_addresses().collect();
         let id = match config.network {
             AttachmentNetwork::Local(id) => id,
-            // The managers validate the address.
+            // An overlay network allows one static address, which the managers validate.
             AttachmentNetwork::Overlay(_) if addresses.len() < 2 && config.mac.is_none() => return Ok(()),
             AttachmentNetwork::Overlay(_) => {
                 let remedy =
                     "on overlay networks the IPv6 and MAC addresses are derived from the IPv4 address: specify one";
-                let value = config
-                    .mac
-                    .map_or_else(|| format!("{addresses:?}"), |mac| mac.to_string());
+                let value = match config.mac {
+                    Some(mac) => mac.to_string(),
+                    None => format!("{addresses:?}"),
+                };
                 return Err(HostNetworkError::invalid("address", value, remedy));
             }
             AttachmentNetwork::Bridge if !addresses.is_empty() => return Err(HostNetworkError::AddressNeedsNetwork),
@@ -90,7 +91,8 @@ impl HostNetworks {
         Ok(())
     }
 
-    /// Keeps the fixed addresses of a container that will be restarted, and requests its overlay addresses without waiting.
+    /// Keeps the fixed addresses of a container that will be restarted, and requests its overlay addresses without
+    /// waiting.
     pub fn reserve_addresses(&self, container: ContainerRef<'_>, configs: &[EndpointConfig]) {
         self.keep_fixed_addresses(container.id, configs);
         for request in configs
@@ -101,6 +103,7 @@ impl HostNetworks {
         }
     }
 
+    /// Records a container's static addresses, so that they are not allocated to others while it is stopped.
     fn keep_fixed_addresses(&self, container: &str, configs: &[EndpointConfig]) {
         let fixed = configs
             .iter()
@@ -116,7 +119,7 @@ impl HostNetworks {
         if network.is_none() {
             self.state().fixed_addresses.remove(container);
         } else if let Some(fixed) = self.state().fixed_addresses.get_mut(container) {
-            fixed.retain(|(own, _)| Some(*own) != network);
+            fixed.retain(|(fixed_on, _)| Some(*fixed_on) != network);
         }
         match network {
             None => self.inner.attachments.withdraw(container, None),
@@ -128,7 +131,8 @@ impl HostNetworks {
     /// Creates a container's network namespace with its interfaces, published ports and DNS.
     ///
     /// # Errors
-    /// Fails if an address or every port of a range is in use, or the kernel rejects a step. No endpoint is left behind.
+    /// Fails if an address or every port of a range is in use, or the kernel rejects a step. No endpoint is left
+    /// behind.
     pub async fn open_endpoint(
         &self,
         container: ContainerRef<'_>,
@@ -179,8 +183,8 @@ impl HostNetworks {
         ports.iter().map(with_host_ip).collect()
     }
 
-    /// Removes a container's endpoint, if it has one. Its ports, DNS names and local addresses are free when this returns.
-    /// Addresses on overlay networks stay allocated until [`HostNetworks::release_addresses`].
+    /// Removes a container's endpoint, if it has one. Its ports, DNS names and local addresses are free when this
+    /// returns. Addresses on overlay networks stay allocated until [`HostNetworks::release_addresses`].
     ///
     /// # Errors
     /// Fails if the kernel rejects a step.
@@ -239,8 +243,10 @@ impl HostNetworks {
         new: &EndpointConfig,
     ) -> Result<Vec<ContainerInterface>, HostNetworkError> {
         self.check_enabled(new.network)?;
+        // The networks that the container will have afterwards.
         let all = [self.enabled(current), vec![new.clone()]].concat();
-        // This comes first, because the new network may be the default bridge itself.
+        // Remove the hidden interface first: the new network may be the default bridge, on which it would be a second
+        // interface.
         self.remove_unused_gateway(container.id, &all).await?;
         let (attachment, overlay) = self.attachment(container, new).await?;
         let connected = self
@@ -271,6 +277,7 @@ impl HostNetworks {
         let disconnected = self.local().await?.networks.disconnect(container.id, network).await?;
         let removed = self.remove_unused_gateway(container.id, &rest).await?;
         let added = self.add_missing_gateway(container.id, &rest).await?;
+        // Each step that changed the endpoint returned its new state. Use the latest.
         let endpoint = added.or(removed).unwrap_or(disconnected);
         self.publish("disconnect", network, Some(container.id));
         if let Some(members) = self.state().members.get_mut(&network) {
@@ -311,12 +318,13 @@ impl HostNetworks {
         Ok(())
     }
 
-    /// Ends the restore. Only the containers in `active`, which are running or will be restarted, keep overlay addresses.
+    /// Ends the restore. Only the containers in `active`, which are running or will be restarted, keep overlay
+    /// addresses.
     pub fn finish_restore(&self, active: &BTreeSet<String>) {
         self.inner.attachments.finish_restore(active);
     }
 
-    /// With `--bridge none`, there is no `bridge` network.
+    /// Fails for the `bridge` network if the daemon runs with `--bridge none`, which disables it.
     fn check_enabled(&self, network: AttachmentNetwork) -> Result<(), HostNetworkError> {
         if network == AttachmentNetwork::Bridge && !self.settings().has_default_network {
             return Err(HostNetworkError::NotFound("bridge".to_owned()));
@@ -324,7 +332,7 @@ impl HostNetworks {
         Ok(())
     }
 
-    /// The networks on which a container gets an interface.
+    /// Returns the settings of the networks on which a container gets an interface: all but a disabled default bridge.
     fn enabled(&self, configs: &[EndpointConfig]) -> Vec<EndpointConfig> {
         configs
             .iter()
@@ -348,7 +356,9 @@ impl HostNetworks {
         for config in configs {
             let (attachment, overlay) = self.attachment(container, config).await?;
             attachments.push(attachment);
-            overlays.extend(overlay);
+            if let Some(overlay) = overlay {
+                overlays.push(overlay);
+            }
         }
         if self.needs_gateway(configs) {
             attachments.push(Attachment::gateway_bridge());
@@ -379,14 +389,15 @@ impl HostNetworks {
     /// Rejects ports of the routing mesh, whose traffic would never reach the container.
     fn check_service_ports(&self, ports: &[HostPort]) -> Result<(), NetworkError> {
         let state = self.state();
-        let taken = ports
-            .iter()
-            .find_map(|port| Some((port, state.service_ports.get(&(port.protocol, port.published))?)));
-        let Some((port, service)) = taken else { return Ok(()) };
-        Err(NetworkError::port_allocated(
-            port,
-            &format!("service {service}, which publishes it on every host"),
-        ))
+        for port in ports {
+            if let Some(service) = state.service_ports.get(&(port.protocol, port.published)) {
+                return Err(NetworkError::port_allocated(
+                    port,
+                    &format!("service {service}, which publishes it on every host"),
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Describes an interface for the actor. For an overlay network, also returns the network's definition.
@@ -443,10 +454,14 @@ impl HostNetworks {
         let spec = &state.networks.get(&id)?.spec;
         let options = DriverOptions::parse(spec).ok()?;
         let host_ip = options.host_binding.map(IpAddr::V4);
-        (!spec.internal && options.medium == LocalMedium::Bridge).then_some(ExternalAccess { host_ip })
+        if spec.internal || options.medium != LocalMedium::Bridge {
+            return None;
+        }
+        Some(ExternalAccess { host_ip })
     }
 
-    /// Whether all of a container's networks with external access are overlay networks, which have no gateway.
+    /// Whether a container needs the hidden interface on the default bridge. It does if it has networks with external
+    /// access and all of them are overlay networks, which have no gateway.
     fn needs_gateway(&self, configs: &[EndpointConfig]) -> bool {
         let mut external = configs
             .iter()
@@ -514,13 +529,16 @@ impl HostNetworks {
         };
         for &(network, address) in &endpoint.addresses {
             let mut state = self.state();
-            scope.networks.extend(network.id());
+            if let Some(id) = network.id() {
+                scope.networks.push(id);
+            }
             scope.has_egress |= match network {
                 AttachmentNetwork::Local(id) => state.networks.get(&id).is_some_and(|record| !record.spec.internal),
                 AttachmentNetwork::Overlay(_) => false,
                 AttachmentNetwork::Bridge => true,
             };
             let Some(config) = configs.iter().find(|config| config.network == network) else {
+                // An interface without settings is the hidden one on the default bridge.
                 state.gateway_users.insert(container.id.to_owned());
                 continue;
             };
@@ -557,7 +575,7 @@ impl HostNetworks {
                 AttachmentNetwork::Overlay(_) => (None, None),
                 AttachmentNetwork::Local(id) => {
                     let state = self.state();
-                    let gateway = |own: Cidr| state.networks.get(&id)?.gateway_for(own.address.is_ipv4());
+                    let gateway = |cidr: Cidr| state.networks.get(&id)?.gateway_for(cidr.address.is_ipv4());
                     (gateway(address), ipv6.and_then(gateway))
                 }
             };
@@ -584,7 +602,7 @@ struct ExternalAccess {
     host_ip: Option<IpAddr>,
 }
 
-/// Docker names the container in an error about its ports.
+/// Adds the container's name and ID to an error about its ports, as Docker does. Other errors are unchanged.
 fn name_endpoint(error: HostNetworkError, ContainerRef { id, name }: ContainerRef<'_>) -> HostNetworkError {
     match error {
         HostNetworkError::Kernel(source @ (NetworkError::PortTaken { .. } | NetworkError::UnknownHostAddress(_))) => {

@@ -1,11 +1,14 @@
 //! The networks of one host as the daemon uses them: [`HostNetworks`].
 //!
-//! This module keeps the local networks that users create (`docker network create`), and starts the network actor and the
-//! DNS resolver when either scope first needs them. `endpoints` connects standalone containers, `attachments` gets their
-//! addresses on overlay networks, and `swarm` is the agent's interface to the swarm scope.
+//! This module keeps the local networks that users create (`docker network create`), and starts the network actor and
+//! the DNS resolver when either scope first needs them. `endpoints` connects standalone containers, `attachments` gets
+//! their addresses on overlay networks, and `swarm` is the agent's interface to the swarm scope.
 //!
 //! A network is stored on disk before it is created in the kernel. The default bridge is created only when a standalone
 //! container or a local network needs it, when it is inspected, or when the daemon has bridge settings.
+//!
+//! A *scope* is one of the two sets of networks that the actor keeps: the local scope has the default bridge and the
+//! local networks, and the swarm scope has the overlay networks.
 
 mod attachments;
 mod container;
@@ -44,6 +47,10 @@ use attachments::Attachments;
 use driver_options::DriverOptions;
 use spec::random_ipv6_subnet;
 use store::Records;
+
+/// The values of the `ipv4` argument with which functions select an IP version.
+const IPV4: bool = true;
+const IPV6: bool = false;
 
 /// The networks of this host. Clones share the same state.
 #[derive(Debug, Clone)]
@@ -227,7 +234,8 @@ impl HostNetworks {
         self.inner.local.get().map(|local| local.bridge.clone())
     }
 
-    /// Creates a local network. An automatically chosen subnet avoids `taken`, the host's routes and the other networks.
+    /// Creates a local network. An automatically chosen subnet avoids `taken`, the host's routes and the other
+    /// networks.
     ///
     /// # Errors
     /// Fails if the name is in use, a field is invalid or no subnet is free. Nothing is left behind.
@@ -260,16 +268,16 @@ impl HostNetworks {
         DriverOptions::parse(&spec)?;
         let local = &self.local().await?.networks;
         let taken = [taken, self.subnets()].concat();
-        let ipv4 = if spec.needs_subnet(true) {
-            Some(local.free_subnet(true, taken.clone()).await?)
+        let ipv4 = if spec.needs_subnet(IPV4) {
+            Some(local.free_subnet(IPV4, taken.clone()).await?)
         } else {
             None
         };
-        let has_ipv6_pools = !self.inner.config.bridges.pools(false).is_empty();
-        let ipv6 = if !spec.needs_subnet(false) {
+        let has_ipv6_pools = !self.inner.config.bridges.pools(IPV6).is_empty();
+        let ipv6 = if !spec.needs_subnet(IPV6) {
             None
         } else if has_ipv6_pools {
-            Some(local.free_subnet(false, taken).await?)
+            Some(local.free_subnet(IPV6, taken).await?)
         } else {
             Some(random_ipv6_subnet(rand::random()))
         };
@@ -366,8 +374,12 @@ impl HostNetworks {
             ),
         };
         let mut attributes = BTreeMap::from([("type".to_owned(), driver.to_owned())]);
-        attributes.extend(self.name_of(network).map(|name| ("name".to_owned(), name)));
-        attributes.extend(container.map(|container| ("container".to_owned(), container.to_owned())));
+        if let Some(name) = self.name_of(network) {
+            attributes.insert("name".to_owned(), name);
+        }
+        if let Some(container) = container {
+            attributes.insert("container".to_owned(), container.to_owned());
+        }
         (self.inner.on_event)(NetworkEvent { action, id, attributes });
     }
 
@@ -391,7 +403,7 @@ impl HostNetworks {
                 .get(container)?;
             let addresses = std::iter::once(member.address)
                 .chain(member.ipv6)
-                .map(|own| own.address)
+                .map(|cidr| cidr.address)
                 .collect();
             Some(LocalNames {
                 network: record.id,

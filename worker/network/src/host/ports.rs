@@ -46,6 +46,7 @@ impl HostNetworks {
     }
 }
 
+/// Returns the first host port to try for a request: the start of its range.
 pub(super) fn first_choice(request: &PortRequest) -> HostPort {
     HostPort {
         protocol: request.protocol,
@@ -55,8 +56,10 @@ pub(super) fn first_choice(request: &PortRequest) -> HostPort {
     }
 }
 
-/// Replaces the port `taken` with the next one in its range. Returns false if the range is exhausted.
+/// Replaces the port `taken` with the next one in its range. Returns false if the range is exhausted. `ports` has the
+/// current choice for each of `requests`.
 pub(super) fn next_choice(ports: &mut [HostPort], requests: &[PortRequest], taken: (PortProtocol, u16)) -> bool {
+    // If two requests chose the same port, the earlier one keeps it, so search from the end.
     for (port, request) in ports.iter_mut().zip(requests).rev() {
         if (port.protocol, port.published) == taken && port.published < request.last {
             port.published += 1;

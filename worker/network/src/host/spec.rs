@@ -98,21 +98,23 @@ impl LocalNetworkSpec {
             let reason = "a configuration network cannot depend on another configuration network";
             return Err(HostNetworkError::Configuration(reason.to_owned()));
         }
-        let with = |rest: Self| Self {
+        // Keeps the fields that a network may set for itself, and takes all others from `settings`.
+        let with_settings_of = |settings: Self| Self {
             name: self.name.clone(),
             driver: self.driver,
             internal: self.internal,
             attachable: self.attachable,
             config_from: self.config_from.clone(),
             config_only: false,
-            ..rest
+            ..settings
         };
-        if *self != with(Self::default()) {
+        let has_own_settings = *self != with_settings_of(Self::default());
+        if has_own_settings {
             let reason =
                 "user specified configurations are not supported if the network depends on a configuration network";
             return Err(HostNetworkError::Configuration(reason.to_owned()));
         }
-        Ok(with(config.clone()))
+        Ok(with_settings_of(config.clone()))
     }
 
     /// The subnets that the user specified, IPv4 first.
@@ -158,10 +160,13 @@ impl LocalNetworkSpec {
             range: None,
             gateway: None,
         };
-        let all = ipv4.map(chosen).into_iter().chain(specified).chain(ipv6.map(chosen));
+        let chosen_ipv4 = ipv4.map(chosen);
+        let chosen_ipv6 = ipv6.map(chosen);
+        let all = chosen_ipv4.into_iter().chain(specified).chain(chosen_ipv6);
         let subnets = all.filter_map(|IpamConfig { subnet, range, gateway }| {
             let subnet = subnet.network();
             let (network_address, _) = subnet.bounds();
+            // The default gateway is the subnet's first host address.
             let gateway = gateway.or_else(|| subnet.address_from_bits(network_address + 1))?;
             Some(LocalSubnet { subnet, range, gateway })
         });
@@ -238,7 +243,9 @@ impl LocalNetworkRecord {
 
 /// A unique local /64 (RFC 4193) built from the given bits.
 pub(super) fn random_ipv6_subnet(bits: u64) -> Cidr {
-    let site = u128::from(bits >> 8 | 0xfd << 56) << 64;
+    // The prefix is the byte 0xfd followed by 56 of the bits.
+    let prefix_bits: u64 = (0xfd << 56) | (bits >> 8);
+    let site = u128::from(prefix_bits) << 64;
     Cidr {
         address: IpAddr::V6(Ipv6Addr::from(site)),
         prefix: 64,

@@ -14,7 +14,7 @@ use super::attachments::RequestedAttachments;
 use super::driver_options::DriverOptions;
 use super::error::HostNetworkError;
 use super::spec::{LocalNetworkRecord, LocalNetworkSpec, random_ipv6_subnet};
-use super::{HostNetworks, now};
+use super::{HostNetworks, IPV4, IPV6, now};
 use crate::port_traffic::PortCounters;
 use crate::resolver::{AskingTask, NamedNetwork, Resolver, Scope, Zones};
 use crate::{
@@ -44,6 +44,7 @@ impl HostNetworks {
         let node = config.node_id;
         let resolver = running.resolver.clone();
         let networks = running.actor.open_swarm(config, self.subnets()).await?;
+        // The swarm's DNS records are unknown until `set_services` is called.
         resolver.set_swarm_zones(None);
         Ok(SwarmNetworks {
             host: self.clone(),
@@ -75,7 +76,7 @@ impl HostNetworks {
         };
         let counted = running.actor.port_counters().await?;
         let state = self.state();
-        let named = counted.into_iter().filter_map(|((protocol, port), counters)| {
+        let traffic = counted.into_iter().filter_map(|((protocol, port), counters)| {
             let service = state.service_ports.get(&(protocol, port))?.clone();
             let PortCounters {
                 connections,
@@ -91,7 +92,7 @@ impl HostNetworks {
                 sent_bytes,
             })
         });
-        Ok(named.collect())
+        Ok(traffic.collect())
     }
 
     /// Withdraws all attachments, so that standalone containers do not keep the node from leaving the swarm.
@@ -176,13 +177,13 @@ impl SwarmNetworks {
     ) -> Result<(LocalNetwork, Option<IpAddr>), HostNetworkError> {
         let id = attachment.network;
         let spec = self.instance_spec(attachment)?;
-        let ipv4 = self.missing_subnet(id, &spec, true).await?;
-        let ipv6 = self.missing_subnet(id, &spec, false).await?;
+        let ipv4 = self.missing_subnet(id, &spec, IPV4).await?;
+        let ipv6 = self.missing_subnet(id, &spec, IPV6).await?;
         let subnets = spec.subnets(ipv4, ipv6);
         for taken in self.host.subnets() {
-            if let Some(own) = subnets.iter().find(|own| own.subnet.overlaps(&taken)) {
+            if let Some(overlapping) = subnets.iter().find(|part| part.subnet.overlaps(&taken)) {
                 return Err(NetworkError::Overlap {
-                    wanted: own.subnet,
+                    wanted: overlapping.subnet,
                     taken,
                 }
                 .into());
@@ -192,6 +193,8 @@ impl SwarmNetworks {
         Ok((LocalNetworkRecord::new(id, now(), spec, &subnets).desired()?, host_ip))
     }
 
+    /// Returns the settings of this host's instance of a network. They come from the swarm if the attachment has a
+    /// spec, and otherwise from the config-only network on this host that it names.
     fn instance_spec(&self, attachment: &HostAttachment) -> Result<LocalNetworkSpec, HostNetworkError> {
         let spec = LocalNetworkSpec {
             name: attachment.name.clone(),
@@ -199,18 +202,18 @@ impl SwarmNetworks {
             internal: attachment.internal,
             ..LocalNetworkSpec::default()
         };
-        if let Some(own) = &attachment.spec {
+        if let Some(swarm_spec) = &attachment.spec {
             return Ok(LocalNetworkSpec {
-                options: own.driver_options.clone(),
-                extra_subnets: own.ipam.clone(),
-                families: own.families,
-                reserved: own.reserved.clone(),
+                options: swarm_spec.driver_options.clone(),
+                extra_subnets: swarm_spec.ipam.clone(),
+                families: swarm_spec.families,
+                reserved: swarm_spec.reserved.clone(),
                 ..spec
             });
         }
         let name = &attachment.config.configuration;
         let spec = spec.with_config(&self.host.config_only_network(name)?)?;
-        if spec.needs_subnet(true) || spec.needs_subnet(false) {
+        if spec.needs_subnet(IPV4) || spec.needs_subnet(IPV6) {
             return Err(HostNetworkError::Configuration(format!(
                 "configuration network {name:?} needs a subnet for each of its IP versions: create it again with --subnet"
             )));
@@ -334,34 +337,48 @@ fn published(node: NodeId, service_id: ServiceId, service: &ServiceEndpoints) ->
 
 /// A service's virtual IPs on one network, one per IP version, with their backends.
 fn virtual_ips(network: NetworkId, named: Option<&NamedNetwork>, service: &NetworkService) -> Vec<VirtualService> {
-    let dual_stack =
-        |address: IpAddr| std::iter::once(address).chain(named.and_then(|named| named.paired_ipv6(address)));
-    let listens = |address: &IpAddr, task: &NetworkTask| task.listening.accepts(address.is_ipv4());
-    let all = || {
-        service
-            .tasks
-            .values()
-            .flat_map(|task| dual_stack(task.address).map(move |own| (own, task)))
-    };
-    // If no task listens on an IP version, all remain backends, so that clients are refused at once.
-    let has_ipv4_listener = all().any(|(address, task)| address.is_ipv4() && listens(&address, task));
-    let has_ipv6_listener = all().any(|(address, task)| address.is_ipv6() && listens(&address, task));
-    let mut tasks = Vec::new();
-    for (address, task) in all() {
-        let has_listener = if address.is_ipv4() {
-            has_ipv4_listener
-        } else {
-            has_ipv6_listener
-        };
-        if listens(&address, task) || !has_listener {
-            tasks.push(address);
-        }
-    }
-    let vips = service.vip.into_iter().flat_map(dual_stack);
+    let tasks = backend_addresses(named, service);
+    let vips = service.vip.into_iter().flat_map(|vip| dual_stack(named, vip));
     vips.map(|address| VirtualService {
         network,
         address,
         tasks: tasks.clone(),
     })
     .collect()
+}
+
+/// Returns the addresses on which a service's tasks listen. If no task listens on an IP version, all addresses of that
+/// version are included, so that clients are refused at once.
+fn backend_addresses(network: Option<&NamedNetwork>, service: &NetworkService) -> Vec<IpAddr> {
+    let task_addresses = || {
+        service
+            .tasks
+            .values()
+            .flat_map(|task| dual_stack(network, task.address).map(move |address| (address, task)))
+    };
+    let has_ipv4_listener = task_addresses().any(|(address, task)| address.is_ipv4() && listens_on(task, address));
+    let has_ipv6_listener = task_addresses().any(|(address, task)| address.is_ipv6() && listens_on(task, address));
+    let mut backends = Vec::new();
+    for (address, task) in task_addresses() {
+        let has_listener = if address.is_ipv4() {
+            has_ipv4_listener
+        } else {
+            has_ipv6_listener
+        };
+        if listens_on(task, address) || !has_listener {
+            backends.push(address);
+        }
+    }
+    backends
+}
+
+/// Returns whether a task accepts connections in the IP version of `address`.
+fn listens_on(task: &NetworkTask, address: IpAddr) -> bool {
+    task.listening.accepts(address.is_ipv4())
+}
+
+/// Returns an allocated address and, on a dual-stack network, the IPv6 address that is paired with it.
+fn dual_stack(network: Option<&NamedNetwork>, address: IpAddr) -> impl Iterator<Item = IpAddr> + use<> {
+    let ipv6 = network.and_then(|network| network.paired_ipv6(address));
+    std::iter::once(address).chain(ipv6)
 }

@@ -94,19 +94,24 @@ impl Channel {
     where
         M: NetlinkSerializable + NetlinkDeserializable,
     {
-        let mut done = 0;
+        let mut earlier_requests = 0;
         let mut requests = requests.into_iter().peekable();
         while requests.peek().is_some() {
             let datagram: Vec<NetlinkRequest<M>> = requests.by_ref().take(REQUESTS_PER_DATAGRAM).collect();
             let count = datagram.len();
-            self.perform_datagram(datagram, done)?;
-            done += count;
+            self.perform_datagram(datagram, earlier_requests)?;
+            earlier_requests += count;
         }
         Ok(())
     }
 
-    /// `done` is the number of requests in earlier datagrams.
-    fn perform_datagram<M>(&mut self, requests: Vec<NetlinkRequest<M>>, done: usize) -> Result<(), Rejection>
+    /// Sends one datagram. `earlier_requests` is the number of requests in earlier datagrams, so that a rejection has
+    /// its position among all requests.
+    fn perform_datagram<M>(
+        &mut self,
+        requests: Vec<NetlinkRequest<M>>,
+        earlier_requests: usize,
+    ) -> Result<(), Rejection>
     where
         M: NetlinkSerializable + NetlinkDeserializable,
     {
@@ -115,6 +120,7 @@ impl Channel {
         let tolerated: Vec<&[i32]> = requests.iter().map(|request| request.tolerated).collect();
         let mut buffer = Vec::new();
         for (position, request) in requests.into_iter().enumerate() {
+            // The kernel reports errors unasked, so only the last request needs an ACK, which marks the end.
             let ack = if position + 1 == count { NLM_F_ACK } else { 0 };
             self.append(
                 &mut buffer,
@@ -125,26 +131,23 @@ impl Channel {
         self.socket.send(&buffer, 0)?;
         let mut rejection = None;
         self.read_acks(first, |position, error| {
-            let is_tolerated = |error: &io::Error| {
-                error
+            if let Some(error) = error {
+                let is_tolerated = error
                     .raw_os_error()
-                    .is_some_and(|code| tolerated[position].contains(&code))
-            };
-            if let Some(error) = error
-                && rejection.is_none()
-                && !is_tolerated(&error)
-            {
-                rejection = Some(Rejection {
-                    position: Some(done + position),
-                    error,
-                });
+                    .is_some_and(|code| tolerated[position].contains(&code));
+                if !is_tolerated && rejection.is_none() {
+                    rejection = Some(Rejection {
+                        position: Some(earlier_requests + position),
+                        error,
+                    });
+                }
             }
             position + 1 == count
         })?;
         rejection.map_or(Ok(()), Err)
     }
 
-    /// Sends an atomic batch. The first and last messages must be the batch's begin and end markers.
+    /// Sends an atomic batch of messages, each with its flags. The first and last must be the begin and end markers.
     pub(crate) fn transact<M>(&mut self, messages: Vec<(M, u16)>) -> Result<(), Rejection>
     where
         M: NetlinkSerializable + NetlinkDeserializable,
@@ -164,6 +167,7 @@ impl Channel {
                 && rejection.is_none()
             {
                 rejection = Some(Rejection {
+                    // Positions do not count the begin marker, whose own error gives `None`.
                     position: position.checked_sub(1),
                     error,
                 });
@@ -227,12 +231,14 @@ impl Channel {
         }
     }
 
-    /// Reads ACKs and errors, starting at sequence number `first`, until `finished` returns true.
+    /// Reads ACKs and errors, starting at sequence number `first`, until `finished` returns true. `finished` gets the
+    /// position of the request in its datagram, and the error unless the reply is an ACK.
     fn read_acks(&self, first: u32, mut finished: impl FnMut(usize, Option<io::Error>) -> bool) -> io::Result<()> {
         loop {
             let (datagram, _) = self.socket.recv_from_full()?;
             for (sequence, code) in error_codes(&datagram) {
                 let position = sequence.wrapping_sub(first) as usize;
+                // Skip replies that an earlier call left unread. Their positions wrap around to large numbers.
                 if position > self.sequence.wrapping_sub(first) as usize {
                     continue;
                 }
@@ -269,6 +275,7 @@ fn messages<M: NetlinkDeserializable>(datagram: &[u8]) -> impl Iterator<Item = i
 fn error_codes(datagram: &[u8]) -> impl Iterator<Item = (u32, i32)> {
     const KIND_ERROR: u16 = 2;
     frames(datagram).filter_map(|frame| {
+        // The type and the sequence number are in `struct nlmsghdr`. The error code follows that header.
         let kind = u16::from_ne_bytes(frame.get(4..6)?.try_into().ok()?);
         let sequence = u32::from_ne_bytes(frame.get(8..12)?.try_into().ok()?);
         let code = i32::from_ne_bytes(frame.get(16..20)?.try_into().ok()?);

@@ -2,7 +2,8 @@
 //! any.
 //!
 //! Container traffic has offloaded checksums, but [`FrameSocket`](super::FrameSocket) frames have none. A NIC that
-//! computes them incorrectly for tunnelled packets therefore loses only the former. The caller interprets the results.
+//! computes checksums incorrectly for tunnelled packets therefore breaks container traffic while those frames still
+//! arrive. This socket lets the caller detect that by comparing both kinds of datagram.
 
 #![expect(
     unsafe_code,
@@ -28,8 +29,8 @@ pub struct ChecksumSocket {
 impl ChecksumSocket {
     /// Opens the socket in the calling thread's network namespace. All hosts use the same source and destination port,
     /// so a stateful firewall treats each host's probes as replies to the other's.
-    pub(crate) fn open(own: Ipv4Addr, port: u16) -> io::Result<Self> {
-        let socket = UdpSocket::bind((own, port))?;
+    pub(crate) fn open(address: Ipv4Addr, port: u16) -> io::Result<Self> {
+        let socket = UdpSocket::bind((address, port))?;
         socket.set_nonblocking(true)?;
         Ok(Self { socket, port })
     }

@@ -33,14 +33,14 @@ pub(super) fn flush_conntrack(channel: &mut Channel, gone: &BTreeSet<IpAddr>) ->
             // Since Linux 5.15 the kernel filters out entries without DNAT, which on a forwarding host is nearly all.
             let translated = vec![ConntrackAttribute::CtaStatus(Status::DstNat)];
             let query = message(family, ConntrackMessage::Get(translated));
-            count += flush_family(channel, query, |entry| original_tuple(entry, gone))?;
+            count += flush_family(channel, query, |entry| tuple_if_translated_to(entry, gone))?;
         }
     }
     Ok(count)
 }
 
-/// Deletes the entries of UDP flows to these ports of the host's `addresses` that were not DNATed. Only the first packet
-/// of a flow passes the NAT rules, so a sender that started early would never reach the container.
+/// Deletes the entries of UDP flows to these ports of the host's `addresses` that were not DNATed. Only the first
+/// packet of a flow passes the NAT rules, so a sender that started early would never reach the container.
 pub(super) fn flush_untranslated(
     channel: &mut Channel,
     addresses: &BTreeSet<IpAddr>,
@@ -70,19 +70,20 @@ fn untranslated_tuple(attributes: Vec<ConntrackAttribute>) -> Option<Vec<Tuple>>
 
 /// Returns whether a flow is UDP to one of `ports`, at a loopback address or one of `addresses`.
 fn is_udp_to(tuple: &[Tuple], addresses: &BTreeSet<IpAddr>, ports: &BTreeSet<u16>) -> bool {
-    let is_own = |end: &IPTuple| match end {
+    let is_host_address = |end: &IPTuple| match end {
         IPTuple::DestinationAddress(address) => address.is_loopback() || addresses.contains(address),
         _ => false,
     };
     let is_published = |part: &ProtoTuple| matches!(part, ProtoTuple::DestinationPort(port) if ports.contains(port));
     tuple.iter().all(|part| match part {
-        Tuple::Ip(ends) => ends.iter().any(is_own),
+        Tuple::Ip(ends) => ends.iter().any(is_host_address),
         Tuple::Proto(parts) => parts.contains(&ProtoTuple::Protocol(Protocol::Udp)) && parts.iter().any(is_published),
         _ => true,
     })
 }
 
-/// Returns a query for UDP entries. `ConntrackAttribute` cannot mark the filter as nested, which the kernel requires.
+/// Returns a query for UDP entries. It uses raw attributes, because the kernel requires the filter to be marked as
+/// nested, which `ConntrackAttribute` cannot do.
 fn udp_query(family: NetfilterProtoFamily) -> NetfilterMessage {
     const GET: u8 = 1;
     const ORIGINAL_TUPLE: u16 = 1;
@@ -136,7 +137,7 @@ fn flush_family(
 }
 
 /// Returns an entry's original tuple if it was DNATed to one of these addresses.
-fn original_tuple(attributes: Vec<ConntrackAttribute>, gone: &BTreeSet<IpAddr>) -> Option<Vec<Tuple>> {
+fn tuple_if_translated_to(attributes: Vec<ConntrackAttribute>, gone: &BTreeSet<IpAddr>) -> Option<Vec<Tuple>> {
     let mut original = None;
     let mut translated = false;
     let mut is_gone = false;
@@ -144,6 +145,7 @@ fn original_tuple(attributes: Vec<ConntrackAttribute>, gone: &BTreeSet<IpAddr>) 
         match attribute {
             ConntrackAttribute::CtaTupleOrig(tuple) => original = Some(tuple),
             ConntrackAttribute::CtaTupleReply(tuple) => {
+                // After DNAT, replies come from the address that the connection was translated to.
                 is_gone = source(&tuple).is_some_and(|address| gone.contains(&address))
             }
             ConntrackAttribute::CtaStatus(status) => translated = status.contains(Status::DstNat),

@@ -39,7 +39,8 @@ impl ChangeMonitor {
         Ok(Self(socket))
     }
 
-    /// Stops or resumes the notifications about tc filters.
+    /// Stops or resumes the notifications about tc filters. The actor stops them while it replaces its own filters to
+    /// verify them, which must not count as a change.
     pub(crate) fn watch_filters(&self, is_on: bool) -> io::Result<()> {
         if is_on {
             self.0.add_membership(libc::RTNLGRP_TC)
@@ -61,6 +62,7 @@ impl ChangeMonitor {
                 Err(_) => break,
             }
         }
+        // Reading failed, or more notifications are queued. Either may hide a change.
         true
     }
 }
@@ -70,5 +72,8 @@ fn is_learned_neighbour(head: &Head) -> bool {
     let kind = u16::from_ne_bytes([head[4], head[5]]);
     let sender = u32::from_ne_bytes([head[12], head[13], head[14], head[15]]);
     let state = u16::from_ne_bytes([head[24], head[25]]);
-    matches!(kind, RTM_NEWNEIGH | RTM_DELNEIGH) && sender == 0 && state & (NUD_PERMANENT | NUD_NOARP) == 0
+    let is_neighbour = matches!(kind, RTM_NEWNEIGH | RTM_DELNEIGH);
+    let is_from_kernel = sender == 0;
+    let is_dynamic = state & (NUD_PERMANENT | NUD_NOARP) == 0;
+    is_neighbour && is_from_kernel && is_dynamic
 }

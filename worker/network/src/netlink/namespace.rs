@@ -37,12 +37,13 @@ impl Namespace {
         Self::create_from(None, None)
     }
 
+    /// Creates a namespace and sets its sysctls. `source`, if given, supplies the empty namespace instead of `unshare`.
     /// `procfs` is a mount to use instead of `/proc`.
     fn create_from(source: Option<&NamespaceSource>, procfs: Option<&OwnedFd>) -> io::Result<Self> {
-        let procfs = procfs.map_or_else(
-            || "/proc".to_owned(),
-            |mount| format!("/proc/self/fd/{}", mount.as_raw_fd()),
-        );
+        let procfs = match procfs {
+            Some(mount) => format!("/proc/self/fd/{}", mount.as_raw_fd()),
+            None => "/proc".to_owned(),
+        };
         let settings = Path::new(&procfs).join("sys/net");
         let empty = source.map(|NamespaceSource(create)| create()).transpose()?;
         on_temporary_thread(|| {
@@ -66,7 +67,8 @@ impl Namespace {
                     _ => {}
                 }
             }
-            // As in Docker, so that users other than root can ping. A user namespace rejects groups that it does not map.
+            // As in Docker, so that users other than root can ping. A user namespace rejects groups that it does not
+            // map.
             match fs::write(settings.join("ipv4/ping_group_range"), "0 2147483647") {
                 Err(error) if error.kind() != ErrorKind::InvalidInput => return Err(error),
                 _ => {}
@@ -102,11 +104,12 @@ impl Namespace {
         })
     }
 
+    /// Opens the calling thread's namespace. See the field `fresh`.
     fn current(fresh: bool) -> io::Result<Self> {
         Ok(Self {
             fresh,
             handle: File::open("/proc/thread-self/ns/net")?.into(),
-            routes: RouteChannel::open(0)?,
+            routes: RouteChannel::open_without_retiring()?,
             firewall: Channel::open(NETLINK_NETFILTER)?,
         })
     }
@@ -150,14 +153,15 @@ pub(crate) struct SparePool {
 impl SparePool {
     /// Starts filling the pool. A `size` of zero disables it.
     pub(crate) fn start(size: usize, source: Option<NamespaceSource>) -> io::Result<Self> {
-        // The thread holds one more while it is blocked on the channel.
+        // The channel holds one namespace fewer than `size`, because the thread holds one while it waits to send.
         let Some(waiting) = size.checked_sub(1) else {
             return Ok(Self { ready: None, source });
         };
-        let ((sender, ready), own) = (sync_channel(waiting), source.clone());
+        let (sender, ready) = sync_channel(waiting);
+        let filler_source = source.clone();
         let filler = std::thread::Builder::new()
             .name("netns-pool".to_owned())
-            .spawn(move || fill(&sender, own.as_ref()))?;
+            .spawn(move || fill(&sender, filler_source.as_ref()))?;
         Ok(Self {
             ready: Some((ready, filler.thread().clone())),
             source,
@@ -166,32 +170,35 @@ impl SparePool {
 
     /// Takes a namespace from the pool, or creates one if the pool is disabled.
     pub(crate) fn take(&self) -> io::Result<Namespace> {
-        let receive = |(ready, filler): &(Receiver<_>, Thread)| {
-            ready.try_recv().or_else(|_| {
+        if let Some((ready, filler)) = &self.ready {
+            let received = ready.try_recv().or_else(|_| {
+                // The pool is empty, so end the thread's pause and wait for its next namespace.
                 filler.unpark();
                 ready.recv()
-            })
-        };
-        match self.ready.as_ref().map(receive) {
-            Some(Ok(Ok(namespace))) => Ok(namespace),
-            // An error in the pool may be long out of date.
-            _ => Namespace::create_from(self.source.as_ref(), None),
+            });
+            if let Ok(Ok(namespace)) = received {
+                return Ok(namespace);
+            }
         }
+        // An error from the pool may be long out of date, so try again instead of returning it.
+        Namespace::create_from(self.source.as_ref(), None)
     }
 }
 
+/// Creates namespaces until the pool is dropped. Once the pool is full, it pauses before each replacement.
 fn fill(sender: &SyncSender<io::Result<Namespace>>, source: Option<&NamespaceSource>) {
     let mut procfs = None;
     for number in 1_u64.. {
         if number.is_multiple_of(NAMESPACES_PER_PROCFS) {
-            // Without it, `/proc` gives the same result.
+            // A new mount only keeps sysctl lookups fast. If it fails, `/proc` gives the same result.
             procfs = detached_procfs().ok();
         }
         let namespace = Namespace::create_from(source, procfs.as_ref());
-        let Err(TrySendError::Full(last) | TrySendError::Disconnected(last)) = sender.try_send(namespace) else {
+        let Err(TrySendError::Full(unsent) | TrySendError::Disconnected(unsent)) = sender.try_send(namespace) else {
             continue;
         };
-        if sender.send(last).is_err() {
+        // The pool is full. Wait until a namespace is taken or the pool is dropped.
+        if sender.send(unsent).is_err() {
             return;
         }
         std::thread::park_timeout(SPARE_REFILL_DELAY);

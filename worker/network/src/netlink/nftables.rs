@@ -103,6 +103,7 @@ impl Encoder<'_> {
     }
 
     fn base_chain(&self, hook: &ChainHook) -> Vec<DefaultNla> {
+        // The numbers are `NF_INET_*` and, for the hooks of a device, `NF_NETDEV_*`.
         let (hook_number, device) = match &hook.hook {
             Hook::Prerouting => (0, None),
             Hook::Input => (1, None),
@@ -116,7 +117,9 @@ impl Encoder<'_> {
             number(hook::HOOKNUM, hook_number),
             number(hook::PRIORITY, hook.priority.cast_unsigned()),
         ];
-        members.extend(device.map(|device| text(hook::DEV, device)));
+        if let Some(device) = device {
+            members.push(text(hook::DEV, device));
+        }
         let kind = if hook.is_nat { "nat" } else { "filter" };
         vec![
             nest(chain::HOOK, &members),
@@ -158,7 +161,9 @@ fn protocol_family(family: Family) -> NetfilterProtoFamily {
 }
 
 fn set_attributes(kind: SetKind) -> Vec<DefaultNla> {
-    // Each field of a key takes whole registers of four bytes. `data` is the type and the length of a map's values.
+    // Each field of a key takes whole registers of four bytes. The type of a compound key has six bits for each field,
+    // so a shift by 6 or 12 puts the address before one or two other fields. `data` is the type and the length of a
+    // map's values.
     let (key_type, key_length, data) = match kind {
         SetKind::Ports | SetKind::PortCounters => (TYPE_PORT, 8, None),
         SetKind::PortChains => (TYPE_PORT, 8, Some((DATA_VERDICT, 16))),
@@ -195,6 +200,7 @@ fn set_attributes(kind: SetKind) -> Vec<DefaultNla> {
     attributes
 }
 
+/// Returns the key type and the key length of a set whose keys are addresses, followed by `data` unchanged.
 fn key_of_address(family: IpFamily, data: Option<(u32, u32)>) -> (u32, u32, Option<(u32, u32)>) {
     let (address, length) = address_type(family);
     (address, length, data)
@@ -208,7 +214,7 @@ fn address_type(family: IpFamily) -> (u32, u32) {
     }
 }
 
-/// Returns the same for an address and a port (`ipv4_addr . inet_service`).
+/// Returns `nft`'s type number and the size in bytes of an address with a port (`ipv4_addr . inet_service`).
 fn target_type(family: IpFamily) -> (u32, u32) {
     let (address, length) = address_type(family);
     (address << 6 | TYPE_SERVICE, length + 4)

@@ -51,7 +51,8 @@ pub struct PathSocket {
 /// Sends ICMP errors to the local kernel.
 #[derive(Debug)]
 struct IcmpSender {
-    /// The socket whose datagram the errors quote.
+    /// An ICMP error quotes the headers of the datagram that caused it. The quoted source is this socket's address,
+    /// because the kernel applies the error to a socket that exists.
     quoted: UdpSocket,
     errors: OwnedFd,
 }
@@ -105,8 +106,9 @@ impl PathSocket {
 
     /// Sets the path MTU to `host`. The kernel keeps the lowest value that it has received until that value expires.
     pub fn set_path_mtu(&self, host: IpAddr, mtu: u16) -> io::Result<()> {
-        // The host itself must send the ICMP error to clients. The tunnel's error belongs to their connection, so NAT
-        // rules would forward it to the task instead.
+        // Apply path MTUs to forwarded packets too, so that the host itself tells clients that a packet is too big. An
+        // ICMP error from the VXLAN interface would count as part of the client's connection, and the NAT rules would
+        // forward it to the task instead.
         self.forwarding.write_all_at(b"1", 0)?;
         let sender = self.icmp_senders[usize::from(host.is_ipv6())].as_ref();
         sender
@@ -255,7 +257,11 @@ fn headers(host: IpAddr) -> usize {
 fn too_big(from: SocketAddr, to: SocketAddr, mtu: u16) -> io::Result<Vec<u8>> {
     const UDP: u8 = 17;
     const HOPS: u8 = 64;
-    let [length, udp_length] = [mtu, mtu.saturating_sub(headers(to.ip()) as u16 - 8)].map(u16::to_be_bytes);
+    const UDP_HEADER_BYTES: u16 = 8;
+    let ip_header_bytes = headers(to.ip()) as u16 - UDP_HEADER_BYTES;
+    // This is both the MTU that the error reports and the length in the quoted IP header.
+    let length = mtu.to_be_bytes();
+    let udp_length = mtu.saturating_sub(ip_header_bytes).to_be_bytes();
     let ports = [from.port(), to.port()].map(u16::to_be_bytes).concat();
     let udp = [&ports[..], &udp_length, &[0; 2]].concat();
     match (from.ip(), to.ip()) {

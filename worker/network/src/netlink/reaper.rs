@@ -8,6 +8,9 @@
 //!
 //! Invariant: a retired interface is deleted even if the daemon exits first, because the group is deleted at the next
 //! start.
+//!
+//! To *retire* an interface is to move it into the interface group that this thread deletes. A *sweep* is one pass over
+//! the pending flushes and reconnections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -82,7 +85,7 @@ struct ReaperThread {
 }
 
 impl Reaper {
-    /// Starts the thread in the calling thread's network namespace.
+    /// Starts the thread in the calling thread's network namespace. `group` is the group of retired interfaces.
     pub(crate) fn start(group: u32) -> io::Result<Self> {
         let pending = SharedWork::default();
         let maps = Arc::default();
@@ -176,14 +179,16 @@ impl ReaperThread {
         !lock(&self.pending).is_empty()
     }
 
-    /// Does the pending work, if there is any, and then sets `next` to the earliest time of the following sweep.
-    fn sweep(&mut self, next: &mut Instant) {
+    /// Does the pending work, if there is any, and then sets `next_sweep_at` to the end of the pause that follows.
+    fn sweep(&mut self, next_sweep_at: &mut Instant) {
         let pending = std::mem::take(&mut *lock(&self.pending));
         if !pending.is_empty() {
-            let before = thread_cpu_time();
+            let cpu_time_before = thread_cpu_time();
             if !pending.udp_ports.is_empty() {
-                let own = self.routes.addresses();
-                match own.and_then(|own| flush_untranslated(&mut self.connections, &own, &pending.udp_ports)) {
+                let flushed = self.routes.addresses().and_then(|host_addresses| {
+                    flush_untranslated(&mut self.connections, &host_addresses, &pending.udp_ports)
+                });
+                match flushed {
                     Ok(count) => tracing::debug!(count, "flushed UDP flows to newly published ports"),
                     Err(error) => tracing::warn!(%error, "failed to flush UDP flows to newly published ports"),
                 }
@@ -191,12 +196,13 @@ impl ReaperThread {
             if !pending.addresses.is_empty() {
                 self.flush_connections(&pending);
             }
+            // Only eBPF fixes the backend when a socket connects, so without its map no socket is left waiting.
             if !pending.newly_backed.is_empty() && lock(&self.maps).vips.is_some() {
                 reconnect_all_waiting(&pending);
             }
-            let cost = thread_cpu_time().saturating_sub(before);
+            let cost = thread_cpu_time().saturating_sub(cpu_time_before);
             let pause = CONNTRACK_FLUSH_INTERVAL_MIN.max(cost * CONNTRACK_FLUSH_IDLE_RATIO);
-            *next = Instant::now() + pause;
+            *next_sweep_at = Instant::now() + pause;
         }
     }
 
@@ -263,19 +269,19 @@ impl ReaperThread {
     }
 
     fn run(mut self, inbox: &Receiver<Wakeup>) {
-        let mut next = Instant::now();
-        let mut swept_idle = Instant::now();
+        let mut next_sweep_at = Instant::now();
+        let mut expired_flows_at = Instant::now();
         loop {
             let wakeup = if self.has_pending_work() {
-                inbox.recv_timeout(next.saturating_duration_since(Instant::now()))
+                inbox.recv_timeout(next_sweep_at.saturating_duration_since(Instant::now()))
             } else if !lock(&self.maps).mesh.is_empty() {
-                inbox.recv_timeout(FLOW_EXPIRY_INTERVAL.saturating_sub(swept_idle.elapsed()))
+                inbox.recv_timeout(FLOW_EXPIRY_INTERVAL.saturating_sub(expired_flows_at.elapsed()))
             } else {
                 inbox.recv().map_err(|_| RecvTimeoutError::Disconnected)
             };
-            if swept_idle.elapsed() >= FLOW_EXPIRY_INTERVAL {
+            if expired_flows_at.elapsed() >= FLOW_EXPIRY_INTERVAL {
                 self.expire_idle_flows();
-                swept_idle = Instant::now();
+                expired_flows_at = Instant::now();
             }
             let done = match wakeup {
                 Ok(done) => done,
@@ -283,8 +289,8 @@ impl ReaperThread {
                 Err(RecvTimeoutError::Disconnected) => return,
             };
             // Skip the pause if a caller is waiting.
-            if done.is_some() || Instant::now() >= next {
-                self.sweep(&mut next);
+            if done.is_some() || Instant::now() >= next_sweep_at {
+                self.sweep(&mut next_sweep_at);
             }
             if let Err(error) = self.routes.delete_retired() {
                 tracing::warn!(%error, "failed to delete retired interfaces; will retry with the next batch");

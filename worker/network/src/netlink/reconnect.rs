@@ -23,23 +23,27 @@ pub(super) fn reconnect(
     gone: &BTreeSet<IpAddr>,
 ) -> io::Result<BTreeSet<u32>> {
     let wanted = fs::metadata(namespace)?;
-    let is_within = |process: &PathBuf| {
+    let is_in_namespace = |process: &PathBuf| {
         // Processes may exit during the scan.
-        fs::metadata(process.join("ns/net")).is_ok_and(|own| (own.dev(), own.ino()) == (wanted.dev(), wanted.ino()))
+        fs::metadata(process.join("ns/net"))
+            .is_ok_and(|found| (found.dev(), found.ino()) == (wanted.dev(), wanted.ino()))
     };
     let processes = fs::read_dir("/proc")?.flatten().map(|entry| entry.path());
-    let (within, others): (Vec<PathBuf>, Vec<PathBuf>) = processes.partition(is_within);
+    let (in_namespace, others): (Vec<PathBuf>, Vec<PathBuf>) = processes.partition(is_in_namespace);
     let mut remaining = inodes.clone();
     let mut reconnected = BTreeSet::new();
-    // A process may hold sockets from a namespace that it has since left.
-    for process in within.into_iter().chain(others) {
+    // Search the other processes too, but last: a process may hold sockets from a namespace that it has left.
+    for process in in_namespace.into_iter().chain(others) {
         if remaining.is_empty() {
             break;
         }
         let Some(pid) = number_of(&process) else {
             continue;
         };
-        for file in fs::read_dir(process.join("fd")).into_iter().flatten().flatten() {
+        let Ok(files) = fs::read_dir(process.join("fd")) else {
+            continue;
+        };
+        for file in files.flatten() {
             let path = file.path();
             let Some(inode) = socket_at(&path) else { continue };
             let is_wanted = remaining.remove(&inode);
@@ -71,7 +75,8 @@ fn socket_at(path: &Path) -> Option<u32> {
         .ok()
 }
 
-/// Connects a process's socket to the address that the process asked for, which is what `getpeername` reports.
+/// Connects descriptor `number` of a process to the address that the process asked for. For a socket whose virtual IP
+/// was translated, `getpeername` reports that virtual IP and not the backend.
 fn connect_again(pid: i32, number: i32, gone: &BTreeSet<IpAddr>) -> io::Result<()> {
     let socket = duplicate_from_process(pid, number)?;
     let peer: SockaddrStorage = getpeername(socket.as_raw_fd())?;

@@ -3,6 +3,9 @@
 //! A [`RouteChannel`] queues the requests for plan steps, sends them in batches, and resolves interface names to
 //! indexes. It does not handle firewall or namespace steps. Invariant: a removal succeeds if its interface is already
 //! gone.
+//!
+//! Deleting an interface is slow, so a container's interface is *retired* instead: it is disabled and moved to a group
+//! that `reaper` deletes in one request.
 
 use std::collections::HashMap;
 use std::io;
@@ -34,6 +37,9 @@ mod neighbour;
 
 pub(crate) use dump::FoundLink;
 
+/// The group of an interface that has not been put in another.
+const DEFAULT_GROUP: u32 = 0;
+
 /// An rtnetlink socket for one namespace, with a request queue.
 #[derive(Debug)]
 pub(crate) struct RouteChannel {
@@ -58,6 +64,11 @@ impl RouteChannel {
         })
     }
 
+    /// Opens a channel for a caller that retires no interfaces, and therefore needs no group for them.
+    pub(crate) fn open_without_retiring() -> io::Result<Self> {
+        Self::open(DEFAULT_GROUP)
+    }
+
     /// Records the index of an interface that another namespace's channel creates here.
     pub(crate) fn expect_link(&mut self, name: &str, index: u32) {
         self.indexes.insert(name.to_owned(), index);
@@ -70,7 +81,8 @@ impl RouteChannel {
         self.indexes.retain(|name, _| name == "lo");
     }
 
-    /// Queues a step. The container end of a veth pair is created in the namespace `inside`.
+    /// Queues a step. `origin` is its position in the plan, which a rejection reports. The container end of a veth pair
+    /// is created in the namespace `inside`.
     pub(crate) fn queue(&mut self, step: &Step, origin: usize, inside: Option<&OwnedFd>) -> Result<(), Rejection> {
         match self.requests(step, inside) {
             Ok(requests) => {
@@ -142,7 +154,9 @@ impl RouteChannel {
                     IpAddr::V6(address) => InfoVxlan::Local6(address),
                 });
                 let mut data = vec![InfoVxlan::Id(*vni), InfoVxlan::Port(*port)];
-                data.extend(local);
+                if let Some(local) = local {
+                    data.push(local);
+                }
                 if let Some(lower) = lower {
                     let zero_checksums = [InfoVxlan::UDPZeroCsumTX(true), InfoVxlan::UDPZeroCsumRX(true)];
                     data.extend([InfoVxlan::Link(self.index(lower)?)].into_iter().chain(zero_checksums));
@@ -224,10 +238,12 @@ impl RouteChannel {
             message.header.flags = RouteFlags::Onlink;
             message.attributes.push(RouteAttribute::Gateway(gateway.into()));
         }
-        message
-            .attributes
-            .extend(route.source.map(|source| RouteAttribute::PrefSource(source.into())));
-        message.attributes.extend(route.metric.map(RouteAttribute::Priority));
+        if let Some(source) = route.source {
+            message.attributes.push(RouteAttribute::PrefSource(source.into()));
+        }
+        if let Some(metric) = route.metric {
+            message.attributes.push(RouteAttribute::Priority(metric));
+        }
         Ok(message)
     }
 
@@ -299,8 +315,8 @@ fn tunnel_up(name: &str, mac: MacAddress, mtu: u32) -> LinkMessage {
 
 fn port_options(name: &str, port: Port) -> LinkMessage {
     // Hairpin mode is needed because, with br_netfilter, DNAT can legitimately send a frame back to its sender. On the
-    // tunnel port it would create a loop: frames have no hop limit, and a peer address that is local returns them
-    // forever.
+    // VXLAN port it could create a loop: frames have no hop limit, so if a peer's address is one of this host's own,
+    // they would circle forever.
     let mut options = vec![InfoBridgePort::HairpinMode(port != Port::Tunnel)];
     match port {
         Port::Learning | Port::DefaultBridge | Port::GatewayOnly => {}
@@ -312,7 +328,7 @@ fn port_options(name: &str, port: Port) -> LinkMessage {
     let group = match port {
         Port::GatewayOnly => ISOLATED_GROUP,
         Port::DefaultBridge | Port::Static => NO_MLD_GROUP,
-        Port::Learning | Port::Isolated | Port::Tunnel => 0,
+        Port::Learning | Port::Isolated | Port::Tunnel => DEFAULT_GROUP,
     };
     with_group(port_settings(name, options), group)
 }
@@ -345,7 +361,9 @@ fn link(name: &str, kind: Option<(InfoKind, Option<InfoData>)>) -> LinkMessage {
     message.attributes.push(LinkAttribute::IfName(name.to_owned()));
     if let Some((kind, data)) = kind {
         let mut info = vec![LinkInfo::Kind(kind)];
-        info.extend(data.map(LinkInfo::Data));
+        if let Some(data) = data {
+            info.push(LinkInfo::Data(data));
+        }
         message.attributes.push(LinkAttribute::LinkInfo(info));
     }
     message
@@ -360,8 +378,8 @@ fn with_group(message: LinkMessage, group: u32) -> LinkMessage {
     with(message, LinkAttribute::Group(group))
 }
 
-/// Returns a locally administered address. udev replaces an address that the kernel chose, and the change flushes the
-/// interface's neighbour entries; it leaves one that was given at creation.
+/// Returns a random, locally administered MAC address for a new interface. If the kernel chose the address, udev would
+/// replace it, which flushes the interface's neighbour entries. udev keeps an address that was given at creation.
 fn random_mac() -> LinkAttribute {
     let mut mac: [u8; 6] = rand::random();
     mac[0] = 0x06;

@@ -38,10 +38,10 @@ pub(super) fn close_sockets(namespace: &Path, gone: &BTreeSet<IpAddr>) -> io::Re
                 .into_iter()
                 .filter(|socket| !socket.inode().is_some_and(|inode| reconnected.contains(&inode)))
                 .filter_map(|socket| socket.destroy_request(protocol))
-                // The socket has already been closed.
                 .map(|message| NetlinkRequest {
                     message,
                     flags: 0,
+                    // The program may have closed the socket meanwhile.
                     tolerated: &[ENOENT],
                 })
                 .collect();
@@ -108,9 +108,12 @@ impl Listeners {
                     continue;
                 };
                 let dual_stack = address == IpAddr::V6(Ipv6Addr::UNSPECIFIED) && !socket.is_v6_only();
-                let accepts = [address.is_ipv4() || dual_stack, address.is_ipv6()];
-                for (ports, _) in ports.iter_mut().zip(accepts).filter(|(_, accepts)| *accepts) {
-                    ports.insert(port);
+                let [ipv4_ports, ipv6_ports] = &mut ports;
+                if address.is_ipv4() || dual_stack {
+                    ipv4_ports.insert(port);
+                }
+                if address.is_ipv6() {
+                    ipv6_ports.insert(port);
                 }
             }
         }
@@ -140,7 +143,7 @@ const REPLY_HEADER_BYTES: usize = 72;
 const ATTRIBUTE_V6ONLY: u16 = 11;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const SOCK_DESTROY: u16 = 21;
-/// All states of a socket with a peer: not LISTEN (10), CLOSE (7) or TIME_WAIT (6).
+/// The mask of all states of a socket with a peer: not LISTEN (10), CLOSE (7), TIME_WAIT (6) or the unused bit 0.
 const CONNECTED: u32 = 0xfff & !(1 << 10 | 1 << 7 | 1 << 6 | 1);
 const LISTENING: u32 = 1 << 10;
 
@@ -187,9 +190,10 @@ impl SocketMessage {
     /// Returns whether the socket has `IPV6_V6ONLY` set, which the kernel reports in an attribute.
     fn is_v6_only(&self) -> bool {
         let mut rest = self.bytes.get(REPLY_HEADER_BYTES..).unwrap_or_default();
-        while let [a, b, c, d, ..] = rest {
-            let length = usize::from(u16::from_ne_bytes([*a, *b]));
-            let kind = u16::from_ne_bytes([*c, *d]);
+        // Each attribute starts with its length and its type, and is padded to four bytes.
+        while let [length_0, length_1, kind_0, kind_1, ..] = rest {
+            let length = usize::from(u16::from_ne_bytes([*length_0, *length_1]));
+            let kind = u16::from_ne_bytes([*kind_0, *kind_1]);
             if kind == ATTRIBUTE_V6ONLY {
                 return rest.get(4).is_some_and(|value| *value != 0);
             }
@@ -198,6 +202,8 @@ impl SocketMessage {
         false
     }
 
+    /// Parses an address field. The reply's first byte is the family, and an IPv4 address takes the first 4 of the 16
+    /// bytes.
     fn address(&self, range: std::ops::Range<usize>) -> Option<IpAddr> {
         let address = <[u8; 16]>::try_from(self.bytes.get(range)?).ok()?;
         match i32::from(*self.bytes.first()?) {

@@ -15,6 +15,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 /// The size of the virtio-net header before each packet, in its variant for UDP tunnels.
 const HEADER: c_int = 24;
 
+/// The `TUN_F_*` offload flags: checksums, TCP and UDP segmentation for both IP versions, and GSO inside a UDP tunnel.
 const CHECKSUMS: c_ulong = 0x01;
 const TCP_SEGMENTS: c_ulong = 0x02 | 0x04;
 const UDP_SEGMENTS: c_ulong = 0x20 | 0x40;
@@ -54,6 +55,7 @@ impl TunQueue {
         // SAFETY: the descriptor is open, and the kernel reads one `c_int`.
         checked(unsafe { libc::ioctl(descriptor, libc::TUNSETVNETHDRSZ, &raw const header) })?;
         let mut supports_gso = true;
+        // A kernel without GSO for UDP tunnels rejects the first set of offloads. Then only checksums are offloaded.
         let candidates = [CHECKSUMS | TCP_SEGMENTS | UDP_SEGMENTS | TUNNELLED, CHECKSUMS];
         let mut outcome = Ok(());
         for offloads in candidates {
@@ -96,6 +98,7 @@ impl TunQueue {
     }
 }
 
+/// Returns an `ifreq` that names an interface.
 pub(super) fn request_for(link: &str) -> io::Result<ifreq> {
     let mut request = ifreq {
         ifr_name: [0; libc::IFNAMSIZ],

@@ -1,4 +1,5 @@
-//! Detects IPsec (XFRM) policies. Packets that bypass the host's stack would bypass these policies too.
+//! Detects IPsec (XFRM) policies. Packets that eBPF forwards past the host's IP stack would bypass these policies too,
+//! so callers check for them first.
 
 use std::io;
 

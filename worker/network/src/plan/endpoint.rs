@@ -25,10 +25,11 @@ pub(crate) struct Interface {
     pub(crate) network: AttachmentNetwork,
     /// The name of the host side of the veth pair.
     pub(crate) link: String,
+    /// The bridge that the interface is on or, for macvlan and ipvlan, its parent interface.
     pub(crate) bridge: String,
     /// The allocated address.
     pub(crate) address: Cidr,
-    /// The paired IPv6 address.
+    /// The IPv6 address on a dual-stack network.
     #[serde(default)]
     #[serde(rename = "beside")]
     pub(crate) ipv6: Option<Cidr>,
@@ -132,7 +133,8 @@ fn preferred<'a>(interfaces: impl Iterator<Item = &'a Interface>) -> Option<&'a 
     ranked.min_by_key(|(order, _)| *order).map(|(_, interface)| interface)
 }
 
-/// Creates a container's namespace and interfaces. The namespace is mounted last, so the mount shows that it is complete.
+/// Creates a container's namespace and interfaces. The namespace is mounted last, so the mount shows that it is
+/// complete.
 pub(crate) fn endpoint_plan(layout: &EndpointLayout, reply_hook: ReplyHook) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
     plan.host(Step::Namespace);
@@ -382,7 +384,7 @@ impl Interface {
         match &self.role {
             // The IPv6 gateway is derived from the IPv4 one in the same way as the interface's own address.
             InterfaceRole::Bridge { gateway } | InterfaceRole::Ingress { gateway, .. } => {
-                let ipv6 = self.ipv6.and_then(|own| own.with_tail_of(*gateway));
+                let ipv6 = self.ipv6.and_then(|cidr| cidr.with_tail_of(*gateway));
                 std::iter::once(*gateway).chain(ipv6.map(|cidr| cidr.address)).collect()
             }
             InterfaceRole::Local {
@@ -418,6 +420,7 @@ impl Interface {
         self.addresses().map(route).collect()
     }
 
+    /// Adds the host's static FDB entry, neighbour entries and routes for this interface, where its role needs them.
     fn host_steps(&self, plan: &mut NetworkPlan) {
         if self.port() == Port::Static {
             plan.host(Step::Forward {
@@ -435,13 +438,16 @@ impl Interface {
         }
     }
 
+    /// Adds the steps that configure the interface inside the container: sysctls, addresses and all but the main
+    /// default routes.
     fn container_steps(&self, plan: &mut NetworkPlan) {
         let name = &self.name();
         // The namespace creates no link-local addresses by default, because most containers have no IPv6.
-        let has_ipv6 = self.addresses().any(|own| own.address.is_ipv6());
-        // The user's sysctls may say how the kernel generates the address.
-        let is_generated = self.is_shared() || !self.options.settings.is_empty();
-        if has_ipv6 && is_generated {
+        let has_ipv6 = self.addresses().any(|cidr| cidr.address.is_ipv6());
+        // The kernel generates the link-local address on a macvlan or ipvlan interface, and if the user has set
+        // sysctls, which may say how to generate it. Otherwise this plan adds the address itself.
+        let kernel_generates_link_local = self.is_shared() || !self.options.settings.is_empty();
+        if has_ipv6 && kernel_generates_link_local {
             plan.container(Step::SettingInside {
                 path: format!("ipv6/conf/{name}/addr_gen_mode"),
                 value: "0".to_owned(),
@@ -454,8 +460,9 @@ impl Interface {
             });
         }
         plan.container(Step::LinkUp { name: name.clone() });
-        if has_ipv6 && !is_generated {
-            // The kernel would run duplicate address detection on one that it generates, and the bridge would flood that.
+        if has_ipv6 && !kernel_generates_link_local {
+            // Adding the address here avoids duplicate address detection, whose packets the bridge would flood. The
+            // kernel is then allowed to generate it again if the interface goes down and up.
             plan.container(Step::Address {
                 link: name.clone(),
                 address: self.mac().link_local(),
@@ -491,15 +498,17 @@ impl Interface {
     fn add_source_routes(&self, plan: &mut NetworkPlan) {
         let table = SHARED_TABLES + self.position() as u8;
         for gateway in self.gateways() {
-            let own = self.addresses().find(|own| own.address.is_ipv4() == gateway.is_ipv4());
-            let Some(own) = own else { continue };
+            let own_address = self
+                .addresses()
+                .find(|own_address| own_address.address.is_ipv4() == gateway.is_ipv4());
+            let Some(own_address) = own_address else { continue };
             plan.container(Step::Route(Route {
                 table,
-                ..Route::on_link(own.network(), &self.name())
+                ..Route::on_link(own_address.network(), &self.name())
             }));
             plan.container(Step::Route(self.default_route(gateway, table)));
             plan.container(Step::SourceRule {
-                source: own.address,
+                source: own_address.address,
                 table,
             });
         }
@@ -509,7 +518,7 @@ impl Interface {
     fn add_ingress_routes(&self, plan: &mut NetworkPlan, subnet: Cidr) {
         let name = &self.name();
         let subnets = std::iter::once(subnet).chain(self.ipv6);
-        for ((gateway, subnet), own) in self.gateways().into_iter().zip(subnets).zip(self.addresses()) {
+        for ((gateway, subnet), own_address) in self.gateways().into_iter().zip(subnets).zip(self.addresses()) {
             plan.container(Step::Neighbour {
                 link: name.clone(),
                 address: gateway,
@@ -524,7 +533,7 @@ impl Interface {
             plan.container(Step::Route(on_link));
             plan.container(Step::Route(Route::default_via(gateway, name, INGRESS_TABLE)));
             plan.container(Step::SourceRule {
-                source: own.address,
+                source: own_address.address,
                 table: INGRESS_TABLE,
             });
         }

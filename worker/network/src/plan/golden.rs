@@ -79,6 +79,8 @@ fn underlay() -> Underlay {
     }
 }
 
+/// A task on the gateway bridge, the ingress network and an overlay network. An empty string stands for no IPv6
+/// address.
 fn layout() -> EndpointLayout {
     let interface = |network, link: &str, bridge: &str, (text, ipv6): (&str, &str), role| Interface {
         network,
@@ -221,6 +223,7 @@ fn endpoints() {
     assert_golden("gc", &orphan_removal(&orphans).to_string());
 }
 
+/// A standalone container on two local networks, of which the first is internal.
 fn local_layout() -> EndpointLayout {
     let local = |number: u128, link: &str, bridge: &str, text: &str, role| Interface {
         network: AttachmentNetwork::Local(NetworkId::from_random(number)),
@@ -406,14 +409,12 @@ fn shared_interfaces() {
         options: InterfaceOptions::default(),
         detached: false,
     };
-    let (macvlan, ipvlan) = (
-        LinkSharing::Macvlan(MacvlanMode::Bridge),
-        LinkSharing::Ipvlan(IpvlanMode::L3, IpvlanFlag::Private),
-    );
-    let both = ("192.168.7.9/24", "fd07::9/64");
+    let macvlan = LinkSharing::Macvlan(MacvlanMode::Bridge);
+    let ipvlan = LinkSharing::Ipvlan(IpvlanMode::L3, IpvlanFlag::Private);
+    let dual_stack = ("192.168.7.9/24", "fd07::9/64");
     let tuned = "net.ipv4.conf.IFNAME.log_martians=1".to_owned();
     let options = [("com.docker.network.endpoint.sysctls".to_owned(), tuned)].into();
-    let mut lan = shared(1, "sv00002a0000010", both, macvlan, &["192.168.7.1", "fd07::1"]);
+    let mut lan = shared(1, "sv00002a0000010", dual_stack, macvlan, &["192.168.7.1", "fd07::1"]);
     lan.options = InterfaceOptions {
         extra_addresses: vec![address("169.254.7.9")],
         mac: "02:00:00:00:00:09".parse().ok(),
@@ -443,7 +444,7 @@ fn peers() {
     let table = |entries: &[(&str, &str)]| -> PeerTable {
         entries
             .iter()
-            .map(|(one, host)| (address(one), address(host)))
+            .map(|(peer, host)| (address(peer), address(host)))
             .collect()
     };
     let old = table(&[
@@ -475,25 +476,25 @@ fn peers() {
 
 #[test]
 fn virtual_ips() {
-    let [one, other] = [1, 2].map(|number| NetworkNumber::from_id(NetworkId::from_random(number)));
+    let [first_network, second_network] = [1, 2].map(|number| NetworkNumber::from_id(NetworkId::from_random(number)));
     let tasks = |last: &[u8]| {
         last.iter()
             .map(|last| IpAddr::from([10, 0, 1, *last]))
             .collect::<Vec<_>>()
     };
     let old = VipBackends::from([
-        (address("10.0.1.2"), (one, tasks(&[5, 6]))),
-        (address("10.0.1.3"), (one, tasks(&[7]))),
-        (address("10.0.2.2"), (other, tasks(&[]))),
+        (address("10.0.1.2"), (first_network, tasks(&[5, 6]))),
+        (address("10.0.1.3"), (first_network, tasks(&[7]))),
+        (address("10.0.2.2"), (second_network, tasks(&[]))),
     ]);
     let (changes, applied) = VipTables::default().difference(&old);
     assert_golden("vips", &TablePlan::from(changes).to_string());
     // One virtual IP changes a backend, one loses all of them, one is removed and one is added.
     let mut new = old.clone();
-    new.insert(address("10.0.1.2"), (one, tasks(&[5, 8])));
-    new.insert(address("10.0.1.3"), (one, tasks(&[])));
+    new.insert(address("10.0.1.2"), (first_network, tasks(&[5, 8])));
+    new.insert(address("10.0.1.3"), (first_network, tasks(&[])));
     new.remove(&address("10.0.2.2"));
-    new.insert(address("fd00::2"), (other, vec![address("fd00::9")]));
+    new.insert(address("fd00::2"), (second_network, vec![address("fd00::9")]));
     let mut plan = TablePlan::from(applied.difference(&new).0);
     let resolver = Some(ResolverPorts {
         udp: 30_053,
@@ -501,7 +502,7 @@ fn virtual_ips() {
     });
     let entry = NetnsEntry {
         resolver,
-        networks: vec![one, other],
+        networks: vec![first_network, second_network],
     };
     plan.changes.extend([
         TableChange::Namespace { cookie: 4711, entry },

@@ -29,23 +29,23 @@ pub(crate) struct LocalRecord {
 
 /// Creates the network's device, or whatever part of it is missing.
 pub(crate) fn local_plan(local: &LocalRecord, present: &BTreeSet<String>) -> NetworkPlan {
-    let own = |part: LocalSubnet| Cidr {
+    let gateway_of = |part: LocalSubnet| Cidr {
         address: part.gateway,
         prefix: part.subnet.prefix,
     };
     match &local.spec.medium {
         LocalMedium::Bridge => {
-            // On an IPv6-only network, the IPv6 subnet is the first.
+            // Only a dual-stack network has a second gateway. On an IPv6-only network, the first one is IPv6.
             let ipv6 = if local.spec.subnet.address.is_ipv4() {
                 local.spec.subnet_in(false)
             } else {
                 None
             };
-            let first = Cidr {
+            let first_gateway = Cidr {
                 address: local.spec.gateway,
                 prefix: local.spec.subnet.prefix,
             };
-            bridge_plan(&local.bridge, first, ipv6.map(own), local.mtu, present)
+            bridge_plan(&local.bridge, first_gateway, ipv6.map(gateway_of), local.mtu, present)
         }
         LocalMedium::Detached => detached_bridge_plan(&local.bridge, local.spec.gateway, local.mtu, present),
         LocalMedium::Shared(link) => {
@@ -69,7 +69,11 @@ pub(crate) fn local_plan(local: &LocalRecord, present: &BTreeSet<String>) -> Net
 /// Deletes the network's device along with its addresses and routes. A pre-existing host interface is kept.
 pub(crate) fn local_removal(local: &LocalRecord) -> NetworkPlan {
     let is_ours = local.created_vlan || !matches!(local.spec.medium, LocalMedium::Shared(_));
-    NetworkPlan::on_host(is_ours.then(|| Step::LinkRemoved {
-        name: local.bridge.clone(),
-    }))
+    let mut plan = NetworkPlan::default();
+    if is_ours {
+        plan.host(Step::LinkRemoved {
+            name: local.bridge.clone(),
+        });
+    }
+    plan
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::Cidr;
 
-use super::{NetworkPlan, Port, Route, Step, StepScope};
+use super::{NetworkPlan, Port, Route, Step};
 use crate::{MacAddress, NetworkKind, NetworkPlanInput};
 
 /// An overlay network on this host, with its interface names and MTU resolved.
@@ -66,9 +66,9 @@ impl OverlayRecord {
 
     /// Returns the host's routes to the network's subnets, with its own address in each IP family as the source.
     fn subnet_routes(&self) -> impl Iterator<Item = Route> {
-        let own: Vec<IpAddr> = self.spec.with_paired_ipv6(self.spec.node_address).collect();
+        let host_addresses: Vec<IpAddr> = self.spec.with_paired_ipv6(self.spec.node_address).collect();
         let route = move |subnet: Cidr| {
-            let source = own
+            let source = host_addresses
                 .iter()
                 .copied()
                 .find(|address| address.is_ipv4() == subnet.address.is_ipv4())?;
@@ -92,7 +92,7 @@ pub(crate) fn bridge_plan(
     present: &BTreeSet<String>,
 ) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
-    let host_has_ipv6 = std::iter::once(gateway).chain(ipv6).any(|own| own.address.is_ipv6());
+    let host_has_ipv6 = std::iter::once(gateway).chain(ipv6).any(|cidr| cidr.address.is_ipv6());
     bridge_steps(&mut plan, bridge, host_has_ipv6, gateway.address, mtu, present);
     route_loopback(&mut plan, bridge, host_has_ipv6);
     for address in std::iter::once(gateway).chain(ipv6) {
@@ -110,6 +110,7 @@ pub(super) fn detached_bridge_plan(bridge: &str, address: IpAddr, mtu: u32, pres
     let host_has_ipv6 = false;
     bridge_steps(&mut plan, bridge, host_has_ipv6, address, mtu, present);
     plan.host(Step::Setting {
+        // Mode 8 answers no ARP request for any local address.
         path: format!("ipv4/conf/{bridge}/arp_ignore"),
         value: "8",
     });
@@ -150,8 +151,9 @@ pub(crate) fn network_plan(network: &OverlayRecord, underlay: &Underlay, present
                 value: "0",
             });
         }
-        plan.steps
-            .extend(network.tunnel_port().map(|step| (StepScope::Host, step)));
+        if let Some(join_bridge) = network.tunnel_port() {
+            plan.host(join_bridge);
+        }
         plan.host(Step::LinkUp { name: tunnel.clone() });
     }
     if spec.node_address.is_some() {
@@ -207,8 +209,8 @@ fn bridge_steps(
     plan.host(setting("disable_ipv6", if host_has_ipv6 { "0" } else { "1" }));
 }
 
-/// Lets local clients reach tasks through 127.0.0.1 and ::1. A firewall rule keeps others from using the former, and
-/// the kernel protects the latter.
+/// Lets local clients reach tasks through 127.0.0.1 and ::1. A firewall rule keeps other hosts from using 127.0.0.1,
+/// and the kernel itself does so for ::1.
 fn route_loopback(plan: &mut NetworkPlan, bridge: &str, host_has_ipv6: bool) {
     plan.host(Step::Setting {
         path: format!("ipv4/conf/{bridge}/route_localnet"),

@@ -38,8 +38,8 @@ pub(crate) fn peer_plan(network: &OverlayRecord, old: &PeerTable, new: &PeerTabl
         }
     }
     for (address, host) in new {
-        let before = old.get(address);
-        if before == Some(host) {
+        let previous_host = old.get(address);
+        if previous_host == Some(host) {
             continue;
         }
         let mac = MacAddress::from_ip(*address);
@@ -48,7 +48,8 @@ pub(crate) fn peer_plan(network: &OverlayRecord, old: &PeerTable, new: &PeerTabl
             mac,
             host: *host,
         });
-        if before.is_none() {
+        // An address that only moved to another host keeps its bridge FDB entry and its neighbour entries.
+        if previous_host.is_none() {
             plan.host(Step::Forward {
                 link: tunnel.clone(),
                 mac,
@@ -70,5 +71,7 @@ pub(crate) fn peer_plan(network: &OverlayRecord, old: &PeerTable, new: &PeerTabl
 /// Returns the interfaces that need neighbour entries: the VXLAN interface, which answers containers, and the bridge if
 /// the host has an address on it.
 fn neighbour_links<'a>(network: &'a OverlayRecord, tunnel: &'a String) -> impl Iterator<Item = &'a String> {
-    std::iter::once(tunnel).chain(network.spec.node_address.map(|_| &network.bridge))
+    let host_has_address = network.spec.node_address.is_some();
+    let bridge = if host_has_address { Some(&network.bridge) } else { None };
+    std::iter::once(tunnel).chain(bridge)
 }

@@ -1,4 +1,5 @@
-//! The steps that make up a plan.
+//! Defines the steps that make up a plan, and how they are printed. Each step is one change to the kernel's network
+//! configuration. *Link* is the kernel's word for an interface, and `inside` is an interface's name in the container.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -199,7 +200,8 @@ pub(crate) enum Step {
 pub(crate) enum Port {
     /// A normal port with MAC learning.
     Learning,
-    /// A learning port on the default or gateway bridge, where nothing listens to MLD reports.
+    /// A learning port on the default or gateway bridge. Its IPv6 multicast listener (MLD) reports are dropped, because
+    /// nothing there listens to them.
     DefaultBridge,
     /// A learning port that cannot exchange frames with other isolated ports, only with the host.
     Isolated,
@@ -301,8 +303,13 @@ impl fmt::Display for Step {
                 lower,
             } => {
                 write!(out, "add vxlan {name} vni {vni} port {port} mtu {mtu}")?;
-                local.map_or(Ok(()), |local| write!(out, " local {local}"))?;
-                lower.as_ref().map_or(Ok(()), |lower| write!(out, " dev {lower}"))
+                if let Some(local) = local {
+                    write!(out, " local {local}")?;
+                }
+                if let Some(lower) = lower {
+                    write!(out, " dev {lower}")?;
+                }
+                Ok(())
             }
             Self::TunnelUp { name, mac, mtu } => write!(out, "bring up tunnel {name} mac {mac} mtu {mtu}"),
             Self::Join { name, bridge, port } => write!(out, "attach {name} to {bridge} {port}"),
@@ -329,16 +336,15 @@ impl fmt::Display for Step {
                 mtu,
             } => {
                 write!(out, "add {sharing} on {parent} to inside {inside} ({index}) mtu {mtu}")?;
-                mac.map_or(Ok(()), |mac| write!(out, " mac {mac}"))
+                if let Some(mac) = mac {
+                    write!(out, " mac {mac}")?;
+                }
+                Ok(())
             }
             Self::SubinterfaceRemoved { namespace, inside } => {
                 write!(out, "delete link {inside} in {}", namespace.display())
             }
-            Self::Vlan {
-                name,
-                parent: below,
-                number,
-            } => write!(out, "add vlan {name} on {below} id {number}"),
+            Self::Vlan { name, parent, number } => write!(out, "add vlan {name} on {parent} id {number}"),
             Self::LoopbackRoute { link } => write!(out, "add route local ::1/128 dev {link}"),
             Self::SettingInside { path, value } => write!(out, "set {path} = {value}"),
             Self::LinkUp { name } => write!(out, "bring up link {name}"),

@@ -62,8 +62,8 @@ impl TunnelDevice {
         data_path_port.saturating_sub(2)
     }
 
-    /// Returns the fallback VXLAN port, for hosts between which the standard one is blocked. It is not the port above
-    /// WireGuard's because NICs reserve 4791 for RoCE.
+    /// Returns the fallback VXLAN port, for hosts between which the standard one is blocked. It is below the others
+    /// because the next port above them, 4791 by default, is reserved by NICs for RoCE.
     pub(crate) fn fallback_port(data_path_port: u16) -> u16 {
         data_path_port.saturating_sub(3)
     }
@@ -86,7 +86,7 @@ pub(crate) fn tunnel_plan(config: &TunnelDevice) -> NetworkPlan {
         path: format!("ipv6/conf/{device}/{name}"),
         value,
     };
-    let own = Cidr {
+    let host_address = Cidr {
         address: IpAddr::V6(*address),
         prefix: 128,
     };
@@ -106,7 +106,7 @@ pub(crate) fn tunnel_plan(config: &TunnelDevice) -> NetworkPlan {
         },
         Step::Address {
             link: device.clone(),
-            address: own,
+            address: host_address,
         },
         Step::Route(route),
     ])

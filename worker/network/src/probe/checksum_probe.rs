@@ -41,9 +41,9 @@ impl ChecksumProbes {
 
     /// Sets the hosts to probe, by overlay address. The state of hosts that remain is kept.
     pub(super) fn set_hosts(&mut self, hosts: impl Iterator<Item = (NodeId, IpAddr)>) {
-        let mut before = std::mem::take(&mut self.hosts);
+        let mut previous_hosts = std::mem::take(&mut self.hosts);
         for (node, address) in hosts {
-            let known = before.remove(&node).filter(|host| host.address == address);
+            let known = previous_hosts.remove(&node).filter(|host| host.address == address);
             self.hosts.insert(
                 node,
                 known.unwrap_or(HostRounds {
@@ -68,6 +68,7 @@ impl ChecksumProbes {
             }
             host.answered_with_checksum = false;
             host.answered_without_checksum = false;
+            // After a miss, send several datagrams with a checksum, so that random loss is not taken for a fault.
             let repeats = if host.missed > 0 { CHECKSUM_PROBE_REPEATS } else { 1 };
             for with_checksum in std::iter::repeat_n(true, repeats).chain([false]) {
                 // The lowest bit tells the two kinds apart in the reply.

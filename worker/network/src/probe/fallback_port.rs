@@ -28,10 +28,11 @@ pub(super) struct FallbackPorts {
 /// The probe state of one suspect host. Times are in rounds.
 #[derive(Debug, Default)]
 struct FallbackProbe {
+    /// The last round in which the host is probed, unless the suspicion is renewed.
     lasts_until: u64,
     /// The number of probes on the standard port since its last reply.
     unanswered: u64,
-    /// The number of rounds with a reply on the fallback port since then.
+    /// The number of rounds with a reply on the fallback port since the last reply on the standard port.
     fallback_replies: u64,
     fallback_reply_at: u64,
     /// The last round in which traffic used the fallback port.
@@ -71,9 +72,9 @@ impl FallbackPorts {
         };
         self.suspects.retain(|_, probe| round <= probe.lasts_until);
         for (host, probe) in &mut self.suspects {
-            if probe.fallback_replies >= FALLBACK_REPLIES_REQUIRED
-                && round <= probe.fallback_reply_at + FALLBACK_EXPIRY_ROUNDS
-            {
+            let has_enough_replies = probe.fallback_replies >= FALLBACK_REPLIES_REQUIRED;
+            let has_recent_reply = round <= probe.fallback_reply_at + FALLBACK_EXPIRY_ROUNDS;
+            if has_enough_replies && has_recent_reply {
                 probe.active_at = Some(round);
                 probe.lasts_until = round + FALLBACK_EXPIRY_ROUNDS;
             }
@@ -131,12 +132,13 @@ impl FallbackPorts {
         self.active_within(0)
     }
 
-    /// Returns the hosts from which packets are accepted on the fallback port. The other end may switch back a little
-    /// later.
+    /// Returns the hosts from which packets are accepted on the fallback port. A host stays in this list for a while
+    /// after it has left `active`, because it may switch back to the standard port later than this host does.
     pub(super) fn accepted(&self) -> impl Iterator<Item = IpAddr> {
         self.active_within(FALLBACK_EXPIRY_ROUNDS)
     }
 
+    /// Returns the hosts that used the fallback port in this round or in the `rounds` before it.
     fn active_within(&self, rounds: u64) -> impl Iterator<Item = IpAddr> {
         let is_active = move |probe: &FallbackProbe| probe.active_at.is_some_and(|at| self.round <= at + rounds);
         self.suspects

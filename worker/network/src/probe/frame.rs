@@ -52,13 +52,16 @@ impl Frame {
         let (kind, rest) = rest.split_first_chunk::<4>()?;
         let (token, rest) = rest.split_first_chunk::<8>()?;
         let (sequence, _) = rest.split_first_chunk::<8>()?;
-        let kind = match (*magic == MAGIC, kind) {
-            (true, [1, 0, 0, 0]) => FrameKind::Ping,
-            (true, [2, 0, 0, 0]) => FrameKind::Pong,
-            (true, [3, 0, 0, 0]) => FrameKind::MtuProbe,
-            (true, [4, 0, 0, 0]) => FrameKind::MtuReply,
-            (true, [5, 0, 0, 0]) => FrameKind::PortProbe,
-            (true, [6, 0, 0, 0]) => FrameKind::PortReply,
+        if *magic != MAGIC {
+            return None;
+        }
+        let kind = match kind {
+            [1, 0, 0, 0] => FrameKind::Ping,
+            [2, 0, 0, 0] => FrameKind::Pong,
+            [3, 0, 0, 0] => FrameKind::MtuProbe,
+            [4, 0, 0, 0] => FrameKind::MtuReply,
+            [5, 0, 0, 0] => FrameKind::PortProbe,
+            [6, 0, 0, 0] => FrameKind::PortReply,
             _ => return None,
         };
         Some(Self {

@@ -4,8 +4,8 @@
 //! that. A late tick means that this host itself was stalled, so it counts against no peer unless some peer replied
 //! since the previous tick.
 //!
-//! A host's kernel answers pings. Its daemon is probed separately, with an unpadded path MTU probe, which daemons of all
-//! versions answer. That probe has the inverted token, to tell it from those of `path_mtu`.
+//! A host's kernel answers pings. Its daemon is probed separately, with an unpadded path MTU probe, which daemons of
+//! all versions answer. That probe has the inverted token, to tell it from those of `path_mtu`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -60,9 +60,9 @@ impl Liveness {
 
     /// Sets the hosts to probe. The state of hosts that remain is kept.
     pub(super) fn set_hosts(&mut self, hosts: Vec<(NodeId, MacAddress)>) {
-        let mut before = std::mem::take(&mut self.hosts);
+        let mut previous_hosts = std::mem::take(&mut self.hosts);
         for (node, mac) in hosts {
-            let known = before.remove(&node).filter(|host| host.mac == mac);
+            let known = previous_hosts.remove(&node).filter(|host| host.mac == mac);
             let fresh = || WatchedHost {
                 mac,
                 missed: 0,
@@ -83,7 +83,7 @@ impl Liveness {
     pub(super) fn tick(&mut self, now: Instant) -> Vec<(MacAddress, Frame)> {
         let late = self
             .last_tick
-            .is_some_and(|before| now.duration_since(before) > PROBE_LATENESS_MAX);
+            .is_some_and(|last_tick| now.duration_since(last_tick) > PROBE_LATENESS_MAX);
         let stalled = late && !self.any_reply;
         self.any_reply = false;
         self.last_tick = Some(now);
@@ -102,6 +102,7 @@ impl Liveness {
                     host.daemon_missed += 1;
                 }
             }
+            // The daemon of an unreachable host cannot be judged, so start counting again.
             if host.is_unreachable() {
                 host.daemon_missed = 0;
             }

@@ -3,6 +3,8 @@
 //! While probes of the known MTU arrive, nothing else is tried. If one is lost but a short probe arrives, all common
 //! MTUs are tried at once, and the largest that arrives is the path MTU. The next larger size is tried occasionally.
 //! The MTU of a host that does not reply at all is left unchanged. The actor sends the probes and updates the kernel.
+//!
+//! A *trial* is one such measurement for one host: a set of probe sizes that are sent together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -23,7 +25,8 @@ pub(super) struct PathMtus {
     tick: u64,
     /// The MTU of this host's own interface.
     link_mtu: u16,
-    /// The tunnel fragments packets above a known path MTU, so a larger probe would prove nothing and is not tried.
+    /// Whether the probes pass through the WireGuard tunnel. The tunnel fragments packets above a known path MTU, so a
+    /// larger probe would prove nothing and is not tried.
     pub(super) is_in_tunnel: bool,
     paths: BTreeMap<NodeId, Path>,
 }
@@ -106,9 +109,10 @@ impl PathMtus {
 
     /// Sets the hosts to probe. The state of hosts that remain is kept.
     pub(super) fn set_hosts(&mut self, hosts: impl Iterator<Item = (NodeId, Destination)>) {
-        let mut before = std::mem::take(&mut self.paths);
+        let mut previous_paths = std::mem::take(&mut self.paths);
         for (index, (node, to)) in (0..).zip(hosts) {
-            let known = before.remove(&node).filter(|path| path.to == to);
+            let known = previous_paths.remove(&node).filter(|path| path.to == to);
+            // Spread the first trials of new hosts over the interval.
             let due = self.tick + 1 + index % PMTU_CHECK_INTERVAL_TICKS;
             self.paths.insert(
                 node,
@@ -129,28 +133,30 @@ impl PathMtus {
         let interval = PMTU_CHECK_INTERVAL_TICKS.max(self.paths.len() as u64 / PMTU_CHECKS_PER_TICK);
         let mut steps = Vec::new();
         for (node, path) in &mut self.paths {
-            let before = path.mtu;
+            let previous_mtu = path.mtu;
             let is_measured = path.conclude(self.tick, self.link_mtu, interval);
             if is_measured && let Some(mtu) = path.mtu.filter(|mtu| *mtu < self.link_mtu) {
                 steps.push(PathStep::SetMtu {
                     node: *node,
                     host: path.to.host,
                     mtu,
-                    is_new: before != path.mtu,
+                    is_new: previous_mtu != path.mtu,
                 });
             }
             if path.trial.is_none() && path.due <= self.tick {
-                let known = if self.is_in_tunnel { path.mtu } else { None };
-                path.begin(self.tick, known.unwrap_or(self.link_mtu).min(self.link_mtu));
+                let size_limit = match path.mtu {
+                    Some(mtu) if self.is_in_tunnel => mtu.min(self.link_mtu),
+                    _ => self.link_mtu,
+                };
+                path.begin(self.tick, size_limit);
             }
-            let Some(trial) = path
-                .trial
-                .as_ref()
-                .filter(|trial| self.tick - trial.started < PMTU_PROBE_ATTEMPTS)
-            else {
+            let Some(trial) = &path.trial else { continue };
+            // Each of a trial's first ticks is one attempt. After those, the trial only waits for replies.
+            if self.tick - trial.started >= PMTU_PROBE_ATTEMPTS {
                 continue;
-            };
+            }
             steps.extend(trial.missing().map(|length| {
+                // The reply repeats the sequence number, which therefore carries the probe's tick and length.
                 let sequence = self.tick << 16 | u64::from(length);
                 let frame = Frame {
                     kind: FrameKind::MtuProbe,
@@ -170,7 +176,7 @@ impl PathMtus {
 
     /// Records a host's reply.
     pub(super) fn on_reply(&mut self, from: MacAddress, frame: &Frame) {
-        // A probe's sequence number has its tick above its length.
+        // The low 16 bits of the sequence number are the probe's length, and the others are its tick.
         let tick = frame.sequence >> 16;
         let length = frame.sequence as u16;
         let trial = self
@@ -220,6 +226,7 @@ impl Path {
                 self.mtu = Some(arrived);
                 true
             }
+            // The known MTU was lost or a larger size arrived. Either way the MTU has changed, so search for it.
             Some(_) => {
                 let common = COMMON_PATH_MTUS.into_iter().filter(|length| *length < link_mtu);
                 self.trial = Some(Trial::new(Goal::Search, common.chain([link_mtu]).collect(), now));
@@ -228,14 +235,16 @@ impl Path {
         }
     }
 
-    fn begin(&mut self, now: u64, link_mtu: u16) {
+    /// Starts a trial with sizes up to `size_limit`. Most trials confirm the known MTU, and some try the next larger
+    /// size.
+    fn begin(&mut self, now: u64, size_limit: u16) {
         self.count += 1;
-        let known = self.mtu.map_or(link_mtu, |mtu| mtu.min(link_mtu));
+        let known = self.mtu.map_or(size_limit, |mtu| mtu.min(size_limit));
         let longer = COMMON_PATH_MTUS
             .into_iter()
             .find(|length| *length > known)
-            .unwrap_or(link_mtu)
-            .min(link_mtu);
+            .unwrap_or(size_limit)
+            .min(size_limit);
         let tries_longer = longer > known && self.count.is_multiple_of(PMTU_RAISE_INTERVAL_CHECKS);
         self.trial = Some(if tries_longer {
             Trial::new(Goal::Increase, vec![longer], now)

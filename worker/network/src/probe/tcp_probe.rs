@@ -20,11 +20,12 @@ use crate::limits::{TCP_PROBE_BYTES, TCP_PROBE_FAILURES, TCP_PROBE_TIMEOUT, TCP_
 /// This host's TCP probes, and the server for other hosts' probes.
 #[derive(Debug)]
 pub(super) struct TcpProbes {
-    own: SocketAddr,
+    local_address: SocketAddr,
     /// The running probes. Each yields whether it passed, or `None` if it was inconclusive.
     trials: JoinSet<(NodeId, Option<bool>)>,
     /// The number of consecutive failures.
     failed: BTreeMap<NodeId, u32>,
+    /// The task that serves other hosts. Dropping the set stops it.
     _server: JoinSet<()>,
 }
 
@@ -32,10 +33,10 @@ impl TcpProbes {
     /// Starts serving on this host's overlay address. All hosts use the same port.
     pub(super) fn spawn(listener: std::net::TcpListener) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
-        let own = listener.local_addr()?;
+        let local_address = listener.local_addr()?;
         let server = JoinSet::from_iter([boxed(serve(TcpListener::from_std(listener)?))]);
         Ok(Self {
-            own,
+            local_address,
             trials: JoinSet::new(),
             failed: BTreeMap::new(),
             _server: server,
@@ -54,9 +55,10 @@ impl TcpProbes {
         }
         self.failed.retain(|node, _| hosts.contains_key(node));
         for (&node, &address) in hosts {
-            let own = self.own.ip();
-            let to = SocketAddr::new(address, self.own.port());
-            self.trials.spawn(boxed(async move { (node, trial(own, to).await) }));
+            let local_ip = self.local_address.ip();
+            let to = SocketAddr::new(address, self.local_address.port());
+            self.trials
+                .spawn(boxed(async move { (node, trial(local_ip, to).await) }));
         }
     }
 
@@ -70,14 +72,19 @@ impl TcpProbes {
     }
 }
 
-async fn trial(own: IpAddr, to: SocketAddr) -> Option<bool> {
-    timeout(TCP_PROBE_TIMEOUT, datagram(own, to)).await.ok()?.ok()?;
+/// Returns whether a TCP exchange with a host ends in time. Returns `None` if a UDP ping to the same port gets no
+/// reply, because a firewall may then be the cause.
+async fn trial(local_ip: IpAddr, to: SocketAddr) -> Option<bool> {
+    let ping = timeout(TCP_PROBE_TIMEOUT, ping_over_udp(local_ip, to)).await;
+    if !matches!(ping, Ok(Ok(_))) {
+        return None;
+    }
     // A refused connection also shows that the path works.
-    Some(timeout(TCP_PROBE_TIMEOUT, stream(to)).await.is_ok())
+    Some(timeout(TCP_PROBE_TIMEOUT, exchange_over_tcp(to)).await.is_ok())
 }
 
-async fn datagram(own: IpAddr, to: SocketAddr) -> io::Result<usize> {
-    let socket = UdpSocket::bind((own, 0)).await?;
+async fn ping_over_udp(local_ip: IpAddr, to: SocketAddr) -> io::Result<usize> {
+    let socket = UdpSocket::bind((local_ip, 0)).await?;
     socket.connect(to).await?;
     socket
         .send(
@@ -92,7 +99,8 @@ async fn datagram(own: IpAddr, to: SocketAddr) -> io::Result<usize> {
     socket.recv(&mut [0; frame::SIZE]).await
 }
 
-async fn stream(to: SocketAddr) -> io::Result<u8> {
+/// Sends a large block of arbitrary bytes, and waits for the byte with which the server confirms it.
+async fn exchange_over_tcp(to: SocketAddr) -> io::Result<u8> {
     let mut stream = TcpStream::connect(to).await?;
     // Close with a reset, so that neither kernel keeps any state.
     stream.set_zero_linger()?;
@@ -128,9 +136,12 @@ mod tests {
     #[tokio::test]
     async fn idle_connections_do_not_stall_probes() {
         let probes = TcpProbes::spawn(std::net::TcpListener::bind("127.0.0.1:0").unwrap()).unwrap();
-        assert_eq!(stream(probes.own).await.unwrap(), 1);
-        let connect = |_| std::net::TcpStream::connect(probes.own).unwrap();
+        assert_eq!(exchange_over_tcp(probes.local_address).await.unwrap(), 1);
+        let connect = |_| std::net::TcpStream::connect(probes.local_address).unwrap();
         let _idle: Vec<_> = (0..TCP_PROBES_SERVED_MAX).map(connect).collect();
-        assert!(stream(probes.own).await.is_err(), "the connection must be closed");
+        assert!(
+            exchange_over_tcp(probes.local_address).await.is_err(),
+            "the connection must be closed"
+        );
     }
 }

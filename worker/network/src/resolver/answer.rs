@@ -71,7 +71,8 @@ pub(super) fn answer(query: &[u8], zones: &Zones, asker: Asker<'_>, transport: T
     if let Some(found) = find(zones, asker, &name, question.query_type()) {
         return reply.addresses(question, found, shift);
     }
-    // Whether such a name belongs to a service is unknown until the records arrive from the managers or from disk.
+    // Until the records arrive from the managers or from disk, an unknown name may still belong to a service. SERVFAIL
+    // makes the client try again, whereas an upstream server would deny that the name exists.
     if zones.any_pending(asker.networks) && may_be_service(&name) {
         return reply.error_response(ResponseCode::ServFail);
     }
@@ -151,8 +152,9 @@ pub(super) fn is_answer_to(query: &[u8], answer: &[u8]) -> bool {
     };
     let repeats = |question: &[u8]| {
         body.get(..question.len())
-            .is_some_and(|own| own.eq_ignore_ascii_case(question))
+            .is_some_and(|repeated| repeated.eq_ignore_ascii_case(question))
     };
+    // The header has the ID in bytes 0 and 1, flags in bytes 2 and 3, and the number of questions in bytes 4 and 5.
     let has_no_question = header[4..6] == [0, 0];
     let has_same_id = query.starts_with(&header[..2]);
     let is_response = header[2] & RESPONSE != 0;
@@ -166,6 +168,7 @@ fn question_of(message: &[u8]) -> Option<&[u8]> {
     while *message.get(end)? != 0 {
         end += 1 + usize::from(message[end]);
     }
+    // The name ends with a zero byte. The type and the class follow, with two bytes each.
     message.get(HEADER..end + 5)
 }
 
@@ -244,7 +247,8 @@ impl Reply<'_> {
         let wanted = question.query_type();
         let addresses = found.records.into_iter().flat_map(|records| &records.addresses);
         let mut data: Vec<RData> = addresses.filter_map(|address| record_data(*address, wanted)).collect();
-        if let Some(offset) = shift.checked_rem(data.len()) {
+        if !data.is_empty() {
+            let offset = shift % data.len();
             data.rotate_left(offset);
         }
         let mut ttl = found.records.map_or(TTL_TASK, |records| records.ttl);
@@ -281,8 +285,9 @@ impl Reply<'_> {
         answer
     }
 
-    /// Encodes the response with as many records as fit. If any is left out, the client can retry over TCP, but older
-    /// versions of musl use the truncated response.
+    /// Encodes the response with as many records as fit. If any is left out, the response is marked as truncated so
+    /// that the client can retry over TCP. It still has records, because older versions of musl use it without
+    /// retrying.
     fn finish(&self, mut answer: Message) -> Verdict {
         let limit = match self.transport {
             Transport::Tcp => MESSAGE_BYTES,
@@ -301,6 +306,7 @@ impl Reply<'_> {
         // An A record with a compressed name takes 16 bytes, and no record of interest takes fewer.
         let most = records.len().min(limit / 16);
         let encoded = encode(most).or_else(|| {
+            // Not all of them fit. Find the largest number that does by binary search.
             let counts: Vec<usize> = (1..most).collect();
             let fitting = counts.partition_point(|count| encode(*count).is_some());
             encode(fitting)

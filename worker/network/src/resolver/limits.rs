@@ -66,8 +66,8 @@ pub(super) const COMMANDS: usize = 64;
 /// meantime.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The number of consecutive timeouts after which a server is tried last. The other servers may not know its names, so
-/// one lost A and AAAA lookup is not enough.
+/// The number of consecutive timeouts after which a server is tried last. It may know names that the other servers do
+/// not, so the two timeouts of one lookup (A and AAAA) must not be enough to demote it.
 pub(super) const UPSTREAM_FAILURES_MAX: u32 = 3;
 
 /// How long a failing server stays last before it is tried first again.

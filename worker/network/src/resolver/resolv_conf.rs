@@ -42,7 +42,11 @@ impl ResolvConf {
         for line in text.lines() {
             let mut words = line.split(['#', ';']).next().unwrap_or_default().split_whitespace();
             match words.next() {
-                Some("nameserver") => servers.extend(words.next().and_then(server)),
+                Some("nameserver") => {
+                    if let Some(address) = words.next().and_then(server) {
+                        servers.push(address);
+                    }
+                }
                 Some("options") => {
                     for option in words {
                         options.set(option);

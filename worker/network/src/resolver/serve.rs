@@ -167,8 +167,8 @@ impl Server {
                     connections: JoinSet::new(),
                 };
                 let served = self.serving.spawn(boxed(server.run()));
-                if let Some(before) = self.containers.insert(container, served) {
-                    before.abort();
+                if let Some(replaced) = self.containers.insert(container, served) {
+                    replaced.abort();
                 }
             }
             Command::Detach(container) => {
@@ -201,6 +201,7 @@ impl ContainerLookup {
             task: self.scope.task.as_ref(),
         };
         match answer(query, &zones, asker, transport, shift) {
+            // A container without external connectivity may not use the host's servers.
             Verdict::Forward if !self.scope.has_egress && self.scope.nameservers.is_empty() => {
                 failure(query, transport)
             }
@@ -212,9 +213,10 @@ impl ContainerLookup {
     /// containers. Otherwise returns `server` itself.
     fn server_addresses(&self, server: IpAddr) -> Vec<IpAddr> {
         let mut tasks = self.state.zones.borrow().vip_backends(&self.scope.networks, server);
-        let Some(offset) = self.state.rotation.load(Ordering::Relaxed).checked_rem(tasks.len()) else {
+        if tasks.is_empty() {
             return vec![server];
-        };
+        }
+        let offset = self.state.rotation.load(Ordering::Relaxed) % tasks.len();
         tasks.rotate_left(offset);
         tasks
     }
@@ -240,9 +242,9 @@ impl ContainerLookup {
     async fn query_upstream(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let servers = match self.scope.nameservers.as_slice() {
             [] => Servers::Host,
-            own => {
+            nameservers => {
                 // A loopback server is the host's, and would give an isolated container a channel to the outside.
-                let allowed = own
+                let allowed = nameservers
                     .iter()
                     .filter(|server| self.scope.has_egress || !server.is_loopback());
                 Servers::Own(
@@ -308,6 +310,7 @@ impl Container {
         match self.lookup.resolve_local(query, Transport::Udp) {
             Verdict::Answer(bytes) => send(&self.udp, &bytes, client).await,
             Verdict::Drop => {}
+            // Over the limit, the query is dropped and the client sends it again.
             Verdict::Forward if self.queries.len() >= QUERIES_PER_CONTAINER => {}
             Verdict::Forward => {
                 let udp = Arc::clone(&self.udp);

@@ -92,8 +92,9 @@ impl ResolverSockets {
         })
     }
 
-    /// Sets the domains in which the resolver looks for names without a dot that no container has. A container's
-    /// resolv.conf says `ndots:0` so that those names reach the resolver first, but musl then ignores its search list.
+    /// Sets the domains in which the resolver looks for names without a dot that no container has. The resolver
+    /// searches on the container's behalf: its resolv.conf says `ndots:0` so that container names are tried first, and
+    /// musl then ignores the search list.
     pub fn set_search_domains(&self, domains: Vec<String>) {
         *self.search.lock().unwrap_or_else(PoisonError::into_inner) = domains;
     }

@@ -94,19 +94,20 @@ impl Upstream {
         transport: Transport,
     ) -> Option<Vec<u8>> {
         let ResolvConf {
-            servers: of_host,
+            servers: host_servers,
             options,
         } = self.host_configuration();
         let (mut servers, container) = match servers {
-            Servers::Host if self.configured.is_empty() => (of_host, None),
+            Servers::Host if self.configured.is_empty() => (host_servers, None),
             Servers::Host => (self.configured.clone(), None),
-            Servers::Own(own, sockets) => (
-                own.into_iter().map(|ip| SocketAddr::new(ip, PORT)).collect(),
+            Servers::Own(addresses, sockets) => (
+                addresses.into_iter().map(|ip| SocketAddr::new(ip, PORT)).collect(),
                 Some(sockets),
             ),
         };
         servers.truncate(UPSTREAMS);
         if options.rotate {
+            // Without any server, there is no response.
             let first = self
                 .rotation
                 .fetch_add(1, Ordering::Relaxed)
@@ -130,8 +131,11 @@ impl Upstream {
             .await
     }
 
-    /// Returns the first response that has the name. NXDOMAIN counts only when all earlier servers have failed or the
-    /// client is about to give up, because an earlier server may know private names. SERVFAIL and REFUSED come last.
+    /// Queries the servers in order, each a little after the previous one, and returns the first response that has the
+    /// name.
+    ///
+    /// NXDOMAIN is returned only when all earlier servers have failed or the client is about to give up, because an
+    /// earlier server may know private names. SERVFAIL and REFUSED are returned only if no server does better.
     async fn race(&self, exchanges: Vec<Exchange>, options: Options) -> Option<Vec<u8>> {
         let stagger = options.timeout / UPSTREAM_STAGGER;
         let mut next_at = Instant::now();
@@ -170,6 +174,7 @@ impl Upstream {
                 finished = running.join_next() => finished,
                 () = sleep_until(wake_at), if may_start || nxdomain.is_some() => continue,
             };
+            // No exchange is left, so the best that remains is a failure response.
             let Some(Ok((rank, response, exchange))) = finished else {
                 break failure;
             };
@@ -190,7 +195,7 @@ impl Upstream {
         response
     }
 
-    /// The file is reread periodically, because it changes on laptops and routers.
+    /// Returns the host's resolv.conf. The file is reread periodically, because it changes on laptops and routers.
     fn host_configuration(&self) -> ResolvConf {
         let mut host = self.host.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((read, known)) = &*host
@@ -324,6 +329,7 @@ impl Exchange {
         }
     }
 
+    /// Opens a socket in the namespace from which the server is queried.
     async fn open<T: Send + 'static>(&self, open: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
         match self.container.clone() {
             Some(container) => container.within(open).await,

@@ -1,4 +1,5 @@
-//! The DNS records of each network. This module does no I/O.
+//! Holds the DNS records of each network, which together are its *zone*. This module does no I/O. In lookups, `on`
+//! lists the networks of the container that asks, in order of precedence.
 
 mod own_names;
 
@@ -115,11 +116,12 @@ impl Zones {
     }
 
     /// Replaces a container's records on local networks, in time that does not depend on the number of containers.
-    pub(super) fn set_local(&mut self, container: &str, all: Vec<LocalNames>) {
+    pub(super) fn set_local(&mut self, container: &str, memberships: Vec<LocalNames>) {
         self.remove_local(container);
-        for member in &all {
+        for member in &memberships {
             for address in &member.addresses {
-                // An address is free for another container just before its previous holder's records are removed.
+                // An address can be given to this container just before its previous holder's records are removed.
+                // Remove them now, or their later removal would delete this container's records too.
                 if let Some(previous) = self.holders.get(&(member.network, *address)).cloned() {
                     self.remove_local(&previous);
                 }
@@ -131,8 +133,8 @@ impl Zones {
                 .or_insert_with(|| Zone::named(&member.network_name));
             zone.add_container(&member.names, &member.addresses);
         }
-        if !all.is_empty() {
-            self.members.insert(container.to_owned(), all);
+        if !memberships.is_empty() {
+            self.members.insert(container.to_owned(), memberships);
         }
     }
 
@@ -168,10 +170,10 @@ impl Zones {
 
     /// Looks up the container that one of `links` calls `name`.
     pub(crate) fn find_linked(&self, links: &[LinkAlias], name: &str) -> Option<&Addresses> {
-        let mut named = links
+        let mut matching_links = links
             .iter()
             .filter(|link| link.alias.eq_ignore_ascii_case(name.trim_end_matches('.')));
-        named.find_map(|link| self.find(&[link.network], &link.name))
+        matching_links.find_map(|link| self.find(&[link.network], &link.name))
     }
 
     /// Like [`find`](Self::find), for the host names of tasks.
@@ -200,6 +202,7 @@ impl Zones {
     /// Returns the backends of a virtual IP in its IP family. Empty if `address` is not a virtual IP.
     pub(crate) fn vip_backends(&self, on: &[NetworkId], address: IpAddr) -> Vec<IpAddr> {
         let tasks = on.iter().filter_map(|id| self.zone(id)).find_map(|zone| {
+            // The reverse record of a virtual IP is its service's name, and `tasks.NAME` has the backends.
             let name = zone.reverse.get(&address)?.to_lowercase();
             zone.names
                 .get(&format!("tasks.{name}"))
@@ -238,9 +241,9 @@ impl Zone {
         for name in names {
             self.add_record(name.to_lowercase(), addresses, TTL_TASK);
         }
-        if let Some(own) = names.first() {
+        if let Some(reverse_name) = names.first() {
             self.reverse
-                .extend(addresses.iter().map(|address| (*address, own.clone())));
+                .extend(addresses.iter().map(|address| (*address, reverse_name.clone())));
         }
     }
 
@@ -266,7 +269,8 @@ impl Zone {
             .flat_map(|task| network.addresses(task.address))
             .collect();
         let (addresses, ttl) = match service.vip {
-            // A client that asks just before the first container runs gets an address that will lead to it.
+            // Such a service normally resolves to its tasks. Until the first one runs, a client gets the virtual IP,
+            // which will lead to that task.
             Some(vip) if service.resolves_to_tasks && tasks.is_empty() => (network.addresses(vip), TTL_TASK),
             Some(_) if service.resolves_to_tasks => (tasks.clone(), TTL_TASK),
             Some(vip) => (network.addresses(vip), TTL_VIP),
@@ -305,13 +309,13 @@ impl Zone {
         // The short container ID is the default host name.
         self.add_container(&[task.name.clone(), short_container_id(id)], addresses);
         for name in host_names {
-            let none = Addresses {
+            let empty_record = Addresses {
                 addresses: BTreeSet::new(),
                 ttl: TTL_TASK,
             };
             self.hostnames
                 .entry(name.to_lowercase())
-                .or_insert(none)
+                .or_insert(empty_record)
                 .addresses
                 .extend(addresses);
         }

@@ -1,5 +1,9 @@
 //! Reads a table's DNAT targets back from its sets, chains and maps: which address or port goes to which tasks. Also
 //! reads the counters of ports.
+//!
+//! A virtual IP or a published port is looked up in a map that names a chain, and that chain picks a backend from
+//! another map. The backends of a virtual IP are numbered from zero, and each number is called a *slot*. Virtual IPs
+//! and ports without backends are in sets of their own, whose packets are refused.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -49,17 +53,21 @@ pub(crate) fn translations(channel: &mut Channel) -> io::Result<Vips> {
             }
         }
         for (key, data) in elements(channel, VIP_TABLE, sets.vips)? {
-            if let Some(vip) = address_of(&key)
-                && let Some(chain) = data.as_ref().and_then(chain_of)
-                && references.contains_key(chain)
-                && let Some(count) = backend_count(chain)
-            {
+            let Some(vip) = address_of(&key) else { continue };
+            let Some(chain) = data.as_ref().and_then(chain_of) else {
+                continue;
+            };
+            // A chain that has lost its rule translates nothing.
+            let has_rule = references.contains_key(chain);
+            if has_rule && let Some(count) = backend_count(chain) {
                 let tasks = slots.range((vip, 0)..(vip, count)).map(|(_, task)| *task);
                 found.insert(vip, tasks.collect());
             }
         }
         for (key, _) in elements(channel, VIP_TABLE, sets.refused)? {
-            found.extend(address_of(&key).map(|vip| (vip, Vec::new())));
+            if let Some(vip) = address_of(&key) {
+                found.insert(vip, Vec::new());
+            }
         }
     }
     Ok(found)
@@ -113,6 +121,7 @@ pub(crate) fn host_ports(
 ) -> io::Result<Vec<(Option<IpAddr>, PortKey, Target)>> {
     let read = |(key, data): (DataAttribute, Option<DataAttribute>)| {
         let DataAttribute::Value(bytes) = &key else { return None };
+        // The last eight bytes are the protocol and the port. Any bytes before them are the address.
         let (address, _) = bytes.split_last_chunk::<8>()?;
         Some((address_in(address), port_of(&key)?, target_of(&data?)?))
     };
@@ -160,16 +169,18 @@ fn read_backends(
     let references = references_of_chains(channel, table)?;
     let mut backends = BTreeMap::new();
     for (key, _) in elements(channel, table, refused)? {
-        backends.extend(port_of(&key).map(|key| (key, Vec::new())));
+        if let Some(port) = port_of(&key) {
+            backends.insert(port, Vec::new());
+        }
     }
     let mut maps: HashMap<&String, Vec<IpAddr>> = HashMap::new();
     for (key, data) in elements(channel, table, forwarded)? {
-        let next = data.as_ref().and_then(chain_of).and_then(|chain| references.get(chain));
-        let (Some(key), Some(next)) = (port_of(&key), next) else {
+        let referenced = data.as_ref().and_then(chain_of).and_then(|chain| references.get(chain));
+        let (Some(key), Some(referenced)) = (port_of(&key), referenced) else {
             continue;
         };
-        // A service's chain jumps to the chain that has the map.
-        let map = references.get(next).unwrap_or(next);
+        // The port's chain refers either to the map of backends, or to another chain that refers to that map.
+        let map = references.get(referenced).unwrap_or(referenced);
         let addresses = match maps.entry(map) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(slot) => {
@@ -266,7 +277,8 @@ fn elements(channel: &mut Channel, table: &str, set: &str) -> io::Result<Vec<(Da
 
 /// Dumps set elements, and passes each one's encoded attributes to `parse`. Returns nothing if the set does not exist.
 ///
-/// The netlink crate's parser formats the whole list once for each element, which takes seconds for a large set.
+/// This bypasses the netlink crate's parser, which formats the whole list once for each element and therefore takes
+/// seconds for a large set.
 fn dump_elements<T>(
     channel: &mut Channel,
     request: NetfilterMessage,
@@ -329,7 +341,9 @@ pub(super) fn protocol_of(number: u8) -> Option<PortProtocol> {
 /// Parses a task's address and port from a map.
 fn target_of(data: &DataAttribute) -> Option<Target> {
     let DataAttribute::Value(bytes) = data else { return None };
-    let (address, port) = bytes.split_at_checked(if bytes.len() < 16 { 4 } else { 16 })?;
+    let is_ipv4 = bytes.len() < 16;
+    let address_length = if is_ipv4 { 4 } else { 16 };
+    let (address, port) = bytes.split_at_checked(address_length)?;
     let [high, low, ..] = *port else { return None };
     Some((address_in(address)?, u16::from_be_bytes([high, low])))
 }

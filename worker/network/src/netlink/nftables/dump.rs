@@ -28,7 +28,8 @@ pub(crate) fn chains(channel: &mut Channel) -> io::Result<Vec<FoundChain>> {
             _ => None,
         })
         .collect();
-    // firewalld's forward chain has an accept policy but ends with a rule that rejects everything else.
+    // A forward chain may drop by its last rule instead of its policy, as firewalld's does. So read the rules of other
+    // programs' forward chains too.
     let foreign = found.iter_mut().filter(|chain| !chain.table.starts_with("shoal-"));
     for chain in foreign.filter(|chain| chain.forward && chain.uses > 0 && !chain.drops_forwarded) {
         let rules = rules_of(channel, (chain.family, &chain.table), Some(&chain.name))?;
@@ -46,10 +47,13 @@ pub(crate) fn tables(channel: &mut Channel, family: Family) -> io::Result<Vec<St
         let NetfilterMessageInner::NfTables(NfTablesMessage::NewTable(table)) = message.inner else {
             continue;
         };
-        names.extend(table.attributes.into_iter().find_map(|attribute| match attribute {
+        let name = table.attributes.into_iter().find_map(|attribute| match attribute {
             TableAttribute::Name(name) => Some(name),
             _ => None,
-        }));
+        });
+        if let Some(name) = name {
+            names.push(name);
+        }
     }
     Ok(names)
 }

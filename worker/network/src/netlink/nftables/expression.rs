@@ -25,13 +25,13 @@ impl Encoder<'_> {
             program.match_on(condition);
         }
         let family = rule.action.dnat_family().unwrap_or(IpFamily::V4);
-        let map = match &rule.action {
+        let map_id = match &rule.action {
             Action::Balance(addresses, _) => {
                 self.balance_map(address_type(family), addresses.iter().map(|address| octets(*address)))
             }
-            _ => 0,
+            _ => NO_MAP,
         };
-        program.act(&rule.action, map);
+        program.act(&rule.action, map_id);
         program.0
     }
 
@@ -130,20 +130,20 @@ impl Program {
                 self.load_address(*family, Side::Destination);
                 self.add("lookup", vec![text(lookup::SET, set), number(lookup::SREG, FIRST)]);
             }
-            Match::DestinationPort(port) => self.payload_is(PAYLOAD_TRANSPORT, 2, *port),
-            Match::DestinationPorts(first, last) => self.match_ports(2, *first, *last),
-            Match::SourcePorts(first, last) => self.match_ports(0, *first, *last),
+            Match::DestinationPort(port) => self.payload_is(PAYLOAD_TRANSPORT, DESTINATION_PORT_AT, *port),
+            Match::DestinationPorts(first, last) => self.match_ports(DESTINATION_PORT_AT, *first, *last),
+            Match::SourcePorts(first, last) => self.match_ports(SOURCE_PORT_AT, *first, *last),
             Match::SourceAmong(family, set) => {
                 self.load_address(*family, Side::Source);
                 self.add("lookup", vec![text(lookup::SET, set), number(lookup::SREG, FIRST)]);
             }
             Match::SourcePortNot(port) => {
-                self.load_payload(PAYLOAD_TRANSPORT, 0, 2, FIRST);
+                self.load_payload(PAYLOAD_TRANSPORT, SOURCE_PORT_AT, 2, FIRST);
                 self.require_not_equal(&port.to_be_bytes());
             }
-            Match::EtherType(ethertype) => self.payload_is(PAYLOAD_LINK, 12, *ethertype),
+            Match::EtherType(ethertype) => self.payload_is(PAYLOAD_LINK, ETHERTYPE_AT, *ethertype),
             Match::FrameStartsWith(ethertype, start) => {
-                self.payload_is(PAYLOAD_LINK, 12, *ethertype);
+                self.payload_is(PAYLOAD_LINK, ETHERTYPE_AT, *ethertype);
                 self.load_payload(PAYLOAD_NETWORK, 0, 8, FIRST);
                 self.require_equal(start);
             }
@@ -152,8 +152,8 @@ impl Program {
         }
     }
 
-    /// Encodes an action. `map` is the set ID of a load-balancing action's anonymous map.
-    fn act(&mut self, action: &Action, map: u32) {
+    /// Encodes an action. `map_id` is the set ID of a load-balancing action's anonymous map.
+    fn act(&mut self, action: &Action, map_id: u32) {
         match action {
             Action::Accept => self.emit_verdict(VERDICT_ACCEPT, None),
             Action::Drop => self.emit_verdict(VERDICT_DROP, None),
@@ -198,8 +198,8 @@ impl Program {
                 self.translate(*family, true);
             }
             Action::TranslateAddressTo(family, map) => {
-                let after = self.load_address(*family, Side::Destination);
-                self.load_port_key(after);
+                let next_register = self.load_address(*family, Side::Destination);
+                self.load_port_key(next_register);
                 self.add(
                     "lookup",
                     vec![
@@ -222,7 +222,7 @@ impl Program {
                 );
             }
             Action::Balance(addresses, ports) => {
-                self.load_backend(addresses.len(), map);
+                self.load_backend(addresses.len(), map_id);
                 self.translate_with_port_of(action.dnat_family().unwrap_or(IpFamily::V4), ports);
             }
             Action::TranslateToSlot(family, map, count) => self.translate_to_slot(*family, map, *count),
@@ -239,7 +239,7 @@ impl Program {
             }
             Action::WritePort(port) => self.write_port(*port),
             Action::ZoneFromSourceMac => {
-                self.load_payload(PAYLOAD_LINK, 10, 2, FIRST);
+                self.load_payload(PAYLOAD_LINK, SOURCE_MAC_AT + 4, 2, FIRST);
                 self.add(
                     "ct",
                     vec![
@@ -250,7 +250,7 @@ impl Program {
                 );
             }
             Action::CtMarkFromSourceMac => {
-                self.load_payload(PAYLOAD_LINK, 8, 4, FIRST);
+                self.load_payload(PAYLOAD_LINK, SOURCE_MAC_AT + 2, 4, FIRST);
                 self.add("ct", vec![number(ct::KEY, CONNECTION_MARK), number(ct::SREG, FIRST)]);
             }
             Action::MarkFromCtMark => {
@@ -259,7 +259,7 @@ impl Program {
             }
             Action::DestinationMacFromMark => {
                 self.load_meta(META_MARK, FIRST);
-                self.write_payload(PAYLOAD_LINK, 2, 4);
+                self.write_payload(PAYLOAD_LINK, DESTINATION_MAC_AT + 2, 4);
             }
             Action::Mark(mark) => {
                 self.load_value(&mark.to_ne_bytes());
@@ -289,6 +289,7 @@ impl Program {
         self.require_equal(&octets(address));
     }
 
+    /// Matches a TCP segment without SYN that belongs to no known connection.
     fn midstream(&mut self) {
         const FLAGS_OFFSET: u32 = 13;
         const SYN: u8 = 2;
@@ -298,6 +299,7 @@ impl Program {
         self.require_equal(&[0]);
     }
 
+    /// Sends the packet unchanged to another host, by duplicating it and dropping the original.
     fn divert(&mut self, NextHop { address, link }: NextHop) {
         self.load_value(&octets(address));
         let mut attributes = vec![number(dup::SREG_ADDR, FIRST)];
@@ -341,6 +343,7 @@ impl Program {
         self.add("lookup", vec![text(lookup::SET, set), number(lookup::SREG, FIRST)]);
     }
 
+    /// Adds the input interface, paired with itself, to a set.
     fn add_in_link_pair(&mut self, set: &str) {
         self.load_meta(META_IIF, FIRST);
         self.load_meta(META_IIF, FIRST + 1);
@@ -354,13 +357,15 @@ impl Program {
         );
     }
 
+    /// Sets the payload's byte at `offset` to `value`, and sends the frame back to its sender from the MAC address
+    /// `from`.
     fn reflect(&mut self, offset: u8, value: u8, from: MacAddress) {
         self.load_value(&[value]);
         self.write_payload(PAYLOAD_NETWORK, offset.into(), 1);
-        self.load_payload(PAYLOAD_LINK, 6, 6, FIRST);
-        self.write_payload(PAYLOAD_LINK, 0, 6);
+        self.load_payload(PAYLOAD_LINK, SOURCE_MAC_AT, 6, FIRST);
+        self.write_payload(PAYLOAD_LINK, DESTINATION_MAC_AT, 6);
         self.load_value(&from.0);
-        self.write_payload(PAYLOAD_LINK, 6, 6);
+        self.write_payload(PAYLOAD_LINK, SOURCE_MAC_AT, 6);
         self.load_meta(META_IIF, FIRST);
         self.add("fwd", vec![number(fwd::SREG_DEV, FIRST)]);
     }
@@ -380,12 +385,14 @@ impl Program {
         self.translate(family, true);
     }
 
+    /// DNATs to a random one of a virtual IP's `count` backends. The keys of `map` are the virtual IP and a backend's
+    /// number.
     fn translate_to_slot(&mut self, family: IpFamily, map: &str, count: u32) {
-        let after = self.load_address(family, Side::Destination);
+        let next_register = self.load_address(family, Side::Destination);
         self.add(
             "numgen",
             vec![
-                number(numgen::DREG, after),
+                number(numgen::DREG, next_register),
                 number(numgen::MODULUS, count),
                 number(numgen::TYPE, NUMGEN_RANDOM),
                 number(numgen::OFFSET, 0),
@@ -405,7 +412,7 @@ impl Program {
     fn forward_to_loopback(&mut self) {
         // The loopback interface's MAC address is all zeros, and its index is 1 in every namespace.
         self.load_value(&[0; 6]);
-        self.write_payload(PAYLOAD_LINK, 0, 6);
+        self.write_payload(PAYLOAD_LINK, DESTINATION_MAC_AT, 6);
         self.load_value(&1u32.to_ne_bytes());
         self.add("fwd", vec![number(fwd::SREG_DEV, FIRST)]);
     }
@@ -444,7 +451,7 @@ impl Program {
         self.load_value(&port.to_be_bytes());
         let location = [
             number(payload::BASE, PAYLOAD_TRANSPORT),
-            number(payload::OFFSET, 2),
+            number(payload::OFFSET, DESTINATION_PORT_AT),
             number(payload::LEN, 2),
         ];
         self.add(
@@ -546,6 +553,7 @@ impl Program {
         let mut mask = octets(subnet.address);
         for (index, byte) in (0u32..).zip(&mut mask) {
             let bits = u32::from(subnet.prefix).saturating_sub(8 * index).min(8);
+            // The cast keeps the low byte, whose highest `bits` bits are set.
             *byte = (0xff00u16 >> bits) as u8;
         }
         self.mask(&mask);
@@ -567,7 +575,7 @@ impl Program {
     /// Loads the protocol into a register and the destination port into the next.
     fn load_port_key(&mut self, register: u32) {
         self.load_meta(META_L4PROTO, register);
-        self.load_payload(PAYLOAD_TRANSPORT, 2, 2, register + 1);
+        self.load_payload(PAYLOAD_TRANSPORT, DESTINATION_PORT_AT, 2, register + 1);
     }
 
     fn load_meta(&mut self, key: u32, register: u32) {
@@ -700,6 +708,8 @@ const NUMGEN_INCREMENTAL: u32 = 0;
 const NUMGEN_RANDOM: u32 = 1;
 
 const ANONYMOUS_MAP: &str = "__map%d";
+/// The set ID that is passed with actions that have no anonymous map. They do not read it.
+const NO_MAP: u32 = 0;
 const SET_ANONYMOUS: u32 = 1;
 const SET_CONSTANT: u32 = 2;
 const TYPE_INTEGER: u32 = 4;
@@ -716,6 +726,15 @@ const VERDICT_JUMP: i32 = -3;
 const PAYLOAD_LINK: u32 = 0;
 const PAYLOAD_NETWORK: u32 = 1;
 const PAYLOAD_TRANSPORT: u32 = 2;
+
+/// Offsets in bytes within the Ethernet header.
+const DESTINATION_MAC_AT: u32 = 0;
+const SOURCE_MAC_AT: u32 = 6;
+const ETHERTYPE_AT: u32 = 12;
+
+/// Offsets in bytes within the transport header.
+const SOURCE_PORT_AT: u32 = 0;
+const DESTINATION_PORT_AT: u32 = 2;
 
 const META_MARK: u32 = 3;
 const META_IIF: u32 = 4;

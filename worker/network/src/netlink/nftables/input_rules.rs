@@ -1,6 +1,9 @@
 //! Parses the port-related parts of the input rules in all tables, both native nftables and iptables-nft.
 //!
 //! `firewall` evaluates what they mean for a port.
+//!
+//! A rule is read as it applies to a client's first packet, whose conntrack state is NEW and whose only TCP flag is
+//! SYN. Comparisons of the state or the flags are therefore decided here, and set `never` if that packet fails them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -53,7 +56,9 @@ pub(super) fn rules_of(
 ) -> io::Result<Vec<(String, FoundRule)>> {
     let (family, table_name) = table;
     let mut attributes = vec![RuleAttribute::Table(table_name.to_owned())];
-    attributes.extend(chain.map(|chain| RuleAttribute::Chain(chain.to_owned())));
+    if let Some(chain) = chain {
+        attributes.push(RuleAttribute::Chain(chain.to_owned()));
+    }
     let mut message = request_message(NfTablesMessage::GetRule(RuleMessage { attributes }));
     message.header.family = family.into();
     channel
@@ -79,7 +84,7 @@ fn read_rule(
             RuleAttribute::Chain(name) => chain = Some(name.clone()),
             RuleAttribute::Expressions(expressions) => {
                 for expression in expressions {
-                    let Some((name, data)) = named(expression) else {
+                    let Some((name, data)) = name_and_data(expression) else {
                         continue;
                     };
                     parser.read(channel, table, name, data)?;
@@ -91,7 +96,7 @@ fn read_rule(
     Ok(chain.map(|chain| (chain, parser.rule)))
 }
 
-fn named(expression: &ListAttribute<ExpressionAttribute>) -> Option<(&str, &Expressions)> {
+fn name_and_data(expression: &ListAttribute<ExpressionAttribute>) -> Option<(&str, &Expressions)> {
     let ListAttribute::Element(attributes) = expression else {
         return None;
     };
@@ -156,12 +161,13 @@ impl RuleParser {
             Expressions::Cmp(cmp) => self.compare(cmp),
             Expressions::Lookup(lookup) => self.look_up(channel, table, lookup)?,
             Expressions::Immediate(immediate) => self.read_verdict(immediate),
-            Expressions::Other { attributes, .. } => self.other(name, attributes),
+            Expressions::Other { attributes, .. } => self.read_undecoded(name, attributes),
             _ => self.rule.conditions.unsupported |= !is_neutral(name),
         }
         Ok(())
     }
 
+    /// Turns a comparison of the loaded value into a condition of the rule.
     fn compare(&mut self, cmp: &[Cmp]) {
         let mut operator = None;
         let mut bytes = None;
@@ -188,7 +194,7 @@ impl RuleParser {
             (Loaded::Port, Operator::LessThanEqual) => set_ports(conditions, port_in(bytes).map(|port| 0..=port)),
             (Loaded::Family, Operator::Equal) => match bytes.first().copied().and_then(family_from_nfproto) {
                 Some(family) => {
-                    conditions.never |= conditions.family.is_some_and(|before| before != family);
+                    conditions.never |= conditions.family.is_some_and(|known_family| known_family != family);
                     conditions.family = Some(family);
                 }
                 None => conditions.never = true,
@@ -225,6 +231,7 @@ impl RuleParser {
         }
     }
 
+    /// Turns a lookup of the loaded value in a set into a condition of the rule.
     fn look_up(&mut self, channel: &mut Channel, table: (u8, &str), lookup: &[Lookup]) -> io::Result<()> {
         let mut set = None;
         let mut is_map = false;
@@ -238,15 +245,15 @@ impl RuleParser {
             }
         }
         // A map lookup or an inverted lookup is not a plain membership test.
-        let plain = !is_map && flags == 0;
+        let is_membership_test = !is_map && flags == 0;
         let is_inverted = !is_map && flags == INVERTED;
         let conditions = &mut self.rule.conditions;
         match (self.loaded, set) {
-            (Loaded::Port, Some(set)) if plain => {
+            (Loaded::Port, Some(set)) if is_membership_test => {
                 let ranges = ranges(&keys_of_set(channel, table, set)?);
                 set_ports(conditions, ranges);
             }
-            (Loaded::Protocol, Some(set)) if plain => {
+            (Loaded::Protocol, Some(set)) if is_membership_test => {
                 let keys = keys_of_set(channel, table, set)?;
                 let found = keys
                     .iter()
@@ -254,11 +261,11 @@ impl RuleParser {
                 conditions.protocols = Some(found.collect());
             }
             (Loaded::Source(_), Some(set)) => match subnets(&keys_of_set(channel, table, set)?, conditions.family) {
-                Some(sources) if plain => conditions.path.sources = Some(sources),
+                Some(sources) if is_membership_test => conditions.path.sources = Some(sources),
                 Some(sources) if is_inverted => conditions.path.not_sources.extend(sources),
                 _ => conditions.unsupported = true,
             },
-            (Loaded::State(_), Some(set)) if plain => {
+            (Loaded::State(_), Some(set)) if is_membership_test => {
                 let is_new = |(key, _): &(Vec<u8>, bool)| *key == STATE_NEW.to_ne_bytes();
                 conditions.never |= !keys_of_set(channel, table, set)?.iter().any(is_new);
             }
@@ -292,7 +299,7 @@ impl RuleParser {
     }
 
     /// Reads an expression that the netlink crate does not decode.
-    fn other(&mut self, name: &str, attributes: &[DefaultNla]) {
+    fn read_undecoded(&mut self, name: &str, attributes: &[DefaultNla]) {
         let conditions = &mut self.rule.conditions;
         match name {
             "reject" => self.rule.verdict = FoundVerdict::Deny,
@@ -426,11 +433,13 @@ fn transport(number: u8) -> Option<PortProtocol> {
     all.into_iter().find(|protocol| protocol_number(*protocol) == number)
 }
 
+/// Restricts a rule to one protocol. `None` is a protocol without ports, so the rule then matches no published port.
 fn set_protocol(protocols: &mut Option<Vec<PortProtocol>>, protocol: Option<PortProtocol>) {
     *protocols = Some(protocol.into_iter().collect());
 }
 
-/// Intersects the rule's ports with `found`, because the two bounds of a range arrive as separate comparisons.
+/// Intersects the rule's ports with `found`, because the two bounds of a range arrive as separate comparisons. `None`
+/// means that the ports could not be parsed, which makes the rule unsupported.
 fn set_ports(conditions: &mut Conditions, found: Option<impl IntoRanges>) {
     let Some(found) = found.map(IntoRanges::ranges) else {
         conditions.unsupported = true;
@@ -492,7 +501,11 @@ fn exact_name(bytes: &[u8]) -> Option<String> {
 }
 
 fn value(attributes: &[DefaultNla], kind: u16) -> Option<Vec<u8>> {
-    let found = attributes.iter().find(|attribute| attribute.kind() & 0x3fff == kind)?;
+    /// Clears the two flags in an attribute's type: nested, and network byte order.
+    const TYPE_MASK: u16 = 0x3fff;
+    let found = attributes
+        .iter()
+        .find(|attribute| attribute.kind() & TYPE_MASK == kind)?;
     let mut bytes = vec![0; found.value_len()];
     found.emit_value(&mut bytes);
     Some(bytes)
@@ -504,12 +517,17 @@ fn text(attributes: &[DefaultNla], kind: u16) -> Option<String> {
     String::from_utf8(bytes[..end].to_vec()).ok()
 }
 
-/// Parses a `range` expression. Attributes 3 and 4 hold the bounds, and attribute 2 is the operator, where 0 means
-/// equal.
+/// Parses a `range` expression. Returns `None` if it is inverted or malformed.
 fn range(attributes: &[DefaultNla]) -> Option<RangeInclusive<u16>> {
-    if value(attributes, 2)?.iter().any(|byte| *byte != 0) {
+    const OPERATOR: u16 = 2;
+    const FROM: u16 = 3;
+    const TO: u16 = 4;
+    // The operator zero means "within the range".
+    let is_inverted = value(attributes, OPERATOR)?.iter().any(|byte| *byte != 0);
+    if is_inverted {
         return None;
     }
+    // Each bound is a nested attribute, whose port follows a header of four bytes.
     let bound = |kind| port_in(value(attributes, kind)?.get(4..6)?);
-    Some(bound(3)?..=bound(4)?)
+    Some(bound(FROM)?..=bound(TO)?)
 }

@@ -1,4 +1,6 @@
 //! Converts the keys of an nftables set, as the kernel lists them, into port ranges or subnets.
+//!
+//! Each key is a big-endian number, with a flag that says whether it ends an interval.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
@@ -26,10 +28,11 @@ pub(super) fn subnets(keys: &[(Vec<u8>, bool)], family: Option<IpFamily>) -> Opt
         let end = *range.end();
         // Repeatedly take the widest subnet that begins at `start` and fits in the range.
         loop {
-            // A size is the number of host bits.
-            let free = u8::try_from(start.trailing_zeros().min(u32::from(bits))).ok()?;
-            let last = |size: u8| start | 1_u128.checked_shl(u32::from(size)).map_or(u128::MAX, |count| count - 1);
-            let size = (0..=free).rev().find(|size| last(*size) <= end)?;
+            // A subnet can have only as many host bits as its first address has trailing zeros.
+            let most_host_bits = u8::try_from(start.trailing_zeros().min(u32::from(bits))).ok()?;
+            let host_bits = (0..=most_host_bits)
+                .rev()
+                .find(|host_bits| last_address(start, *host_bits) <= end)?;
             let address = match family? {
                 IpFamily::V4 => IpAddr::V4(Ipv4Addr::from(u32::try_from(start).ok()?)),
                 IpFamily::V6 => IpAddr::V6(Ipv6Addr::from(start)),
@@ -39,18 +42,29 @@ pub(super) fn subnets(keys: &[(Vec<u8>, bool)], family: Option<IpFamily>) -> Opt
             }
             found.push(Cidr {
                 address,
-                prefix: bits - size,
+                prefix: bits - host_bits,
             });
-            if last(size) >= end {
+            let subnet_end = last_address(start, host_bits);
+            if subnet_end >= end {
                 break;
             }
-            start = last(size) + 1;
+            start = subnet_end + 1;
         }
     }
     Some(found)
 }
 
-/// Converts keys to ranges. Each key is a single value, the start of a range, or the exclusive end of one.
+/// Returns the last address of the subnet that begins at `start`.
+fn last_address(start: u128, host_bits: u8) -> u128 {
+    match 1_u128.checked_shl(u32::from(host_bits)) {
+        Some(address_count) => start | (address_count - 1),
+        // All 128 bits are host bits.
+        None => u128::MAX,
+    }
+}
+
+/// Converts keys to ranges. Each key is a single value, the start of a range, or the exclusive end of one. Returns
+/// `None` unless every key has `length` bytes.
 fn intervals(keys: &[(Vec<u8>, bool)], length: usize) -> Option<Vec<RangeInclusive<u128>>> {
     let number = |key: &Vec<u8>| {
         (key.len() == length).then(|| key.iter().fold(0, |number, byte| number << 8 | u128::from(*byte)))
@@ -68,7 +82,9 @@ fn intervals(keys: &[(Vec<u8>, bool)], length: usize) -> Option<Vec<RangeInclusi
             (true, Some(last)) => *last = *last.start()..=value.saturating_sub(1),
             // An interval set may begin with an end marker that closes no range.
             (true, None) => {}
-            (false, _) => ranges.push(value..=if is_interval_set { highest } else { value }),
+            // A range reaches the highest value unless an end marker follows.
+            (false, _) if is_interval_set => ranges.push(value..=highest),
+            (false, _) => ranges.push(value..=value),
         }
     }
     Some(ranges)

@@ -3,6 +3,9 @@
 //!
 //! The kernel returns all rules as one blob in which a chain is identified by its offset. That offset serves as the
 //! chain's name here.
+//!
+//! The blob is a sequence of *entries*, one for each rule. An entry has a *head*, with the conditions, and a *target*,
+//! with the verdict.
 #![expect(unsafe_code, reason = "no crate has these socket options")]
 
 use std::io;
@@ -56,6 +59,7 @@ impl Layout {
         let socket = socket(family, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
         let info = query(&socket, level, GET_INFO, 0, INFO_BYTES)?;
         let number = |at| array(&info, at).map_or(0, u32::from_ne_bytes);
+        // The last field of `ipt_getinfo` is the size of all entries.
         let size = number(INFO_BYTES - 4);
         let entries = query(&socket, level, GET_ENTRIES, size, ENTRIES_AT + size as usize)?;
         let hooks = HOOKS_AT.map(|at| number(at) as usize);
@@ -72,15 +76,15 @@ impl Layout {
         let mut at = 0;
         let mut chain = 0;
         while at < entries.len() {
-            let length = short(entries, at + self.offsets_at + 2)?;
+            let length = read_u16(entries, at + self.offsets_at + 2)?;
             let entry = entries.get(at..at + length)?;
-            let (head, target) = entry.split_at_checked(short(entry, self.offsets_at)?)?;
+            let (head, target) = entry.split_at_checked(read_u16(entry, self.offsets_at)?)?;
             if hooks.contains(&at) {
                 chain = at;
             }
             at += length;
             if text(target.get(2..DATA_AT)?) == "ERROR" {
-                // An ERROR entry precedes each user-defined chain.
+                // An ERROR entry is not a rule. It marks that a user-defined chain starts with the next entry.
                 chain = at;
                 continue;
             }
@@ -90,6 +94,7 @@ impl Layout {
             };
             table.chains.entry(chain.to_string()).or_default().push(rule);
         }
+        // The last entry of a built-in chain is its policy.
         let (policy, rules) = table.chains.get(&forward.to_string())?.split_last()?;
         let forward = FoundChain {
             table: format!("{TABLE} of {}", self.module),
@@ -106,6 +111,7 @@ impl Layout {
     fn verdict(&self, head: &[u8], target: &[u8]) -> Option<FoundVerdict> {
         Some(match text(target.get(2..DATA_AT)?) {
             "REJECT" => FoundVerdict::Deny,
+            // The standard target has no name. Its data is a negative verdict, or the offset of a chain.
             "" => match i32::from_ne_bytes(array(target, DATA_AT)?) {
                 DROP => FoundVerdict::Deny,
                 ACCEPT => FoundVerdict::Accept,
@@ -124,6 +130,7 @@ impl Layout {
             family: Some(self.family),
             ..Conditions::default()
         };
+        // `invflags` says which conditions are negated.
         let inverted = *head.get(self.flags_at + 1)?;
         conditions.unsupported = inverted & !(NOT_LINK | NOT_SOURCE) != 0;
         let (addresses, rest) = head.split_at_checked(4 * self.address_bytes)?;
@@ -142,13 +149,14 @@ impl Layout {
             link if inverted & NOT_LINK != 0 => conditions.path.not_links.push(link.to_owned()),
             link => conditions.path.link = Some(link.to_owned()),
         }
-        let protocol = u8::try_from(short(rest, 4 * libc::IFNAMSIZ)?).ok()?;
+        let protocol = u8::try_from(read_u16(rest, 4 * libc::IFNAMSIZ)?).ok()?;
+        // Protocol 0 matches every protocol.
         if protocol != 0 {
             conditions.protocols = Some(protocol_of(protocol).into_iter().collect());
         }
         let mut matches = head.get(self.matches_at..)?;
         while !matches.is_empty() {
-            let (entry, rest) = matches.split_at_checked(short(matches, 0)?)?;
+            let (entry, rest) = matches.split_at_checked(read_u16(matches, 0)?)?;
             match parse_match(text(entry.get(2..DATA_AT)?), &entry[DATA_AT..]) {
                 Some(Matched::Always) => {}
                 Some(Matched::Never) => conditions.never = true,
@@ -195,7 +203,7 @@ fn array<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..)?.first_chunk().copied()
 }
 
-fn short(bytes: &[u8], at: usize) -> Option<usize> {
+fn read_u16(bytes: &[u8], at: usize) -> Option<usize> {
     array(bytes, at).map(u16::from_ne_bytes).map(usize::from)
 }
 
@@ -219,6 +227,7 @@ const DATA_AT: usize = 32;
 const DROP: i32 = -1;
 const ACCEPT: i32 = -2;
 const RETURN: i32 = -5;
+/// The bits of `invflags` that negate the input interface and the source address.
 const NOT_LINK: u8 = 1;
 const NOT_SOURCE: u8 = 8;
 

@@ -29,28 +29,38 @@ pub(super) fn parse_match(name: &str, info: &[u8]) -> Option<Matched> {
 
 const ANY_PORT: RangeInclusive<u16> = 0..=u16::MAX;
 
+/// The offsets of the port ranges in `xt_tcp` and `xt_udp`.
+const SOURCE_PORTS_AT: usize = 0;
+const DESTINATION_PORTS_AT: usize = 4;
+
 /// Parses `xt_tcp`: source ports, destination ports, option, flag mask, flag values and inversion flags.
 fn tcp(info: &[u8]) -> Option<Matched> {
     const INVERTED_FLAGS: u8 = 4;
     let [option, mask, flags, inverted] = *info.get(8..12)? else {
         return None;
     };
-    if ports(info, 0)? != ANY_PORT || option != 0 || inverted & !INVERTED_FLAGS != 0 {
+    // Of the inversions, only that of the TCP flags is supported.
+    if ports(info, SOURCE_PORTS_AT)? != ANY_PORT || option != 0 || inverted & !INVERTED_FLAGS != 0 {
         return None;
     }
     let syn_has_flags = TCP_SYN & mask == flags;
     let is_inverted = inverted & INVERTED_FLAGS != 0;
     Some(if syn_has_flags != is_inverted {
-        to_ports(ports(info, 4)?)
+        to_ports(ports(info, DESTINATION_PORTS_AT)?)
     } else {
         Matched::Never
     })
 }
 
-/// Parses `xt_udp`, which is the same without the option and the TCP flags.
+/// Parses `xt_udp`: source ports, destination ports and inversion flags. Only a plain match on destination ports is
+/// supported.
 fn udp(info: &[u8]) -> Option<Matched> {
-    let is_plain = ports(info, 0)? == ANY_PORT && *info.get(8)? == 0;
-    if is_plain { ports(info, 4).map(to_ports) } else { None }
+    let is_plain = ports(info, SOURCE_PORTS_AT)? == ANY_PORT && *info.get(8)? == 0;
+    if is_plain {
+        ports(info, DESTINATION_PORTS_AT).map(to_ports)
+    } else {
+        None
+    }
 }
 
 fn to_ports(ports: RangeInclusive<u16>) -> Matched {
@@ -83,6 +93,7 @@ fn conntrack(info: &[u8]) -> Option<Matched> {
     Some(first_packet_is(u32::from(matching_states)))
 }
 
+/// Evaluates a match on these conntrack states for a client's first packet.
 fn first_packet_is(states: u32) -> Matched {
     if states & STATE_NEW == 0 {
         Matched::Never

@@ -64,8 +64,12 @@ impl RouteChannel {
             for attribute in &link.attributes {
                 match attribute {
                     LinkAttribute::Controller(bridge) => ports.push((name.clone(), *bridge)),
-                    LinkAttribute::Address(mac) => snapshot.macs.extend([(name.clone(), mac.clone())]),
-                    LinkAttribute::Mtu(mtu) => snapshot.mtus.extend([(name.clone(), *mtu)]),
+                    LinkAttribute::Address(mac) => {
+                        snapshot.macs.insert(name.clone(), mac.clone());
+                    }
+                    LinkAttribute::Mtu(mtu) => {
+                        snapshot.mtus.insert(name.clone(), *mtu);
+                    }
                     _ => {}
                 }
             }
@@ -138,6 +142,8 @@ impl RouteChannel {
 }
 
 impl LinkSnapshot {
+    /// Records a neighbour entry or a bridge's FDB entry, which the kernel reports in the same kind of message. The FDB
+    /// entries of a VXLAN interface itself are skipped.
     fn add_neighbour(&mut self, name: &str, message: &NeighbourMessage) {
         let mut mac = None;
         let mut address = None;
@@ -152,8 +158,9 @@ impl LinkSnapshot {
         }
         let Some(mac) = mac else { return };
         if message.header.family != AddressFamily::Bridge {
-            self.neighbours
-                .extend(address.map(|address| (name.to_owned(), address, mac)));
+            if let Some(address) = address {
+                self.neighbours.insert((name.to_owned(), address, mac));
+            }
         } else if is_bridge_entry {
             self.fdb.insert((name.to_owned(), mac));
         }

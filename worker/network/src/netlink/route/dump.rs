@@ -38,7 +38,8 @@ impl FoundLink {
         self.vni.is_some() && tag_of_link(&self.name).is_some()
     }
 
-    /// Fails if this interface belongs to another program, and keeps the kernel from creating one with this ID and port.
+    /// Fails if this interface belongs to another program, and keeps the kernel from creating one with this ID and
+    /// port.
     pub(crate) fn check_vxlan_clash(&self, vni: u32, port: u16) -> Result<(), NetworkError> {
         if self.vni == Some(vni) && self.port == Some(port) && !self.is_own_vxlan() {
             return Err(NetworkError::VxlanTaken {
@@ -106,7 +107,8 @@ impl RouteChannel {
         Ok(self.link_at(index)?.iter().find_map(found_link))
     }
 
-    /// Looks up one interface by index. Listing them all takes milliseconds on a host with hundreds.
+    /// Looks up one interface by index, and returns no message if it is gone. This avoids listing all interfaces, which
+    /// takes milliseconds on a host with hundreds.
     fn link_at(&mut self, index: u32) -> io::Result<Vec<RouteNetlinkMessage>> {
         let mut wanted = LinkMessage::default();
         wanted.header.index = index;
@@ -165,6 +167,7 @@ impl RouteChannel {
 
     /// Lists the IPv4 subnets of ingress networks, the only overlay networks that the host has routes to.
     pub(crate) fn mesh_subnets(&mut self) -> io::Result<Vec<Cidr>> {
+        // The names of overlay bridges start with `so`.
         let routes = self.routes_via(|link| tag_of_link(link).is_some() && link.starts_with("so"))?;
         Ok(routes.into_iter().map(|route| route.subnet).collect())
     }
@@ -175,6 +178,7 @@ impl RouteChannel {
         Ok(routes.into_iter().map(|route| route.subnet).collect())
     }
 
+    /// Lists the IPv4 unicast routes, except the default route, through the interfaces whose names `include` accepts.
     fn routes_via(&mut self, include: impl Fn(&str) -> bool) -> io::Result<Vec<HostRoute>> {
         let mut wanted = RouteMessage::default();
         wanted.header.address_family = AddressFamily::Inet;
@@ -182,12 +186,7 @@ impl RouteChannel {
         let routed: BTreeSet<u32> = found.iter().flat_map(route_links).collect();
         let mut links = BTreeSet::new();
         for index in routed {
-            if self
-                .link_at(index)?
-                .iter()
-                .find_map(found_link)
-                .is_some_and(|link| include(&link.name))
-            {
+            if self.link_by_index(index)?.is_some_and(|link| include(&link.name)) {
                 links.insert(index);
             }
         }
@@ -293,13 +292,21 @@ pub(super) fn route_links(message: &RouteNetlinkMessage) -> Vec<u32> {
 
 fn host_route(message: &RouteNetlinkMessage, links: &BTreeSet<u32>) -> Option<HostRoute> {
     let subnet = route_destination(message)?;
-    let by_link = route_links(message).iter().any(|link| links.contains(link));
+    let uses_one_of_links = route_links(message).iter().any(|link| links.contains(link));
     let RouteNetlinkMessage::NewRoute(message) = message else {
         return None;
     };
-    let has = |wanted: fn(&RouteAttribute) -> bool| message.attributes.iter().any(wanted);
-    let is_direct = !has(|attribute| matches!(attribute, RouteAttribute::Gateway(_) | RouteAttribute::MultiPath(_)));
-    (message.header.kind == RouteType::Unicast && by_link).then_some(HostRoute { subnet, is_direct })
+    if message.header.kind != RouteType::Unicast || !uses_one_of_links {
+        return None;
+    }
+    let has_gateway = message
+        .attributes
+        .iter()
+        .any(|attribute| matches!(attribute, RouteAttribute::Gateway(_) | RouteAttribute::MultiPath(_)));
+    Some(HostRoute {
+        subnet,
+        is_direct: !has_gateway,
+    })
 }
 
 fn found_tunnel(message: &RouteNetlinkMessage, link: u32) -> Option<FoundTunnel> {

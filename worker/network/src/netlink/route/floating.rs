@@ -20,7 +20,8 @@ use super::{FoundLink, NetlinkRequest, RouteChannel, family, request};
 use crate::Tag;
 use crate::firewall::NextHop;
 
-/// The metric's first byte. The tag fills the others.
+/// A floating address has this first byte in its metric. The other three bytes hold the tag of the daemon that added
+/// it.
 const FLOATING_METRIC: u32 = 0x5f00_0000;
 const FIRST_BYTE: u32 = 0xff00_0000;
 
@@ -79,7 +80,8 @@ impl RouteChannel {
         Ok(found)
     }
 
-    /// Adds an address that the kernel does not choose as a source: one of host scope, or a deprecated one.
+    /// Adds a floating address. It can move to another host, so the kernel must not choose it as the source of outgoing
+    /// connections. An IPv4 address therefore gets host scope, and an IPv6 address is marked as deprecated.
     pub(crate) fn add_floating(&mut self, address: IpAddr, link: &FoundLink, tag: Tag) -> io::Result<()> {
         let mut message = address_message(address, link.index);
         message
@@ -87,7 +89,8 @@ impl RouteChannel {
             .push(AddressAttribute::RoutePriority(FLOATING_METRIC | tag.number()));
         if address.is_ipv4() {
             message.header.scope = AddressScope::Host;
-            // That scope is listed first. With a label, `ifconfig` and the like still find the interface's own address.
+            // The kernel lists addresses of host scope first. The label keeps `ifconfig` and similar programs from
+            // taking this one for the interface's own address.
             let label = format!("{}:f", link.name);
             if label.len() < IFNAMSIZ {
                 message.attributes.push(AddressAttribute::Label(label));
@@ -119,7 +122,7 @@ impl RouteChannel {
         wanted.header.address_family = family(address);
         wanted.header.destination_prefix_length = Cidr::host(address).prefix;
         wanted.attributes.push(RouteAttribute::Destination(address.into()));
-        // Any error counts as no route, because each kind of missing or rejecting route has its own.
+        // Any error counts as no route, because each kind of missing or rejecting route has its own error code.
         let found = self
             .channel
             .get(RouteNetlinkMessage::GetRoute(wanted))
@@ -131,7 +134,9 @@ impl RouteChannel {
             .map_or(Ok(None), |index| self.link_by_index(index))
     }
 
-    /// Makes an IPv4 neighbour usable as a next hop for IPv6, through a neighbour entry that expires by itself.
+    /// Makes an IPv4 neighbour usable as a next hop for IPv6. This derives a link-local IPv6 address from `host`, and
+    /// adds a neighbour entry that maps it to the host's MAC address and expires by itself. Returns `None` if the
+    /// kernel does not know that MAC address.
     pub(crate) fn ipv6_next_hop(&mut self, host: Ipv4Addr) -> io::Result<Option<NextHop>> {
         let mut wanted = NeighbourMessage::default();
         wanted.header.family = AddressFamily::Inet;

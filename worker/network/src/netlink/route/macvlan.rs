@@ -21,11 +21,7 @@ impl RouteChannel {
     ) -> Result<NetlinkRequest<RouteNetlinkMessage>, Rejection> {
         Ok(match step {
             Step::Subinterface { parent, .. } => shared_subinterface(step, self.index(parent)?, inside)?,
-            Step::Vlan {
-                name,
-                parent: below,
-                number,
-            } => vlan(name, self.index(below)?, *number),
+            Step::Vlan { name, parent, number } => vlan(name, self.index(parent)?, *number),
             _ => return Err(io::Error::from(io::ErrorKind::InvalidInput).into()),
         })
     }
@@ -58,9 +54,9 @@ fn shared_subinterface(
         LinkAttribute::NetNsFd(namespace.as_raw_fd()),
         LinkAttribute::Mtu(*mtu),
     ]);
-    message
-        .attributes
-        .extend(mac.map(|mac| LinkAttribute::Address(mac.0.to_vec())));
+    if let Some(mac) = mac {
+        message.attributes.push(LinkAttribute::Address(mac.0.to_vec()));
+    }
     Ok(request(
         RouteNetlinkMessage::NewLink(message),
         NLM_F_CREATE | NLM_F_EXCL,

@@ -93,6 +93,7 @@ fn entry(index: u32, mac: MacAddress) -> NeighbourMessage {
     message
 }
 
+/// Builds the bridge FDB entry that sends frames for `mac` through the port `index`.
 fn forward(index: u32, mac: MacAddress) -> NeighbourMessage {
     let mut message = entry(index, mac);
     // For a bridge, NUD_NOARP means a static entry, whereas NUD_PERMANENT means one of its own addresses.
@@ -101,6 +102,7 @@ fn forward(index: u32, mac: MacAddress) -> NeighbourMessage {
     message
 }
 
+/// Builds the FDB entry with which the VXLAN interface `index` sends frames for `mac` to `host`.
 fn tunnel(index: u32, mac: MacAddress, host: IpAddr) -> NeighbourMessage {
     let mut message = entry(index, mac);
     message.header.state = NeighbourState::Permanent;

@@ -1,4 +1,6 @@
-//! The names that mean something else to a task than to other containers: those of its own stack and its own service.
+//! Resolves the names whose meaning depends on the task that asks: those of its own stack and its own service. Two
+//! stacks on one network may both have a service `db`, and each must find its own. A service's *full name* is
+//! `STACK_SERVICE`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -120,7 +122,7 @@ impl Zones {
         if asks_for_tasks {
             return Some(Found::records_only(zone.names.get(&name)));
         }
-        // The full name leads only to the task's own stack.
+        // If another stack has the same short name, look up the full name, which leads only to the task's own stack.
         let name = if best.is_shared && best.is_service_name {
             &full_name
         } else {
@@ -136,8 +138,11 @@ impl Zones {
 }
 
 impl Zone {
-    /// A task gets no load-balanced traffic until it is ready, so until then its service's names lead to the task itself.
-    /// It may need the other replicas to become ready, but its health check must not pass by reaching its predecessor.
+    /// Resolves a name of the task's own service.
+    ///
+    /// A task gets no load-balanced traffic until it is ready, so until then the name leads to the task itself first.
+    /// The service's records follow only if a task in another slot is ready. The task may need those replicas to become
+    /// ready, but its health check must not pass by reaching the task that it replaces in its own slot.
     fn find_self(&self, task: &AskingTask, address: IpAddr, name: &str) -> Option<Found<'_>> {
         let records = self.names.get(name);
         let ready = &self.names.get(&format!("tasks.{name}"))?.addresses;
