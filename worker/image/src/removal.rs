@@ -35,7 +35,8 @@ impl ImageStore {
         self.remove_except(image, force, BTreeSet::new()).await
     }
 
-    /// Like [`Self::remove`], but deletes one of the swarm's `spare_copies` only with `force`.
+    /// Like [`Self::remove`], but deletes an image in `spare_copies` only with `force`. Those are the images that this
+    /// node keeps for the rest of the swarm.
     pub async fn remove_except(
         &self,
         image: &str,
@@ -70,7 +71,7 @@ impl ImageStore {
     ) -> Result<Pruned, ImageError> {
         self.blocking(move |inner| {
             let mut writer = inner.index.write();
-            let before = writer.snapshot().layers_size();
+            let size_before = writer.snapshot().layers_size();
             // Hold the lock throughout so that no container starts using one of these images.
             let uses = inner.uses.lock();
             let used: BTreeSet<&ImageId> = uses.values().flatten().collect();
@@ -88,8 +89,9 @@ impl ImageStore {
                 };
                 removed.extend(inner.apply_removal(&mut writer, &id, &removal)?);
             }
-            let bytes = before - writer.snapshot().layers_size();
-            drop((uses, writer));
+            let bytes = size_before - writer.snapshot().layers_size();
+            drop(uses);
+            drop(writer);
             inner.finish_removal(&removed)?;
             Ok(Pruned { removed, bytes })
         })
@@ -98,6 +100,7 @@ impl ImageStore {
 }
 
 impl Inner {
+    /// Resolves the name or ID in `text`, plans the removal and applies it.
     fn remove(
         &self,
         writer: &mut Writer<'_>,
@@ -108,12 +111,15 @@ impl Inner {
         // Hold the lock throughout so that no container starts using the image.
         let uses = self.uses.lock();
         let (id, name) = writer.snapshot().resolve_any(text)?;
-        let user = uses
+        let using_container = uses
             .iter()
             .filter(|(_, images)| images.contains(&id))
-            .map(|(container, _)| container)
+            .map(|(container, _)| container.as_str())
             .min();
-        let removal = plan(writer.snapshot(), &id, name.as_ref(), force, user.map(String::as_str))?;
+        let removal = match &name {
+            Some(name) => plan_by_name(writer.snapshot(), &id, name, force, using_container)?,
+            None => plan_by_id(writer.snapshot(), &id, force, using_container)?,
+        };
         if removal.image && !force && spare_copies.contains(&id) {
             return Err(ImageError::SpareCopy(id.0.short().to_owned()));
         }
@@ -156,6 +162,7 @@ impl Inner {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct RemovalPlan {
     pub(super) names: Vec<Reference>,
+    /// Whether the image itself is deleted too.
     pub(super) image: bool,
 }
 
@@ -169,72 +176,88 @@ fn surplus_names(names: &[Reference]) -> Vec<Reference> {
     names.iter().filter(|name| !is_kept(name)).cloned().collect()
 }
 
-/// Decides what to remove. `name` is the caller's reference, or `None` for an ID. `user` is a container that uses the
+/// Decides what to remove if the caller gave one of the image's names. `using_container` is any container that uses the
 /// image.
-fn plan(
+fn plan_by_name(
     snapshot: &Snapshot,
     id: &ImageId,
-    name: Option<&Reference>,
+    name: &Reference,
     force: bool,
-    user: Option<&str>,
+    using_container: Option<&str>,
 ) -> Result<RemovalPlan, ImageError> {
-    let all: Vec<Reference> = snapshot.names_of(id).cloned().collect();
-    let image = id.0.short().to_owned();
-    if let Some(name) = name {
-        // A reference with both a tag and a digest is stored under its digest.
-        let name = name
-            .digest()
-            .map_or_else(|| name.clone(), |digest| name.at_digest(digest.clone()));
-        let rest: Vec<&Reference> = all.iter().filter(|other| **other != name).collect();
-        // Digest references that a pull added alongside the tag do not count as other names.
-        let only_digests = rest
-            .iter()
-            .all(|other| other.digest().is_some() && other.name() == name.name());
-        if !only_digests {
-            // A repository's digests go with its last tag.
-            let siblings = || {
-                rest.iter()
-                    .filter(|other| other.name() == name.name())
-                    .map(|other| Reference::clone(other))
-            };
-            let is_last_tag = name.digest().is_none() && siblings().all(|other| other.digest().is_some());
-            let digests = siblings().filter(|_| is_last_tag);
-            return Ok(RemovalPlan {
-                names: [name.clone()].into_iter().chain(digests).collect(),
-                image: false,
-            });
-        }
-        if let (Some(container), false) = (user, force) {
-            let reference = name.familiar();
-            let container = short(container);
-            return Err(ImageError::NameInUse {
-                reference,
-                container,
-                image,
-            });
-        }
+    let all_names: Vec<Reference> = snapshot.names_of(id).cloned().collect();
+    // A reference with both a tag and a digest is stored under its digest.
+    let name = match name.digest() {
+        Some(digest) => name.at_digest(digest.clone()),
+        None => name.clone(),
+    };
+    let other_names: Vec<&Reference> = all_names.iter().filter(|other| **other != name).collect();
+    // Digest references that a pull added alongside the tag do not keep the image.
+    let is_last_name = other_names
+        .iter()
+        .all(|other| other.digest().is_some() && other.name() == name.name());
+    if !is_last_name {
         return Ok(RemovalPlan {
-            names: all,
-            image: user.is_none(),
+            names: names_to_untag(&name, &other_names),
+            image: false,
         });
     }
-    let repositories: BTreeSet<String> = all.iter().map(Reference::name).collect();
-    let tags = all.iter().filter(|name| name.digest().is_none()).count();
-    if !force && (repositories.len() > 1 || tags > 1) {
-        return Err(ImageError::MultipleReferences(image));
-    }
-    if let (Some(container), false) = (user, force) {
-        return Err(ImageError::InUse {
-            image,
-            container: short(container),
+    if !force && let Some(container) = using_container {
+        return Err(ImageError::NameInUse {
+            reference: name.familiar(),
+            container: short_container_id(container),
+            image: id.0.short().to_owned(),
         });
     }
     Ok(RemovalPlan {
-        names: all,
-        image: user.is_none(),
+        names: all_names,
+        image: using_container.is_none(),
     })
 }
 
-fn short(container: &str) -> String {
+/// Returns `name`. If that is the image's last tag in its repository, also returns the repository's digest references.
+fn names_to_untag(name: &Reference, other_names: &[&Reference]) -> Vec<Reference> {
+    let mut same_repository = Vec::new();
+    for &other in other_names {
+        if other.name() == name.name() {
+            same_repository.push(other.clone());
+        }
+    }
+    let is_last_tag = name.digest().is_none() && same_repository.iter().all(|other| other.digest().is_some());
+    let mut names = vec![name.clone()];
+    if is_last_tag {
+        names.extend(same_repository);
+    }
+    names
+}
+
+/// Decides what to remove if the caller gave the image's ID. `using_container` is any container that uses the image.
+fn plan_by_id(
+    snapshot: &Snapshot,
+    id: &ImageId,
+    force: bool,
+    using_container: Option<&str>,
+) -> Result<RemovalPlan, ImageError> {
+    let all_names: Vec<Reference> = snapshot.names_of(id).cloned().collect();
+    let image = id.0.short().to_owned();
+    let repositories: BTreeSet<String> = all_names.iter().map(Reference::name).collect();
+    let tag_count = all_names.iter().filter(|name| name.digest().is_none()).count();
+    if !force && (repositories.len() > 1 || tag_count > 1) {
+        return Err(ImageError::MultipleReferences(image));
+    }
+    if !force && let Some(container) = using_container {
+        return Err(ImageError::InUse {
+            image,
+            container: short_container_id(container),
+        });
+    }
+    Ok(RemovalPlan {
+        names: all_names,
+        image: using_container.is_none(),
+    })
+}
+
+/// Returns the first 12 characters, as Docker prints a container ID.
+fn short_container_id(container: &str) -> String {
     container.chars().take(12).collect()
 }

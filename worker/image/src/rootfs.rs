@@ -1,8 +1,9 @@
-//! Directories for container root filesystems, and tracking of which images are in use.
+//! Owns the directories of containers' root filesystems, and tracks which images are in use.
 //!
-//! Creates and removes `upper`, `work` and `merged` under `container/<id>`; the runtime mounts them. The `image`
-//! symlink next to them records the container's image, and `image-<hex>` each image that it mounts, so that this
-//! survives a daemon restart. Other files in a container's directory belong to other modules and are left alone.
+//! Creates and removes `upper`, `work` and `merged` under `container/<id>`; the runtime mounts them. Symlinks next to
+//! them record the images in use, so that a restarted daemon still knows them: `image` for the container's own image,
+//! and `image-<hex>` for each image that it mounts. The target of each link is an image ID, not a path. Other files in
+//! a container's directory belong to other modules and are left alone.
 //!
 //! If another module has made `upper` a symlink, its target is the writable layer, and outlives the container.
 
@@ -48,13 +49,8 @@ impl ImageUsers {
     pub(super) fn open(paths: &Paths) -> Result<Self, ImageError> {
         let mut by_container = HashMap::new();
         for name in files::list_directory(&paths.containers)? {
-            let entries = fs::read_dir(paths.containers.join(&name))
-                .into_iter()
-                .flatten()
-                .flatten();
-            let links = entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(IMAGE_LINK.as_bytes()));
-            let images = links.filter_map(|link| fs::read_link(link.path()).ok()?.to_str()?.parse().ok());
-            by_container.insert(name, images.collect());
+            let images = linked_images(&paths.containers.join(&name));
+            by_container.insert(name, images);
         }
         Ok(Self {
             by_container: Mutex::new(by_container),
@@ -120,14 +116,18 @@ impl ImageStore {
         check_container_id(container)?;
         let directory = self.inner.paths.containers.join(container);
         let existed = directory.exists();
-        let link = |()| image.map_or(Ok(()), |image| link_image(&directory.join(IMAGE_LINK), image));
-        if let Err(error) = create_directories(&directory).and_then(link) {
+        let created = create_directories(&directory).and_then(|()| match image {
+            Some(image) => link_image(&directory.join(IMAGE_LINK), image),
+            None => Ok(()),
+        });
+        if let Err(error) = created {
             if !existed {
                 files::discard(&directory);
             }
             return Err(ImageError::storage("create", directory, error));
         }
         let [upper, work, merged] = DIRECTORIES.map(|name| directory.join(name));
+        // If `upper` is a symlink, its target is the writable layer.
         let upper = fs::read_link(&upper).unwrap_or(upper);
         Ok(Rootfs {
             lower,
@@ -140,7 +140,7 @@ impl ImageStore {
     /// Returns the size in bytes of a container's writable layer. Blocks while it walks every file.
     pub fn writable_layer_size(&self, container: &str) -> Result<u64, ImageError> {
         check_container_id(container)?;
-        let upper = self.inner.paths.containers.join(container).join(DIRECTORIES[0]);
+        let upper = self.inner.paths.containers.join(container).join(UPPER);
         directory_size(&upper).map_err(|error| ImageError::storage("read", upper, error))
     }
 
@@ -153,7 +153,7 @@ impl ImageStore {
         check_container_id(container)?;
         let directory = self.inner.paths.containers.join(container);
         let [upper, work, merged] = DIRECTORIES.map(|name| directory.join(name));
-        // Remove this first, so that nothing is deleted while the file system is still mounted.
+        // Remove the mount point first. That fails while the file system is still mounted, and then nothing is deleted.
         match fs::remove_dir(&merged) {
             Err(error)
                 if matches!(
@@ -174,6 +174,7 @@ impl ImageStore {
             .iter()
             .try_for_each(|image| files::remove_file(&directory.join(mount_link(image))))?;
         self.inner.uses.lock().remove(container);
+        // The directory stays if other modules still have files in it.
         match fs::remove_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
             outcome => ignore_not_found(outcome).map_err(|error| ImageError::storage("remove", &directory, error)),
@@ -181,6 +182,24 @@ impl ImageStore {
     }
 }
 
+/// Returns the images that the symlinks in a container's directory record. Skips whatever cannot be read.
+fn linked_images(directory: &Path) -> BTreeSet<ImageId> {
+    let Ok(entries) = fs::read_dir(directory) else {
+        return BTreeSet::new();
+    };
+    entries
+        .filter_map(Result::ok)
+        .filter(|entry| entry.file_name().as_encoded_bytes().starts_with(IMAGE_LINK.as_bytes()))
+        .filter_map(|link| read_image_link(&link.path()))
+        .collect()
+}
+
+fn read_image_link(link: &Path) -> Option<ImageId> {
+    let target = fs::read_link(link).ok()?;
+    target.to_str()?.parse().ok()
+}
+
+/// Returns the name of the symlink that records a mounted image.
 fn mount_link(image: &ImageId) -> String {
     format!("{IMAGE_LINK}-{}", image.0.hex())
 }
@@ -194,18 +213,19 @@ fn create_directories(directory: &Path) -> io::Result<()> {
             _ => {}
         }
     }
-    // A volatile mount leaves this marker, and overlayfs would refuse the next mount.
+    // A mount with overlayfs's `volatile` option leaves this marker, which would make the next mount fail.
     shoal_fs::remove_tree(&directory.join("work/work/incompat"))?;
     // The mount's root takes its owner and mode from `upper`. Like Docker, ignore a layer's `./` entry: it often has the
     // mode 0700 of a temporary directory, which would lock out every user but root.
-    let upper = directory.join(DIRECTORIES[0]);
+    let upper = directory.join(UPPER);
     chown(&upper, Some(0), Some(0))?;
     fs::set_permissions(&upper, fs::Permissions::from_mode(0o755))
 }
 
 fn link_image(link: &Path, image: &ImageId) -> io::Result<()> {
     match symlink(image.as_str(), link) {
-        // Replacing the link is not atomic, and without it nothing protects the image from being pruned.
+        // Keep a link that is already right. Replacing it is not atomic, and a crash in between would leave the image
+        // unprotected from pruning.
         Err(_) if fs::read_link(link).is_ok_and(|target| target == Path::new(image.as_str())) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             fs::remove_file(link)?;
@@ -230,5 +250,6 @@ fn check_container_id(id: &str) -> Result<(), ImageError> {
     Ok(())
 }
 
-const DIRECTORIES: [&str; 3] = ["upper", "work", "merged"];
+const UPPER: &str = "upper";
+const DIRECTORIES: [&str; 3] = [UPPER, "work", "merged"];
 const IMAGE_LINK: &str = "image";

@@ -30,7 +30,10 @@ use super::{
 };
 
 /// An image to save, and the tags that the archive gives it.
-type Selected = (Export, BTreeSet<Reference>);
+struct Selected {
+    export: Export,
+    tags: BTreeSet<Reference>,
+}
 
 impl ImageStore {
     /// Returns an archive of the images with these names or IDs. A repository without a tag stands for all its tags.
@@ -43,49 +46,63 @@ impl ImageStore {
         names: &[String],
         platform: Option<&Platform>,
     ) -> Result<BoxStream<'static, Result<Bytes, ImageError>>, ImageError> {
-        let mut images: Vec<Selected> = Vec::new();
-        for text in names {
-            for (tag, id) in self.select(text)? {
-                if let Some((_, tags)) = images.iter_mut().find(|(known, _)| known.id == id) {
-                    tags.extend(tag);
-                    continue;
-                }
-                self.check_platform(text, &id, platform)?;
-                let export = self.export(&id, None).await?;
-                if let Some(reason) = export.copy_reason {
-                    let name = tag.map_or_else(|| text.clone(), |tag| tag.familiar());
-                    return Err(ImageError::NotReproducible {
-                        name,
-                        reason,
-                        copy: export.id.0.short().to_owned(),
-                    });
-                }
-                images.push((export, BTreeSet::from_iter(tag)));
-            }
-        }
+        let images = self.select_images(names, platform).await?;
         let (chunks, mut receiver) = mpsc::channel(limits::SAVE_CHUNKS_MAX);
         let store = self.clone();
         spawn_blocking(move || {
-            match write_archive(
-                &store.inner.paths,
-                &images,
-                ChunkWriter {
-                    chunk: Vec::new(),
-                    chunks: &chunks,
-                },
-            ) {
+            let out = ChunkWriter {
+                chunk: Vec::new(),
+                chunks: &chunks,
+            };
+            match write_archive(&store.inner.paths, &images, out) {
                 Ok(()) => {
-                    for (image, _) in &images {
-                        store.inner.emit("save", &image.id);
+                    for image in &images {
+                        store.inner.emit("save", &image.export.id);
                     }
                 }
-                // This fails only if the client is gone.
+                // Sending the error fails only if the client is gone.
                 Err(error) => drop(chunks.blocking_send(Err(error.into()))),
             }
         });
         Ok(futures_util::stream::poll_fn(move |context| receiver.poll_recv(context)).boxed())
     }
 
+    /// Returns each image that `names` refer to once, with all the tags by which they refer to it.
+    async fn select_images(&self, names: &[String], platform: Option<&Platform>) -> Result<Vec<Selected>, ImageError> {
+        let mut images: Vec<Selected> = Vec::new();
+        for text in names {
+            for (tag, id) in self.select(text)? {
+                if let Some(known) = images.iter_mut().find(|known| known.export.id == id) {
+                    if let Some(tag) = tag {
+                        known.tags.insert(tag);
+                    }
+                    continue;
+                }
+                self.check_platform(text, &id, platform)?;
+                let export = self.export(&id, None).await?;
+                // If the original layer archives cannot be reproduced, the export is a copy with another ID.
+                if let Some(reason) = export.copy_reason {
+                    let name = match tag {
+                        Some(tag) => tag.familiar(),
+                        None => text.clone(),
+                    };
+                    return Err(ImageError::NotReproducible {
+                        name,
+                        reason,
+                        copy: export.id.0.short().to_owned(),
+                    });
+                }
+                let tags = match tag {
+                    Some(tag) => BTreeSet::from([tag]),
+                    None => BTreeSet::new(),
+                };
+                images.push(Selected { export, tags });
+            }
+        }
+        Ok(images)
+    }
+
+    /// Returns the images that one argument refers to, each with its tag. An ID or a digest reference gives no tag.
     fn select(&self, text: &str) -> Result<Vec<(Option<Reference>, ImageId)>, ImageError> {
         let snapshot = self.snapshot();
         let tags = if Reference::is_repository(text) {
@@ -101,29 +118,36 @@ impl ImageStore {
     }
 }
 
+/// Writes the blobs, the images' manifests, and the lists of images in both formats: `index.json` for the OCI layout,
+/// and `manifest.json` and `repositories` for Docker.
 fn write_archive(paths: &Paths, images: &[Selected], out: ChunkWriter<'_>) -> Result<(), ArchiveError> {
     let mut blobs = BTreeMap::new();
     let mut manifests = BTreeMap::new();
-    let mut index = Vec::new();
-    let mut entries = Vec::new();
+    let mut oci_index = Vec::new();
+    let mut docker_entries = Vec::new();
+    // Maps a repository and a tag to the digest of the image's top layer.
     let mut repositories: BTreeMap<String, BTreeMap<&str, &str>> = BTreeMap::new();
-    for (image, tags) in images {
+    for Selected { export: image, tags } in images {
         blobs.insert(&image.id.0, image.config_size);
         blobs.extend(image.layers.iter().map(|layer| (&layer.blob.digest, layer.blob.size)));
-        let (manifest, bytes) = image.manifest(&Vec::from_iter(image.layers.iter().map(ExportLayer::as_stored)), false);
+        let stored_layers: Vec<_> = image.layers.iter().map(ExportLayer::as_stored).collect();
+        let prefers_docker_media_types = false;
+        let (manifest, bytes) = image.manifest(&stored_layers, prefers_docker_media_types);
         if tags.is_empty() {
-            index.push(json!(manifest));
+            oci_index.push(json!(manifest));
         }
         for name in tags {
             let mut entry = json!(manifest);
             let tag = name.tag().unwrap_or_default();
             entry["annotations"] = json!({NAME_ANNOTATION: name.to_string(), TAG_ANNOTATION: tag});
-            index.push(entry);
-            let top = image.layers.last().map(|layer| (tag, layer.blob.digest.hex()));
-            repositories.entry(name.familiar_name()).or_default().extend(top);
+            oci_index.push(entry);
+            let top_layers = repositories.entry(name.familiar_name()).or_default();
+            if let Some(top_layer) = image.layers.last() {
+                top_layers.insert(tag, top_layer.blob.digest.hex());
+            }
         }
         manifests.insert(blob_path(&manifest.digest), bytes);
-        entries.push(DockerEntry {
+        docker_entries.push(DockerEntry {
             config: blob_path(&image.id.0),
             repo_tags: (!tags.is_empty()).then(|| tags.iter().map(Reference::familiar).collect()),
             layers: Some(image.layers.iter().map(|layer| blob_path(&layer.blob.digest)).collect()),
@@ -150,9 +174,9 @@ fn write_archive(paths: &Paths, images: &[Selected], out: ChunkWriter<'_>) -> Re
         ("repositories", json!(repositories)),
         (
             "index.json",
-            json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": index}),
+            json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": oci_index}),
         ),
-        ("manifest.json", json!(entries)),
+        ("manifest.json", json!(docker_entries)),
     ];
     let lists = lists.map(|(path, value)| (path.to_owned(), value.to_string().into_bytes()));
     for (path, bytes) in manifests.into_iter().chain(lists) {

@@ -1,6 +1,9 @@
-//! The image store handle: opening, crash recovery and in-memory queries.
+//! Owns the handle of the image store: opening it, crash recovery, in-memory queries, and the removal of unreferenced
+//! content.
 //!
-//! Longer operations, such as `pull`, `push` and `removal`, have modules of their own.
+//! Longer operations, such as `pull`, `push` and `removal`, have modules of their own. Two things protect data from
+//! removal while an operation needs it: a *lease* protects a layer or blob from garbage collection, and a *claim*
+//! protects an image from the automatic removal of unused images (`collection`).
 
 use std::{
     collections::BTreeSet,
@@ -157,11 +160,16 @@ impl ImageStore {
         self.snapshot().layers_size()
     }
 
-    /// Returns the local image for a reference without contacting a registry. A running collection keeps that image.
+    /// Returns the local image for a reference without contacting a registry. Also claims the image, so that the
+    /// current or next collection does not remove it before the caller has used it.
     #[must_use]
     pub fn resolve_local(&self, reference: &Reference) -> Option<ImageRecord> {
         let snapshot = self.snapshot();
-        snapshot.record(snapshot.lookup(reference).filter(|id| self.inner.claim(id))?)
+        let id = snapshot.lookup(reference)?;
+        if !self.inner.claim(id) {
+            return None;
+        }
+        snapshot.record(id)
     }
 
     /// Returns an image's unpacked layers, top first, in overlayfs order. Fails if the image does not exist.
@@ -230,15 +238,21 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// Returns whether records already refer to these layers and their archives, which means that they are synced.
+    /// Returns whether these layers and their archives are known to be synced to disk. That is so if an image or the
+    /// build cache already refers to all of them.
     pub(super) fn is_synced(&self, layers: &[StoredLayer]) -> bool {
         let known = self.referenced();
         layers.iter().all(|layer| {
-            known.layers.contains(&layer.chain_id) && layer.blob.iter().all(|blob| known.blobs.contains(&blob.digest))
+            let has_known_archive = layer
+                .blob
+                .as_ref()
+                .is_none_or(|blob| known.blobs.contains(&blob.digest));
+            known.layers.contains(&layer.chain_id) && has_known_archive
         })
     }
 
-    /// Leases an archive that some image has for the layer with this diff ID, and that `accepts` accepts.
+    /// Finds and leases a stored archive of the layer with this diff ID, from any image. Considers only the archives
+    /// for which `accepts` returns true.
     pub(super) fn known_blob(
         &self,
         diff_id: &Digest,
@@ -254,6 +268,7 @@ impl Inner {
         })
     }
 
+    /// Returns the layers and blobs that images and the build cache refer to.
     fn referenced(&self) -> Referenced {
         let mut referenced = self.index.snapshot().referenced();
         self.steps.add_references(&mut referenced);
@@ -294,10 +309,12 @@ impl Inner {
             }
         }
         drop(writer);
+        // This deletes the files, which is slow, so it happens after both locks are released.
         drop(trash);
         Ok(())
     }
 
+    /// Renames a file or tree to a temporary path, which is deleted when the returned value is dropped.
     pub(super) fn move_to_trash(&self, path: PathBuf) -> Result<files::TempPath, ImageError> {
         let trash_path = self.paths.temp_path("trash");
         shoal_fs::disk::reserve::retry(|| std::fs::rename(&path, &trash_path))

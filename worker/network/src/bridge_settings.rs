@@ -42,7 +42,8 @@ impl Default for BridgeSettings {
 }
 
 impl BridgeSettings {
-    /// The configured pools of one address family, in order. Without any, IPv4 has dockerd's built-in pools and IPv6 has none.
+    /// Returns the configured pools of one address family, in order. Without any, IPv4 has dockerd's built-in pools and
+    /// IPv6 has none.
     pub fn pools(&self, ipv4: bool) -> Vec<AddressPool> {
         let configured = self
             .address_pools
@@ -66,6 +67,7 @@ const BUILT_IN_POOLS: [AddressPool; 5] = [
     pool(192, 168, 16, 20),
 ];
 
+/// Returns the pool `first.second.0.0/prefix`, divided into subnets with the prefix length `size`.
 const fn pool(first: u8, second: u8, prefix: u8, size: u8) -> AddressPool {
     AddressPool {
         base: Cidr {

@@ -1,8 +1,9 @@
 //! Removes everything that a stopped daemon left in the calling thread's network namespace.
 //!
-//! Objects are found by the tags in their names, so a damaged state file hides only bridges with custom names and VLAN
-//! interfaces. Routes, addresses and neighbour entries go with their interfaces. Shoal adds no rules to other tables, and
-//! no policy rules on the host. Invariant: a step that fails does not stop the others.
+//! Objects are found by the daemon's tag in their names. The state file is needed only for bridges with custom names
+//! and for VLAN interfaces. Routes, addresses and neighbour entries are deleted along with their interfaces. Shoal adds
+//! no rules to other programs' tables, and no policy routing rules on the host, so there are none to remove. Invariant:
+//! a step that fails does not stop the others.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -30,7 +31,7 @@ pub struct CleanupReport {
 }
 
 impl CleanupReport {
-    /// Records the error, if there is one, of an attempt to do `what`.
+    /// Returns the value of an attempt to do `what`. If the attempt failed, records the error and returns `None`.
     fn check<T>(&mut self, what: &str, result: Result<T, impl Error>) -> Option<T> {
         if let Err(error) = &result {
             self.failed
@@ -39,6 +40,7 @@ impl CleanupReport {
         result.ok()
     }
 
+    /// Records `object` as removed, or records why removing it failed.
     fn record(&mut self, object: String, result: Result<(), impl Error>) {
         if self.check(&format!("remove {object}"), result).is_some() {
             self.removed.push(object);
@@ -53,17 +55,14 @@ pub fn clean_up(exec_root: &Path) -> CleanupReport {
     let config = NetworkConfig::new(exec_root.to_owned());
     let mut report = CleanupReport::default();
     let released = report.check("release the floating addresses", release_floating_addresses(exec_root));
-    report.removed.extend(
-        released
-            .into_iter()
-            .flatten()
-            .map(|address| format!("floating address {address}")),
-    );
+    for address in released.unwrap_or_default() {
+        report.removed.push(format!("floating address {address}"));
+    }
     for scope in [NetworkScope::Swarm, NetworkScope::Local] {
         let tag = config.tag(scope);
         let directory = config.directory(scope);
         let files = StateFiles::new(directory.clone());
-        let failures = report.failed.len();
+        let earlier_failures = report.failed.len();
         remove_links(tag, &files, &mut report);
         remove_tables(tag, &mut report);
         let pins = directory.join("bpf");
@@ -81,7 +80,7 @@ pub fn clean_up(exec_root: &Path) -> CleanupReport {
             );
         }
         // A later attempt needs the files to find what is left.
-        if report.failed.len() == failures {
+        if report.failed.len() == earlier_failures {
             report.check("remove the network state", files.remove_all());
         }
     }
@@ -97,31 +96,33 @@ fn remove_links(tag: Tag, files: &StateFiles, report: &mut CleanupReport) {
     };
     let links = report.check("list interfaces", routes.links()).unwrap_or_default();
     let state = report.check("read the network state", files.load()).unwrap_or_default();
+    // A network whose removal has no steps uses an interface that Shoal did not create.
     let locals = state
         .locals
         .values()
         .filter(|local| !local_removal(local).steps.is_empty());
-    let custom: BTreeSet<&String> = locals.map(|local| &local.bridge).collect();
-    let (own, others): (Vec<_>, Vec<_>) = links
+    let recorded_links: BTreeSet<&String> = locals.map(|local| &local.bridge).collect();
+    let (own_links, other_links): (Vec<_>, Vec<_>) = links
         .into_iter()
         .map(|link| link.name)
-        .partition(|name| tag.owns_link(name) || custom.contains(name));
-    for name in &others {
+        .partition(|name| tag.owns_link(name) || recorded_links.contains(name));
+    for name in &other_links {
         detach_from_link(name, tag);
     }
     let mut perform = |step: Step| {
         let done = routes.queue(&step, 0, None).and_then(|()| routes.flush());
         done.map_err(|failure| failure.error)
     };
-    // Deleting takes tens of milliseconds, whether for one interface or for a group.
-    for name in own.iter().filter(|name| tag.endpoint_number(name).is_some()) {
+    // Deleting takes tens of milliseconds, whether for one interface or for a group. The containers' interfaces are
+    // therefore retired into one group, and deleted together.
+    for name in own_links.iter().filter(|name| tag.endpoint_number(name).is_some()) {
         report.check(
             &format!("disable interface {name}"),
             perform(Step::PortRetired { name: name.clone() }),
         );
     }
     report.check("delete the containers' interfaces", routes.delete_retired());
-    for name in own {
+    for name in own_links {
         let removed = routes
             .queue(&Step::LinkRemoved { name: name.clone() }, 0, None)
             .and_then(|()| routes.flush());
@@ -159,13 +160,16 @@ fn remove_tables(tag: Tag, report: &mut CleanupReport) {
 }
 
 /// If this daemon enabled forwarding and installed the filter, disables forwarding and removes the filter. The filter
-/// passes only the traffic of Shoal and Docker, so nothing else can depend on forwarding. Both stay for another Shoal
-/// daemon, and forwarding stays for Docker.
+/// passes only the traffic of Shoal and Docker, so nothing else can depend on forwarding.
+///
+/// If another Shoal daemon has interfaces on the host, nothing is changed. If Docker has interfaces, the filter is
+/// removed but forwarding stays enabled.
 fn restore_forwarding(exec_root: &Path, family: IpFamily, report: &mut CleanupReport) {
     let marker = report.check("find the forwarding marker", forwarding_marker(exec_root, family));
     let Some(marker) = marker.filter(|marker| marker.exists()) else {
         return;
     };
+    // This channel retires no interfaces, so it needs no group for them.
     let links = RouteChannel::open(0).and_then(|mut routes| routes.links());
     let Some(links) = report.check("list interfaces", links) else {
         return;

@@ -168,10 +168,11 @@ impl NetworkConfig {
     }
 }
 
-/// The interface name prefixes, one for each kind of interface.
+/// The interface name prefixes, in this order: default or gateway bridge, local network's bridge, overlay bridge, VXLAN
+/// interface, container's veth, WireGuard device.
 const LINK_KINDS: [&str; 6] = ["sb", "sl", "so", "sx", "sv", "sw"];
 
-/// The last character of a container's veth name, which encodes the interface's index in the container.
+/// The last character of a container's veth name, indexed by the interface's position in the container (1 for `eth1`).
 pub(super) const POSITIONS: &[u8; super::limits::ATTACHMENTS_MAX] =
     b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
@@ -235,10 +236,13 @@ impl Tag {
 
     /// Extracts the endpoint number from a veth name.
     pub(super) fn endpoint_number(self, link: &str) -> Option<u32> {
-        u32::from_str_radix(link.strip_prefix(&format!("sv{self}"))?.get(..6)?, 16).ok()
+        let after_tag = link.strip_prefix(&format!("sv{self}"))?;
+        let digits = after_tag.get(..6)?;
+        u32::from_str_radix(digits, 16).ok()
     }
 
-    /// Returns the interface group for interfaces that are waiting to be deleted.
+    /// Returns the interface group for interfaces that are waiting to be deleted. It is the tag under a fixed high
+    /// byte, which keeps it apart from the groups that administrators use.
     pub(super) fn retired_group(self) -> u32 {
         0x5a00_0000 | self.0
     }
@@ -272,7 +276,8 @@ impl fmt::Debug for Tag {
     }
 }
 
-/// FNV-1a. Kernel objects outlive the daemon, so their names must not depend on the standard library's hasher.
+/// Returns the FNV-1a hash. Kernel objects outlive the daemon, so their names must not depend on the standard library's
+/// hasher, which may change between builds.
 pub(super) fn stable_hash(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)

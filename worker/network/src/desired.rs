@@ -3,6 +3,9 @@
 //!
 //! `plan` works out the steps to reach it. Invariant: a [`MacAddress`] is derived from the IP address, so hosts do not
 //! need to exchange MAC addresses.
+//!
+//! Many of these types are stored in the state files. Where a field has a `serde(rename)`, that is its name on disk,
+//! which must not change.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -75,18 +78,21 @@ impl NetworkPlanInput {
 
     /// Returns each address, followed by its paired IPv6 address if there is one.
     pub(super) fn with_paired_ipv6(&self, addresses: impl IntoIterator<Item = IpAddr>) -> impl Iterator<Item = IpAddr> {
-        let both = |address: IpAddr| std::iter::once(address).chain(self.paired_ipv6(address).map(|cidr| cidr.address));
-        addresses.into_iter().flat_map(both)
+        let with_pair =
+            |address: IpAddr| std::iter::once(address).chain(self.paired_ipv6(address).map(|cidr| cidr.address));
+        addresses.into_iter().flat_map(with_pair)
     }
 
     /// Returns the IP address from which a MAC address on this network was derived.
     pub(super) fn address_of_mac(&self, mac: MacAddress) -> IpAddr {
         let address = mac.address();
-        let with_same_tail = || self.subnets().find_map(|subnet| subnet.with_tail_of(address));
         if self.subnet.address.is_ipv4() {
-            address
-        } else {
-            with_same_tail().map_or(address, |cidr| cidr.address)
+            return address;
+        }
+        // On an IPv6-only network, the MAC address holds only the last four bytes, and the subnet supplies the rest.
+        match self.subnets().find_map(|subnet| subnet.with_tail_of(address)) {
+            Some(cidr) => cidr.address,
+            None => address,
         }
     }
 
@@ -263,7 +269,7 @@ pub struct LocalNetwork {
     pub isolated: bool,
     /// Whether outbound traffic is source-NATed to the host's address.
     pub masquerade: bool,
-    /// The host's addresses for that, at most one per IP family. The default is that of the outgoing interface.
+    /// The source addresses for masquerading, at most one per IP family. The default is that of the outgoing interface.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub source_addresses: Vec<IpAddr>,
     /// Replaces `eth` in the names of the containers' interfaces.
@@ -318,8 +324,8 @@ impl LocalNetwork {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HostPort {
     pub protocol: PortProtocol,
-    /// The host address to publish on; `None` means all addresses, including loopback. In a request, `None` defaults to
-    /// the default bridge's `--ip`, and an unspecified address overrides that.
+    /// The host address to publish on; `None` means all addresses, including loopback. In a request, `None` stands for
+    /// the daemon's `--ip` on the default bridge, and 0.0.0.0 or :: asks for all addresses regardless.
     pub host_ip: Option<IpAddr>,
     /// The host port. Zero picks a free one.
     pub published: u16,
@@ -466,15 +472,26 @@ impl FromStr for MacAddress {
     type Err = MacAddressError;
 
     fn from_str(text: &str) -> Result<Self, MacAddressError> {
-        let digits = |part: &str| (part.len() == 2).then(|| u8::from_str_radix(part, 16).ok()).flatten();
-        let bytes: Option<Vec<u8>> = text.split([':', '-']).map(digits).collect();
-        let bytes: Option<[u8; 6]> = bytes.and_then(|bytes| bytes.try_into().ok());
-        // The lowest bit of the first byte marks a multicast address.
-        let unicast = bytes.filter(|bytes| bytes[0] & 1 == 0 && *bytes != [0; 6]);
-        unicast
-            .map(Self)
-            .ok_or_else(|| MacAddressError(text.chars().take(64).collect()))
+        let invalid = || MacAddressError(text.chars().take(64).collect());
+        let bytes = parse_mac_bytes(text).ok_or_else(invalid)?;
+        let is_multicast = bytes[0] & 1 != 0;
+        if is_multicast || bytes == [0; 6] {
+            return Err(invalid());
+        }
+        Ok(Self(bytes))
     }
+}
+
+/// Parses six pairs of hexadecimal digits that are separated by colons or dashes.
+fn parse_mac_bytes(text: &str) -> Option<[u8; 6]> {
+    let mut bytes: Vec<u8> = Vec::new();
+    for part in text.split([':', '-']) {
+        if part.len() != 2 {
+            return None;
+        }
+        bytes.push(u8::from_str_radix(part, 16).ok()?);
+    }
+    bytes.try_into().ok()
 }
 
 impl fmt::Display for MacAddress {

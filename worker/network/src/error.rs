@@ -130,7 +130,7 @@ pub enum NetworkError {
 }
 
 impl NetworkError {
-    /// A container or service of this daemon publishes the port.
+    /// Returns the error for a port that a container or service of this daemon already publishes.
     pub(crate) fn port_allocated(port: &HostPort, holder: &str) -> Self {
         let summary = format!("Bind for {} failed: port is already allocated", socket_of(port));
         Self::PortTaken {
@@ -141,7 +141,7 @@ impl NetworkError {
         }
     }
 
-    /// Another process has bound the port.
+    /// Returns the error for a port that another process has bound.
     pub(crate) fn port_bound(port: &HostPort, holder: String) -> Self {
         let summary = format!("failed to bind host port {}: address already in use", binding_of(port));
         Self::PortTaken {
@@ -161,6 +161,7 @@ fn socket_of(port: &HostPort) -> SocketAddr {
     SocketAddr::new(port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.published)
 }
 
+/// Formats a port as Docker's messages do, such as `0.0.0.0:80/tcp`.
 fn binding_of(port: &HostPort) -> String {
     format!("{}/{}", socket_of(port), protocol_name(port.protocol))
 }

@@ -2,6 +2,9 @@
 //!
 //! The executor makes no decisions. It belongs to the network thread, whose namespace counts as the host's. Invariant:
 //! after a plan fails, none of its steps remain queued.
+//!
+//! Two helpers work in the background. The *spare pool* creates network namespaces in advance. The *reaper* flushes
+//! connections and deletes *retired* interfaces, which are disabled ones that wait to be deleted together.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -55,31 +58,40 @@ impl Executor {
     pub(super) fn perform(&mut self, plan: &NetworkPlan) -> Result<(), NetworkError> {
         tracing::trace!(%plan, "executing plan");
         let mut inside = None;
-        let outcome = self.perform_steps(plan, &mut inside);
-        outcome.map_err(|failure| {
-            self.routes.reset();
-            if let Some(namespace) = &mut inside {
-                remove_subinterfaces(namespace, plan);
-            }
-            let step = failure.position.and_then(|position| plan.steps.get(position));
-            if let (Some((_, Step::Veth { bridge, .. })), Some(EXFULL)) = (step, failure.error.raw_os_error()) {
-                return NetworkError::BridgeFull(bridge.clone());
-            }
-            // The kernel gives the same error for a VXLAN ID in use as for an existing interface, so a later step fails.
-            if let Err(clash) = self.check_vxlan_ids(plan) {
-                return clash;
-            }
-            let step = step.map_or_else(
-                || "communicate with the kernel".to_owned(),
-                |(_, step)| step.to_string(),
-            );
-            NetworkError::Kernel {
-                step,
-                source: failure.error,
-            }
-        })
+        let Err(failure) = self.perform_steps(plan, &mut inside) else {
+            return Ok(());
+        };
+        self.routes.reset();
+        if let Some(namespace) = &mut inside {
+            remove_subinterfaces(namespace, plan);
+        }
+        Err(self.explain_failure(plan, failure))
     }
 
+    /// Returns the most specific error for a plan that the kernel has rejected.
+    fn explain_failure(&mut self, plan: &NetworkPlan, failure: Rejection) -> NetworkError {
+        let failed_step = failure.position.and_then(|position| plan.steps.get(position));
+        if let Some((_, Step::Veth { bridge, .. })) = failed_step
+            && failure.error.raw_os_error() == Some(EXFULL)
+        {
+            return NetworkError::BridgeFull(bridge.clone());
+        }
+        // The kernel gives the same error for a VXLAN ID in use as for an existing interface, which is tolerated. A
+        // clash therefore shows only in a later step, so look for one whichever step has failed.
+        if let Err(clash) = self.check_vxlan_ids(plan) {
+            return clash;
+        }
+        let step = match failed_step {
+            Some((_, step)) => step.to_string(),
+            None => "communicate with the kernel".to_owned(),
+        };
+        NetworkError::Kernel {
+            step,
+            source: failure.error,
+        }
+    }
+
+    /// Fails if another program's interface has the VXLAN ID and port of an interface that the plan creates.
     fn check_vxlan_ids(&mut self, plan: &NetworkPlan) -> Result<(), NetworkError> {
         for (_, step) in &plan.steps {
             if let Step::Vxlan { vni, port, .. } = step {
@@ -134,6 +146,7 @@ impl Executor {
             parent,
             sharing,
             inside: inside.clone(),
+            // In an empty namespace, the first free index follows that of the loopback interface.
             index: 2,
             mac: None,
             mtu,
@@ -147,10 +160,7 @@ impl Executor {
             failure.error
         })?;
         // Delete it immediately, because an interface that uses the parent exclusively would block others.
-        let removed = scratch.routes.queue(&Step::LinkRemoved { name: inside }, 0, None);
-        removed
-            .and_then(|()| scratch.routes.flush())
-            .map_err(|failure| failure.error)
+        remove_link(&mut scratch, &inside)
     }
 
     /// Waits until retired links are deleted.
@@ -222,7 +232,8 @@ impl Executor {
         self.container_sockets.remove(container);
     }
 
-    /// Schedules a flush of the connections to removed addresses, on the host and in the given namespaces.
+    /// Schedules a flush of the connections to removed addresses: on the host, in the tasks' `namespaces`, and in the
+    /// `attached_namespaces` of standalone containers.
     pub(super) fn flush_connections(
         &mut self,
         addresses: impl IntoIterator<Item = IpAddr>,
@@ -263,6 +274,10 @@ impl Executor {
         &mut self.firewall
     }
 
+    /// Queues or performs each step. `inside` is the container namespace that the plan has created or entered so far.
+    ///
+    /// Netlink steps are queued, separately for the host and for the container. A step that needs their effects flushes
+    /// the queues first.
     fn perform_steps(&mut self, plan: &NetworkPlan, inside: &mut Option<Namespace>) -> Result<(), Rejection> {
         for (position, (step_scope, step)) in plan.steps.iter().enumerate() {
             let at_step = |error: io::Error| Rejection {
@@ -296,7 +311,9 @@ impl Executor {
                 }
                 (Step::AwaitPort { name }, ..) => {
                     self.routes.flush()?;
-                    inside.as_mut().map_or(Ok(()), |namespace| namespace.routes.flush())?;
+                    if let Some(namespace) = inside.as_mut() {
+                        namespace.routes.flush()?;
+                    }
                     await_port(&mut self.routes, name).map_err(at_step)?;
                 }
                 (Step::SettingInside { path, value }, _, Some(namespace)) => {
@@ -322,6 +339,8 @@ impl Executor {
                     Some(namespace),
                 ) => {
                     self.routes.queue(step, position, Some(&namespace.handle))?;
+                    // In a new namespace the interface's index is predictable, so later steps can be queued before it
+                    // exists. Otherwise it must be created now, so that they can look it up.
                     if namespace.fresh {
                         namespace.routes.expect_link(name, *index);
                     } else {
@@ -341,7 +360,10 @@ impl Executor {
         {
             self.reaper.wake()?;
         }
-        inside.as_mut().map_or(Ok(()), |namespace| namespace.routes.flush())
+        if let Some(namespace) = inside.as_mut() {
+            namespace.routes.flush()?;
+        }
+        Ok(())
     }
 }
 
@@ -373,8 +395,8 @@ fn attach_inside(namespace: &Namespace, link: &str) -> io::Result<()> {
     namespace.within(|| attach_reply_program(link).map_err(io::Error::other))
 }
 
-/// Frees the addresses of a failed plan's macvlan and ipvlan interfaces now. Its new namespace is not mounted, and the
-/// kernel would delete them only later.
+/// Deletes the macvlan and ipvlan interfaces that a failed plan created in a new namespace, which frees their addresses
+/// at once. The kernel would delete them with the namespace, but only later.
 fn remove_subinterfaces(namespace: &mut Namespace, plan: &NetworkPlan) {
     if !namespace.fresh {
         return;
@@ -438,7 +460,8 @@ fn enable_ipv6_forwarding() -> io::Result<()> {
     for link in fs::read_dir(IPV6_SETTINGS)? {
         let accept_ra = link?.path().join("accept_ra");
         // The interface may have been deleted in the meantime.
-        if fs::read_to_string(&accept_ra).is_ok_and(|now| now.trim() == "1")
+        let stops_with_forwarding = fs::read_to_string(&accept_ra).is_ok_and(|current| current.trim() == "1");
+        if stops_with_forwarding
             && let Err(error) = fs::write(&accept_ra, "2")
             && error.kind() != ErrorKind::NotFound
         {
@@ -456,7 +479,7 @@ pub(super) fn ipv6_forwarding_enabled() -> bool {
 /// Returns whether a sysctl in this thread's namespace has the given value, or does not exist.
 pub(super) fn has_setting(path: &str, value: &str) -> bool {
     match fs::read_to_string(Path::new("/proc/sys/net").join(path)) {
-        Ok(now) => now.trim() == value,
+        Ok(current) => current.trim() == value,
         Err(error) => error.kind() == ErrorKind::NotFound,
     }
 }
@@ -465,7 +488,7 @@ pub(super) fn has_setting(path: &str, value: &str) -> bool {
 fn write_setting(path: &str, value: &str) -> io::Result<()> {
     let file = Path::new("/proc/sys/net").join(path);
     match fs::read_to_string(&file) {
-        Ok(now) if now.trim() == value => Ok(()),
+        Ok(current) if current.trim() == value => Ok(()),
         // A kernel without IPv6 has no IPv6 sysctls.
         Err(error) if error.kind() == ErrorKind::NotFound && path.starts_with("ipv6/") => Ok(()),
         _ => fs::write(&file, value),

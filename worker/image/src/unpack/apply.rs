@@ -78,14 +78,17 @@ fn create_entries(mut reader: TarReader<Pipeline<'_>>, target: &Path) -> Result<
     })
 }
 
+/// A layer's directory while it is being filled.
 #[derive(Debug)]
 struct Layer<'a> {
     root: DirFd,
     target: &'a Path,
     /// Cached parent of the previous entry. The next entry usually has the same parent.
     parent: Option<(PathComponents, DirFd)>,
-    /// Applied last, because creating a file changes its directory's mtime.
+    /// Each directory's mtime in seconds and nanoseconds. They are applied last, because creating a file changes its
+    /// directory's mtime.
     directory_times: Vec<(PathComponents, (i64, u32))>,
+    /// The directories that have had no tar entry so far. The root, whose path is empty, starts as one of them.
     implicit_directories: BTreeSet<PathComponents>,
     entries: u64,
     bytes: u64,
@@ -93,6 +96,7 @@ struct Layer<'a> {
 }
 
 impl Layer<'_> {
+    /// Checks the layer's limits, creates one entry, and converts a failure to an error that names the entry.
     fn apply(&mut self, entry: &Entry, data: &mut impl Read) -> Result<(), ImageError> {
         self.entries += 1;
         self.bytes += entry.size;
@@ -130,27 +134,27 @@ impl Layer<'_> {
         let Some(name) = parts.pop() else {
             return self.apply_root_entry(entry);
         };
-        if parts
+        let is_aufs_metadata = parts
             .iter()
             .chain([&name])
-            .any(|part| part.starts_with(WHITEOUT_META) && part != OPAQUE_MARK)
-        {
+            .any(|part| part.starts_with(WHITEOUT_META) && part != OPAQUE_MARK);
+        if is_aufs_metadata {
             // Skip AUFS metadata files, as Docker does.
             return Ok(());
         }
         if parts.iter().any(|part| part.starts_with(WHITEOUT)) {
             return Err(EntryError::Invalid("a whiteout cannot be a directory".into()));
         }
-        let (parents, parent) = self.open_parent(parts)?;
-        let outcome = match name.strip_prefix(WHITEOUT) {
-            _ if name == OPAQUE_MARK => parent.set_opaque().map_err(EntryError::from),
-            Some(hidden) => create_whiteout(&parent, hidden),
-            None => {
-                let path = parents.iter().chain([&name]).cloned().collect();
-                self.create_named_entry(entry, &parent, path, data)
-            }
+        let (parent_path, parent) = self.open_parent(parts)?;
+        let outcome = if name == OPAQUE_MARK {
+            parent.set_opaque().map_err(EntryError::from)
+        } else if let Some(hidden) = name.strip_prefix(WHITEOUT) {
+            create_whiteout(&parent, hidden)
+        } else {
+            let path = parent_path.iter().chain([&name]).cloned().collect();
+            self.create_named_entry(entry, &parent, path, data)
         };
-        self.parent = Some((parents, parent));
+        self.parent = Some((parent_path, parent));
         outcome
     }
 
@@ -165,6 +169,7 @@ impl Layer<'_> {
         Ok(())
     }
 
+    /// Creates an entry that is not a whiteout. It replaces an earlier entry of this layer with the same path.
     fn create_named_entry(
         &mut self,
         entry: &Entry,
@@ -173,9 +178,9 @@ impl Layer<'_> {
         data: &mut impl Read,
     ) -> Result<(), EntryError> {
         let Some(name) = path.last() else { return Ok(()) };
-        let found = parent.lstat(name)?;
+        let existing = parent.lstat(name)?;
         if entry.kind == EntryKind::Directory {
-            return self.create_directory(entry, parent, path, found.as_ref());
+            return self.create_directory(entry, parent, path, existing.as_ref());
         }
         if entry.kind == EntryKind::HardLink && split(&entry.link)? == path {
             return Err(EntryError::Invalid("it is a hard link to itself".into()));
@@ -183,9 +188,9 @@ impl Layer<'_> {
         if entry.kind == EntryKind::Symlink && entry.link.is_empty() {
             return Err(EntryError::Invalid("it is a symbolic link without a target".into()));
         }
-        if let Some(found) = found {
+        if let Some(existing) = existing {
             parent.remove(name)?;
-            if is_directory(&found) {
+            if is_directory(&existing) {
                 self.implicit_directories.retain(|known| !known.starts_with(&path));
                 self.directory_times.retain(|(known, _)| !known.starts_with(&path));
             }
@@ -201,17 +206,17 @@ impl Layer<'_> {
         entry: &Entry,
         parent: &DirFd,
         path: PathComponents,
-        found: Option<&rustix::fs::Stat>,
+        existing: Option<&rustix::fs::Stat>,
     ) -> Result<(), EntryError> {
         let Some(name) = path.last() else { return Ok(()) };
-        if !found.is_some_and(is_directory) {
-            if found.is_some() {
+        if !existing.is_some_and(is_directory) {
+            if existing.is_some() {
                 parent.remove(name)?;
             }
             parent.create_directory(name)?;
         }
         let directory = parent.open(std::slice::from_ref(name))?;
-        if found.is_some_and(is_whiteout) {
+        if existing.is_some_and(is_whiteout) {
             // The directory was deleted and recreated, so it must hide the lower layers' content.
             directory.set_opaque()?;
         }
@@ -223,26 +228,26 @@ impl Layer<'_> {
 
     fn create_hard_link(&mut self, entry: &Entry, parent: &DirFd, name: &[u8]) -> Result<(), EntryError> {
         let mut target = split(&entry.link)?;
-        let absent = || {
+        let missing_target = || {
             EntryError::Invalid(format!(
                 "hard link target {:?} is not a file of this layer",
                 display_path(&entry.link)
             ))
         };
-        let last = target.pop().ok_or_else(absent)?;
+        let target_name = target.pop().ok_or_else(missing_target)?;
         let directory = match self
             .root
             .resolve_symlinks(&target)
             .and_then(|target| self.root.open(&target))
         {
-            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::XDEV) => return Err(absent()),
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::XDEV) => return Err(missing_target()),
             outcome => outcome?,
         };
-        let found = directory.lstat(&last)?.ok_or_else(absent)?;
-        if is_directory(&found) || is_whiteout(&found) {
-            return Err(absent());
+        let existing = directory.lstat(&target_name)?.ok_or_else(missing_target)?;
+        if is_directory(&existing) || is_whiteout(&existing) {
+            return Err(missing_target());
         }
-        Ok(parent.create_hard_link(name, &directory, &last)?)
+        Ok(parent.create_hard_link(name, &directory, &target_name)?)
     }
 
     /// Opens a directory, creating it and its parents if they are missing. Also returns its path without symlinks.
@@ -250,6 +255,7 @@ impl Layer<'_> {
         if let Some(cached) = self.parent.take().filter(|(known, _)| *known == parts) {
             return Ok(cached);
         }
+        // These errors mean that a parent is missing or that the path has a symlink. Both are handled below.
         match self.root.open(&parts) {
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
             outcome => return Ok((parts, outcome?)),
@@ -266,11 +272,12 @@ impl Layer<'_> {
         Ok((parts, directory))
     }
 
+    /// Creates the missing directories of a path without symlinks, and opens the last one.
     fn create_parents(&mut self, parts: &[Vec<u8>]) -> Result<DirFd, EntryError> {
         let mut directory = self.root.open(&[])?;
         for (depth, name) in parts.iter().enumerate() {
-            let found = directory.lstat(name)?;
-            let next = match &found {
+            let existing = directory.lstat(name)?;
+            let next = match &existing {
                 Some(stat) if is_directory(stat) => directory.open(std::slice::from_ref(name))?,
                 Some(stat) if !is_whiteout(stat) => {
                     return Err(EntryError::Invalid(
@@ -278,13 +285,16 @@ impl Layer<'_> {
                     ));
                 }
                 _ => {
-                    if found.is_some() {
+                    // Either nothing has this name, or a whiteout does. A directory that replaces a whiteout must be
+                    // opaque, so that it still hides the lower layers.
+                    let replaces_whiteout = existing.is_some();
+                    if replaces_whiteout {
                         directory.remove(name)?;
                     }
                     directory.create_directory(name)?;
                     let next = directory.open(std::slice::from_ref(name))?;
                     rustix::fs::fchmod(&next, Mode::from_raw_mode(0o755))?;
-                    if found.is_some() {
+                    if replaces_whiteout {
                         next.set_opaque()?;
                     } else {
                         self.implicit_directories.insert(parts[..=depth].to_vec());
@@ -297,10 +307,11 @@ impl Layer<'_> {
         Ok(directory)
     }
 
+    /// Sets the directories' mtimes, now that nothing more is created in them.
     fn finish(&mut self) -> Result<(), ImageError> {
         for (path, mtime) in &self.directory_times {
-            let set = || -> Result<(), Errno> { rustix::fs::futimens(self.root.open(path)?, &times(*mtime)) };
-            set().map_err(|error| ImageError::storage("set timestamps in", self.target, error.into()))?;
+            let set_mtime = || -> Result<(), Errno> { rustix::fs::futimens(self.root.open(path)?, &times(*mtime)) };
+            set_mtime().map_err(|error| ImageError::storage("set timestamps in", self.target, error.into()))?;
         }
         Ok(())
     }
@@ -308,6 +319,7 @@ impl Layer<'_> {
     fn read_error(&self, error: TarError) -> ImageError {
         match error {
             TarError::Malformed { entry, reason } => ImageError::Layer { entry, reason },
+            // An error with an errno comes from the disk. Any other means that the stream itself is corrupt.
             TarError::Read(error) => match Errno::from_io_error(&error) {
                 Some(_) => ImageError::storage("read a layer for", self.target, error),
                 None => ImageError::malformed("layer", error.to_string()),
@@ -331,4 +343,5 @@ fn create_whiteout(parent: &DirFd, name: &[u8]) -> Result<(), EntryError> {
     }
 }
 
+/// The prefix of AUFS's own files, of which only the opaque marker has a meaning in a layer.
 const WHITEOUT_META: &[u8] = b".wh..wh.";

@@ -1,4 +1,4 @@
-//! Metadata for implicit parent directories, such as `usr` and `usr/bin` in a layer that has only an entry for
+//! Sets the metadata of implicit parent directories, such as `usr` and `usr/bin` in a layer that has only an entry for
 //! `usr/bin/tool`.
 //!
 //! overlayfs shows the owner and mode of the topmost directory, so default values would override the lower layers
@@ -32,26 +32,30 @@ pub(crate) fn inherit_metadata(
         .collect::<Result<Vec<_>, _>>()
         .map_err(failed)?;
     for parts in implicit_directories {
-        let inherit_one = || -> Result<(), Errno> {
-            let ours = root.open(parts)?;
-            for layer in &layers {
-                match search(layer, parts)? {
-                    Search::Found(theirs) => return copy_metadata(&theirs, &ours),
-                    Search::Hidden => return Ok(()),
-                    Search::Absent => {}
-                }
-            }
-            Ok(())
-        };
-        inherit_one().map_err(|error| failed(error.into()))?;
+        inherit_one(&root, parts, &layers).map_err(|error| failed(error.into()))?;
     }
     Ok(())
 }
 
+/// Copies one directory's metadata from the nearest of `lower_layers` that has it, unless a layer above that hides it.
+fn inherit_one(root: &DirFd, parts: &[Vec<u8>], lower_layers: &[DirFd]) -> Result<(), Errno> {
+    let implicit = root.open(parts)?;
+    for layer in lower_layers {
+        match search(layer, parts)? {
+            Search::Found(original) => return copy_metadata(&original, &implicit),
+            Search::Hidden => return Ok(()),
+            Search::Absent => {}
+        }
+    }
+    Ok(())
+}
+
+/// The result of looking for a directory in one lower layer.
 enum Search {
     Found(DirFd),
     /// Not in this layer, and this layer hides the path in lower ones.
     Hidden,
+    /// Not in this layer, but a lower one may have it.
     Absent,
 }
 
@@ -61,7 +65,7 @@ fn search(layer: &DirFd, parts: &[Vec<u8>]) -> Result<Search, Errno> {
         match directory.open(std::slice::from_ref(part)) {
             Ok(next) => directory = next,
             Err(Errno::NOENT) if !directory.is_opaque() => return Ok(Search::Absent),
-            // A whiteout, file or symlink is in the directory's place.
+            // The parent is opaque, or a whiteout, file or symlink is in the directory's place.
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(Search::Hidden),
             Err(error) => return Err(error),
         }

@@ -1,7 +1,8 @@
 //! Decompresses and hashes a layer on two threads of their own, ahead of the thread that creates its files.
 //!
-//! The three take similar time, and most images have one layer that is much larger than the others. A fixed number of
-//! blocks circulates among the threads, which bounds the memory.
+//! The three steps take similar time. Most images have one layer that is much larger than the others, so it pays to run
+//! the steps of a single layer in parallel. A fixed number of blocks circulates from the decoding thread to the hashing
+//! thread, to the reader and back, which bounds the memory.
 
 use std::{
     io::{self, Cursor, Read},
@@ -35,9 +36,9 @@ impl<'scope> Pipeline<'scope> {
         let (free, to_fill) = sync_channel(UNPACK_BLOCKS_MAX);
         let (filled, to_hash) = sync_channel(UNPACK_BLOCKS_MAX);
         let (to_read, hashed) = sync_channel(UNPACK_BLOCKS_MAX);
-        let named = |name: &str| thread::Builder::new().name(name.into());
-        named("layer-decode").spawn_scoped(scope, move || fill(stream, &to_fill, &filled))?;
-        let hashing = named("layer-hash").spawn_scoped(scope, move || hash(algorithm, &to_hash, &to_read))?;
+        let thread_named = |name: &str| thread::Builder::new().name(name.into());
+        thread_named("layer-decode").spawn_scoped(scope, move || fill(stream, &to_fill, &filled))?;
+        let hashing = thread_named("layer-hash").spawn_scoped(scope, move || hash(algorithm, &to_hash, &to_read))?;
         Ok(Self {
             block: Cursor::default(),
             hashed,
@@ -61,7 +62,7 @@ impl Read for Pipeline<'_> {
         while count < buffer.len() {
             let Ok(next) = self.hashed.recv() else { break };
             let used = std::mem::replace(&mut self.block, Cursor::new(next?));
-            // This fails once the stream has ended.
+            // The decoding thread exits at the end of the stream, and then needs no more blocks.
             let _ = self.free.send(used.into_inner());
             count += self.block.read(&mut buffer[count..])?;
         }
@@ -71,9 +72,10 @@ impl Read for Pipeline<'_> {
 
 /// Sends the stream in blocks, until it ends or fails.
 fn fill(stream: &mut (dyn Read + Send), free: &Receiver<Vec<u8>>, filled: &SyncSender<io::Result<Vec<u8>>>) {
-    // These new blocks are filled first, and then the returned ones. The reader starts with the remaining block.
-    let new = std::iter::repeat_n(Vec::new(), UNPACK_BLOCKS_MAX - 1);
-    for mut block in new.chain(free) {
+    // Fill new blocks first, and then those that the reader returns. One block is not created here, because the reader
+    // starts with an empty one.
+    let new_blocks = std::iter::repeat_n(Vec::new(), UNPACK_BLOCKS_MAX - 1);
+    for mut block in new_blocks.chain(free) {
         let outcome = read_block(stream, &mut block);
         let is_last = outcome.is_err() || block.len() < UNPACK_BLOCK_BYTES;
         if filled.send(outcome.map(|()| block)).is_err() || is_last {
@@ -82,7 +84,7 @@ fn fill(stream: &mut (dyn Read + Send), free: &Receiver<Vec<u8>>, filled: &SyncS
     }
 }
 
-/// Leaves the block short only at the end of the stream.
+/// Fills a block from the stream. The block is shorter than its full size only at the end of the stream.
 fn read_block(stream: &mut dyn Read, block: &mut Vec<u8>) -> io::Result<()> {
     // Not `read_to_end`, which starts with small reads. Decompressors are faster with large ones.
     block.resize(UNPACK_BLOCK_BYTES, 0);

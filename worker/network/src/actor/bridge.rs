@@ -1,6 +1,9 @@
 //! The bridge that each scope has: the default bridge in the local scope, and the gateway bridge in the swarm scope.
 //!
 //! This module chooses the bridge's MTU and allocates its containers' addresses. `bridge_address` chooses the subnet.
+//!
+//! An IPv6 address on the bridge is not allocated separately: it ends in the four bytes of the IPv4 address
+//! (`with_tail_of`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -24,6 +27,7 @@ pub(super) struct LocalBridge {
     /// `None` if the host has no IPv6, or the MTU is too low for it.
     pub(super) gateway_ipv6: Option<Cidr>,
     pub(super) mtu: u32,
+    /// The search for a free address continues after this one, so that addresses are reused as late as possible.
     last_allocated: Option<IpAddr>,
 }
 
@@ -61,7 +65,8 @@ impl LocalBridge {
 
     /// Returns the IPv4 subnet and, if the bridge has one, the IPv6 subnet.
     pub(super) fn subnets(&self) -> impl Iterator<Item = Cidr> {
-        std::iter::once(self.subnet).chain(self.gateway_ipv6.map(|gateway| gateway.network()))
+        let ipv6_subnet = self.gateway_ipv6.map(|gateway| gateway.network());
+        std::iter::once(self.subnet).chain(ipv6_subnet)
     }
 
     /// Returns the plan that creates and configures the bridge. `present` names the links that exist.

@@ -1,7 +1,8 @@
 //! Chooses the address of the default or gateway bridge, and subnets from the address pools.
 //!
-//! `--bip` comes first, then the stored address, then the pools. The stored value is the bridge's own address with its
-//! prefix length; format version 1 stored the subnet, which stands for its first host address.
+//! `--bip` takes precedence over the address that an earlier run stored, and the pools are used if there is neither.
+//! The stored value is the bridge's own address with its prefix length. State files of format version 1 hold the subnet
+//! instead, which [`gateway`] converts to its first host address.
 
 use shoal_proto::model::Cidr;
 
@@ -40,7 +41,8 @@ pub(super) fn bridge_address(
             Ok(requested)
         }
         (None, None) => {
-            let subnet = subnet_from_pools(&config.bridges, executor, true, reserved.to_vec())?;
+            let ipv4 = true;
+            let subnet = subnet_from_pools(&config.bridges, executor, ipv4, reserved.to_vec())?;
             gateway(subnet).ok_or_else(|| NetworkError::Invalid {
                 field: "bridge subnet",
                 value: subnet.to_string(),
@@ -50,14 +52,17 @@ pub(super) fn bridge_address(
     }
 }
 
-/// As in dockerd, `--bip` may overlap the host's own routes, but not another container network.
+/// Checks `--bip` for the bridge `name`. As in dockerd, it may overlap the host's own routes, but not another container
+/// network.
 fn check_requested(
     reserved: &[Cidr],
     executor: &mut Executor,
     name: &str,
     requested: Cidr,
 ) -> Result<(), NetworkError> {
-    if gateway(requested) != Some(requested) {
+    // `gateway` returns a usable host address unchanged.
+    let is_host_address = gateway(requested) == Some(requested);
+    if !is_host_address {
         return Err(NetworkError::Invalid {
             field: "--bip",
             value: requested.to_string(),

@@ -3,6 +3,9 @@
 //!
 //! A record is saved before the kernel objects that it describes are created, and removed after they are deleted. A job
 //! that fails undoes its own changes.
+//!
+//! A *legacy link* is Docker's `--link` on the default bridge. An interface's *position* is its number within its
+//! container, as in `eth1`.
 
 use std::collections::BTreeSet;
 
@@ -36,6 +39,7 @@ impl Actor {
             self.load_deferred_programs()?;
         }
         let result = self.create_or_reuse_endpoint(scope, request);
+        // Remove the on-demand networks that were created for this endpoint alone.
         if result.is_err() {
             self.remove_unused_locals()?;
         }
@@ -90,6 +94,7 @@ impl Actor {
         let path = &record.layout.namespace;
         match self.endpoints.reuse_namespace(previous, path, &mut self.executor) {
             Ok(()) => {
+                // The first step of an endpoint's plan creates the namespace.
                 let (_, first_step) = &mut plan.steps[0];
                 *first_step = Step::EnterNamespace { path: path.clone() };
                 plan.steps
@@ -157,14 +162,12 @@ impl Actor {
         let position = free_position(&record.layout.interfaces)?;
         let tag = self.scopes.get(scope)?.tag();
         let link = tag.endpoint_link(self.endpoints.next_number(tag), position);
-        let index = record.layout.interfaces.len();
-        record
-            .layout
-            .interfaces
-            .push(self.new_interface(scope, &attachment, link)?);
-        self.locals.name_interfaces(&mut record.layout.interfaces, index);
+        let new_index = record.layout.interfaces.len();
+        let unnamed = self.new_interface(scope, &attachment, link)?;
+        record.layout.interfaces.push(unnamed);
+        self.locals.name_interfaces(&mut record.layout.interfaces, new_index);
         check_interfaces(&record.layout.interfaces)?;
-        let interface = record.layout.interfaces[index].clone();
+        let interface = record.layout.interfaces[new_index].clone();
         record.note_connected(attachment, &interface);
         self.scopes.save_endpoint(&record)?;
         let endpoint = record.endpoint.clone();
@@ -263,14 +266,15 @@ impl Actor {
         }
     }
 
+    /// Fills in each host port's address and number, and binds the port so that no other process can take it.
     fn reserve_ports(
         &mut self,
         scope: NetworkScope,
         request: &EndpointRequest,
         layout: &EndpointLayout,
     ) -> Result<ReservedPorts, NetworkError> {
-        let target = layout.port_interface();
-        let is_on_bridge = target.is_some_and(|interface| interface.network == AttachmentNetwork::Bridge);
+        let port_interface = layout.port_interface();
+        let is_on_bridge = port_interface.is_some_and(|interface| interface.network == AttachmentNetwork::Bridge);
         // The daemon's `--ip` applies only to members of the bridge's own network.
         let default_ip = if is_on_bridge && !request.uses_bridge_as_gateway() {
             self.config.bridges.default_host_ip
@@ -280,12 +284,13 @@ impl Actor {
         let mut ports = request.host_ports.clone();
         let mut held = Vec::new();
         for port in &mut ports {
+            // An explicit 0.0.0.0 or :: overrides `--ip` and means all addresses, which is stored as `None`.
             port.host_ip = port.host_ip.or(default_ip).filter(|address| !address.is_unspecified());
             if let Some(holder) = self.endpoints.container_publishing(port) {
                 return Err(NetworkError::port_allocated(port, &format!("container {holder}")));
             }
-            // Any service that still publishes this port is being removed; otherwise the managers would not have
-            // assigned it to a container.
+            // Release any reservation for a service. That service is being removed, or the managers would not have
+            // assigned its port to a container.
             self.data_path(scope)?.release_service_port(port);
             held.push(ports::hold(port)?);
         }

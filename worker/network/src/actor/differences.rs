@@ -7,8 +7,9 @@ use std::fmt::Display;
 /// What started a verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Trigger {
+    /// A caller asked for it, so everything is read back from the kernel.
     Requested,
-    /// Queued commands take priority over a periodic verification.
+    /// The timer fired. Slow reads may be skipped, and queued jobs run between the checks.
     Periodic,
 }
 
@@ -48,13 +49,18 @@ pub(super) fn compare<K: Ord, V: PartialEq>(
 pub(super) fn compare_each<K: Ord + Clone, V: PartialEq + Clone + Display>(
     desired: &BTreeMap<K, V>,
     actual: &BTreeMap<K, V>,
-    name: impl Fn(&K) -> String,
+    describe_key: impl Fn(&K) -> String,
 ) -> Vec<String> {
-    let listed = |table: &BTreeMap<K, V>| {
+    let with_value_lists = |table: &BTreeMap<K, V>| {
         table
             .iter()
             .map(|(key, value)| (key.clone(), vec![value.clone()]))
             .collect()
     };
-    compare(&listed(desired), &listed(actual), name, V::to_string)
+    compare(
+        &with_value_lists(desired),
+        &with_value_lists(actual),
+        describe_key,
+        V::to_string,
+    )
 }

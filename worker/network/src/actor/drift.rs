@@ -2,7 +2,7 @@
 //! routes, sysctls, and the bridge membership of container interfaces. Other modules verify FDB entries and firewall
 //! rules.
 //!
-//! The actor collects the plans that would create everything, and performs the steps that the kernel does not show.
+//! The actor collects the plans that would create everything, and performs the steps whose effect is missing.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -30,8 +30,9 @@ impl Actor {
                     .routes
                     .has_route(route)
                     .map_err(kernel("look for a route"))?,
-                // A plan creates only the interfaces that are missing.
+                // A plan has these steps only for interfaces that are missing.
                 Step::Bridge { .. } | Step::Vxlan { .. } => false,
+                // A step that the snapshot does not cover is assumed to be in effect.
                 step => actual.is_applied(step).unwrap_or(true),
             };
             if !is_present {
@@ -62,7 +63,8 @@ impl Actor {
         }
         match self.tunnel.device_plan(present) {
             Some(device_plan) => plan.steps.extend(device_plan.steps),
-            // The VXLAN interfaces were deleted with the device, and recreating them restarts the tunnel.
+            // The WireGuard tunnel is down, or its device was deleted together with the VXLAN interfaces on it. Record
+            // it as stopped, so that recreating those interfaces below starts it again.
             None => self.tunnel.stop(&self.overlays, &mut self.executor)?,
         }
         let networks: Vec<OverlayRecord> = self.overlays.all().cloned().collect();
@@ -81,7 +83,8 @@ impl Actor {
         Ok(plan)
     }
 
-    /// Returns the MAC addresses of the existing bridges. Peers and eBPF programs derive them from the host's addresses.
+    /// Returns the steps that set the MAC addresses of the existing bridges. These must not drift, because peers and
+    /// eBPF programs derive them from the host's IP addresses.
     fn bridge_mac_plan(&self, present: &BTreeSet<String>) -> NetworkPlan {
         let mut plan = NetworkPlan::default();
         let mut set_mac = |name: &str, address: IpAddr| {
@@ -128,10 +131,8 @@ impl Actor {
         let mut plan = NetworkPlan::default();
         // Set the MTU first, because the kernel disables IPv6 on an interface whose MTU is too low. The kernel limits
         // the MTU of an encrypted network itself.
-        if let Some(name) = &network.tunnel
-            && !lacks_vxlan_link
-            && !network.spec.encrypted
-        {
+        let needs_mtu_step = !lacks_vxlan_link && !network.spec.encrypted;
+        if needs_mtu_step && let Some(name) = &network.tunnel {
             plan.host(Step::Mtu {
                 name: name.clone(),
                 mtu: network.mtu,

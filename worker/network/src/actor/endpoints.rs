@@ -2,6 +2,9 @@
 //!
 //! [`Endpoints`] owns their records, the sockets that hold their host ports, and the numbers in their interfaces'
 //! names. `containers` creates and removes endpoints, because that involves the other parts of the actor too.
+//!
+//! A removed endpoint's interfaces are *retired*: they are disabled at once, and a helper thread deletes them later. A
+//! *legacy link* is Docker's `--link` on the default bridge.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -185,15 +188,16 @@ impl Endpoints {
     /// Mounts at `path` the namespace that a container had before it restarted, which other containers still share.
     pub(super) fn reuse_namespace(&self, previous: &Path, path: &Path, executor: &mut Executor) -> io::Result<()> {
         let namespace = Namespace::open(previous)?;
-        // A privileged process can move to any namespace.
+        // `previous` is the namespace of a container's process, and a privileged process can move to any namespace.
+        // Refuse one that belongs to the host or to another endpoint.
         let inode = nix::sys::stat::fstat(&namespace.handle)?.st_ino;
-        let of_containers = self.all().map(|record| record.layout.namespace.as_path());
-        let of_host = ["/proc/thread-self/ns/net", "/proc/1/ns/net"].map(Path::new);
-        let mut in_use = of_containers.chain(of_host);
+        let container_namespaces = self.all().map(|record| record.layout.namespace.as_path());
+        let host_namespaces = ["/proc/thread-self/ns/net", "/proc/1/ns/net"].map(Path::new);
+        let mut in_use = container_namespaces.chain(host_namespaces);
         if in_use.any(|file| file.metadata().is_ok_and(|metadata| metadata.ino() == inode)) {
             return Err(io::Error::other("they have moved to a namespace that is in use"));
         }
-        // The interfaces of the previous run have the same names.
+        // The new interfaces get the same names as those of the previous run, which must therefore be gone first.
         executor.wait_for_retired().map_err(io::Error::other)?;
         mount_namespace(&namespace, path)
     }
@@ -229,7 +233,8 @@ impl Endpoints {
         }
     }
 
-    /// Adds the ingress return-path rules to the endpoints of a previous run that relied on eBPF instead.
+    /// Adds the rules that send ingress replies back to the forwarding host, in the endpoints that lack them. They lack
+    /// them if the previous run left that job to eBPF programs, which this run does not use.
     pub(super) fn restore_return_path(
         &mut self,
         reply_hook: ReplyHook,
@@ -293,7 +298,7 @@ impl Endpoints {
     }
 }
 
-/// Returns whether the endpoint was fully created and its namespace is still mounted. Neither survives a reboot.
+/// Returns whether the endpoint was fully created and its namespace is still mounted. A reboot loses the mount.
 pub(super) fn is_intact(record: &EndpointRecord) -> bool {
     record.complete && is_namespace(&record.endpoint.netns_path)
 }

@@ -1,8 +1,10 @@
-//! Enables IP forwarding, and filters it where this daemon was the one that enabled it.
+//! Enables IP forwarding. If this daemon is the one that enabled it, also installs a filter that forwards only
+//! containers' traffic, so that the host does not become a router between its other networks.
 //!
-//! A marker file records that fact for each IP version. The marker is written first, then the filter is installed, and only
-//! then is forwarding enabled, so a crash at any point leaves nothing open. Forwarding, marker and filter all outlast the
-//! daemon and its swarm, and end with a reboot: the marker's name contains the boot ID, in case the exec root persists.
+//! For each IP version, a marker file records that this daemon enabled forwarding. The marker is written first, then
+//! the filter is installed, and only then is forwarding enabled, so a crash at any point leaves no unfiltered
+//! forwarding. All three outlast the daemon and its swarm, and end with a reboot. The marker's name contains the boot
+//! ID, so it expires even if the exec root survives the reboot.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -97,6 +99,8 @@ fn enabling_step(family: IpFamily) -> Step {
     }
 }
 
+/// Returns whether forwarding is on. A host without the sysctl counts as forwarding, because there is nothing to
+/// enable.
 fn is_forwarding(family: IpFamily) -> bool {
     match family {
         IpFamily::V4 => !has_setting(IPV4_FORWARDING, "0"),

@@ -1,4 +1,8 @@
-//! Handles to the network actor. Each method sends it a job and returns once the change is applied in the kernel.
+//! Provides the handles to the network actor. Each method sends the actor a job, and returns once the change is applied
+//! in the kernel.
+//!
+//! [`NetworkActor`] opens the two scopes: the local one for standalone containers, and the swarm's for tasks. Each
+//! [`Networks`] works within one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -100,7 +104,7 @@ impl NetworkActor {
         job: impl FnOnce(&mut Actor) -> Result<T, NetworkError> + Send + 'static,
     ) -> Result<T, NetworkError> {
         let (reply, result) = oneshot::channel();
-        // The reply is dropped if the caller has been cancelled.
+        // Sending the reply fails only if the caller has been cancelled, and then nobody needs it.
         let job: Job = Box::new(move |actor| drop(reply.send(job(actor))));
         self.jobs.send(job).await.map_err(|_| NetworkError::Stopped)?;
         result.await.map_err(|_| NetworkError::Stopped)?
@@ -132,7 +136,8 @@ impl Networks {
         self.tunnel_setup.clone()
     }
 
-    /// Opens the descriptors for a new [`Tunnel`](crate::Tunnel). They take packets away from a running one.
+    /// Opens the descriptors for a new [`Tunnel`](crate::Tunnel). If another tunnel is still running, the new
+    /// descriptors take packets away from it.
     ///
     /// # Errors
     /// Fails if the device is gone or the port is in use.
@@ -227,8 +232,8 @@ impl Networks {
             .await
     }
 
-    /// Returns the subnet of this host's instance of a swarm-scoped network. It is chosen as by
-    /// [`Networks::free_subnet`], and stays the same until the instance is removed.
+    /// Returns the subnet of the local network that represents a swarm-scoped network on this host (its instance). The
+    /// subnet is chosen as by [`Networks::free_subnet`], and stays the same until the instance is removed.
     pub(crate) async fn instance_subnet(
         &self,
         network: NetworkId,

@@ -24,7 +24,8 @@ pub(super) fn underlay_link(executor: &mut Executor, address: IpAddr) -> Result<
         .map_err(kernel("list addresses"))
 }
 
-/// Returns the underlay MTU in bytes.
+/// Returns the MTU of the underlay interface in bytes, or a default if there is no such interface or it is the
+/// loopback.
 pub(super) fn underlay_mtu(link: Option<&FoundLink>) -> u32 {
     match link {
         Some(link) if link.name != "lo" => link.mtu,
@@ -33,7 +34,7 @@ pub(super) fn underlay_mtu(link: Option<&FoundLink>) -> u32 {
     }
 }
 
-/// Looks up the underlay interface and returns its MTU in bytes. The tunnel headers must fit within it too.
+/// Looks up the underlay interface and returns its MTU in bytes, before any VXLAN or WireGuard overhead is subtracted.
 pub(super) fn read_underlay_mtu(executor: &mut Executor, address: IpAddr) -> Result<u32, NetworkError> {
     let link = underlay_link(executor, address)?;
     Ok(underlay_mtu(link.as_ref()))
@@ -41,6 +42,7 @@ pub(super) fn read_underlay_mtu(executor: &mut Executor, address: IpAddr) -> Res
 
 /// Returns the underlay of an unencrypted network, given the data path's address and port.
 pub(super) fn plain_underlay(executor: &mut Executor, address: IpAddr, port: u16) -> Result<Underlay, NetworkError> {
+    // Behind NAT, the host does not have the address, so the kernel must choose the source of each packet.
     let local = if underlay_link(executor, address)?.is_some() {
         Some(address)
     } else if address.is_ipv6() {

@@ -33,7 +33,7 @@ pub(super) struct LocalNetworks {
     /// The most recently allocated addresses.
     last_allocated: BTreeMap<NetworkFamily, IpAddr>,
     /// The subnets chosen for instances, which may not exist yet.
-    chosen: BTreeMap<NetworkFamily, Cidr>,
+    instance_subnets: BTreeMap<NetworkFamily, Cidr>,
 }
 
 /// One IP family of one network.
@@ -59,7 +59,7 @@ impl LocalNetworks {
     /// Returns the subnets of a scope's networks, and those that have been chosen for instances.
     pub(super) fn taken_subnets(&self, scope: NetworkScope) -> impl Iterator<Item = Cidr> {
         let existing = self.in_scope(scope).flat_map(subnets_of);
-        existing.chain(self.chosen.values().copied())
+        existing.chain(self.instance_subnets.values().copied())
     }
 
     /// Returns the subnet that an instance has, or that has been chosen for it.
@@ -69,13 +69,13 @@ impl LocalNetworks {
             .and_then(|local| local.spec.subnet_in(family.is_ipv4));
         match existing {
             Some(existing) => Some(existing.subnet),
-            None => self.chosen.get(&family).copied(),
+            None => self.instance_subnets.get(&family).copied(),
         }
     }
 
-    /// Keeps a subnet for an instance until that is removed.
+    /// Reserves a subnet for an instance until the instance is removed.
     pub(super) fn choose_instance_subnet(&mut self, family: NetworkFamily, subnet: Cidr) {
-        self.chosen.insert(family, subnet);
+        self.instance_subnets.insert(family, subnet);
     }
 
     /// Adds the networks that an earlier run stored for a scope.
@@ -103,7 +103,7 @@ impl LocalNetworks {
         }
         self.networks.remove(&id);
         self.last_allocated.retain(|family, _| family.network != id);
-        self.chosen.retain(|family, _| family.network != id);
+        self.instance_subnets.retain(|family, _| family.network != id);
         Ok(())
     }
 
@@ -126,7 +126,8 @@ impl LocalNetworks {
             ));
         }
         if is_new && spec.medium == LocalMedium::Bridge {
-            // Read from the kernel, because the swarm scope may not be open yet.
+            // A bridge must not overlap the ingress network, to which the host has a route. Its subnets are read from
+            // the kernel, because the swarm scope may not be open yet.
             for taken in executor.routes.mesh_subnets().map_err(kernel("list routes"))? {
                 if let Some(part) = spec.subnets().find(|part| part.subnet.overlaps(&taken)) {
                     return Err(NetworkError::Overlap {
@@ -226,6 +227,7 @@ impl LocalNetworks {
             link,
             bridge: local.bridge,
             address,
+            // A second address exists only on a dual-stack network, and is the IPv6 one.
             ipv6: assigned.get(1).copied(),
             other_subnets: Vec::new(),
             mtu: local.mtu,
@@ -247,6 +249,7 @@ impl LocalNetworks {
         if let Some(held) = requested.iter().find(|cidr| taken.contains(&cidr.address)) {
             return Err(NetworkError::AddressTaken(held.address));
         }
+        // A container may ask for these addresses, but they are never allocated automatically.
         taken.extend(spec.reserved.iter().chain(&attachment.options.avoided));
         let mut assigned = Vec::new();
         for is_ipv4 in [true, false] {
@@ -269,8 +272,8 @@ impl LocalNetworks {
         part: &LocalSubnet,
         taken: &BTreeSet<IpAddr>,
     ) -> Result<Cidr, NetworkError> {
-        let last = self.last_allocated.get(&family).copied();
-        let address = next_in_range(part.subnet, part.range, taken, last)
+        let previous = self.last_allocated.get(&family).copied();
+        let address = next_in_range(part.subnet, part.range, taken, previous)
             .ok_or(NetworkError::AddressesExhausted(part.range.unwrap_or(part.subnet)))?;
         self.last_allocated.insert(family, address);
         Ok(Cidr {
@@ -279,8 +282,9 @@ impl LocalNetworks {
         })
     }
 
-    /// Names each interface from `first_new` on whose network has its own prefix, or whose default name another
-    /// interface has. The name ends in the lowest free number.
+    /// Gives explicit names to the new interfaces, `interfaces[first_new..]`, that cannot use their default name. That
+    /// is so if the network has its own name prefix, or if another interface already has the default name. The new name
+    /// is the prefix followed by the lowest free number.
     pub(super) fn name_interfaces(&self, interfaces: &mut [Interface], first_new: usize) {
         for index in first_new..interfaces.len() {
             let interface = &interfaces[index];

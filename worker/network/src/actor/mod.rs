@@ -81,7 +81,7 @@ struct Actor {
     vips: Option<Vec<VirtualService>>,
     /// The node is leaving the swarm, so standalone containers no longer prevent the removal of an overlay network.
     is_leaving: bool,
-    /// What the kernel offers to readdress replies inside tasks' namespaces.
+    /// The kernel feature with which a task's namespace sends each reply back to the host that forwarded the request.
     reply_hook: ReplyHook,
 }
 
@@ -101,11 +101,13 @@ impl Actor {
                     Some(job) => job(&mut self),
                     None => return,
                 },
+                // eBPF cannot translate virtual IPs for SCTP, so that task's namespace now needs nftables rules.
                 Ok(()) = self.scopes.sctp_socket_opened() => {
                     if let Ok(mut path) = self.swarm_path() {
                         path.reapply_vips();
                     }
                 }
+                // During a migration, poll for the published ports that Docker has yet to release.
                 _ = docker_timer.tick(), if awaits_docker => {
                     if let Err(error) = self.each_path(|path| path.take_over_from_docker()) {
                         tracing::warn!(%error, "failed to forward a port that Docker has freed");
@@ -116,6 +118,7 @@ impl Actor {
                     self.tunnel.rotate_keys(&self.swarm, &self.overlays);
                 }
             }
+            // Verify a newly opened scope at once.
             if self.scopes.count() > open_scopes {
                 verify_timer.reset_immediately();
             }
@@ -180,8 +183,8 @@ impl Actor {
         self.if_in_swarm(|path| path.update_fast_path())
     }
 
-    /// Sets the published ports of `scope`, and the virtual IPs for the containers of both scopes. A failure of one
-    /// does not prevent the other.
+    /// Sets the published ports of `scope`, and the virtual IPs for the containers of both scopes. The ports are set
+    /// even if setting the virtual IPs fails.
     fn set_services(
         &mut self,
         scope: NetworkScope,

@@ -1,6 +1,9 @@
 //! The actor's jobs on networks: creating and removing overlay and host-local networks, and setting an overlay's peers.
 //!
-//! Each job changes the records, saves them, and then updates the links, the tunnel and the firewall to match.
+//! Each job changes the records, saves them, and then updates the links and the firewall to match.
+//!
+//! `self.tunnel` is the WireGuard tunnel that all encrypted networks share. The `tunnel` field of a network's record
+//! names that network's VXLAN interface.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -54,7 +57,7 @@ impl Actor {
         self.overlays.reapply_offloads();
         self.overlays.load_peers(&record, &mut self.executor)?;
         if record.is_ingress() && self.overlays.peers_of(id).is_some_and(PeerTable::is_empty) {
-            // A host with no peers never receives a peer update.
+            // A host with no peers never receives a peer update, so record now that there are no other hosts.
             self.swarm_path()?.set_other_hosts(BTreeSet::new())?;
         }
         self.swarm_path()?.update_links()
@@ -103,6 +106,8 @@ impl Actor {
         self.update_all_rules()
     }
 
+    /// Deletes a network's interfaces, record and peers. The caller stops the WireGuard tunnel and updates the
+    /// firewall.
     fn forget_network(&mut self, known: &OverlayRecord) -> Result<(), NetworkError> {
         self.overlays.remove(known, &mut self.executor)?;
         self.update_responders()?;
@@ -121,7 +126,8 @@ impl Actor {
         }
     }
 
-    /// Returns a container that prevents the removal of an overlay network, if there is any.
+    /// Returns a container that prevents the removal of an overlay network, if there is any. While the node is leaving
+    /// the swarm, standalone containers do not.
     fn user_of(&self, id: NetworkId) -> Option<&str> {
         let mut users = self.endpoints.on_overlay(id);
         let user = users.find(|user| user.scope == NetworkScope::Swarm || !self.is_leaving)?;
@@ -130,26 +136,27 @@ impl Actor {
 
     pub(super) fn set_peers(&mut self, id: NetworkId, peers: &[Peer]) -> Result<(), NetworkError> {
         let network = self.overlays.require(id)?.clone();
-        let old = self.overlays.current_peers(&network, &mut self.executor)?;
-        let local = self
+        let old_remote = self.overlays.current_peers(&network, &mut self.executor)?;
+        let own_addresses = self
             .endpoints
             .allocated_on_overlay(id)
             .chain(network.spec.node_address)
             .collect();
-        let new = SortedPeers::new(&network, peers, self.swarm.data_path_addr, &local);
+        let sorted = SortedPeers::new(&network, peers, self.swarm.data_path_addr, &own_addresses);
         if network.spec.encrypted {
             self.tunnel.set_peers(&network, peers, &self.swarm, &self.overlays);
         }
         self.overlays
-            .replace_peers(&network, &old, new.remote, &mut self.executor)?;
+            .replace_peers(&network, &old_remote, sorted.remote, &mut self.executor)?;
         self.swarm_path()?.update_hosts()?;
-        let old_colocated = self.overlays.replace_colocated(id, new.colocated);
+        let old_colocated = self.overlays.replace_colocated(id, sorted.colocated);
         let mut path = self.swarm_path()?;
         if network.is_ingress() {
             path.set_other_hosts(peers.iter().filter_map(|peer| peer.own).collect())?;
             path.update_mesh()?;
         }
-        path.flush_connections(old.into_keys().chain(old_colocated));
+        // Of the previous addresses, this flushes only those that are no longer in use.
+        path.flush_connections(old_remote.into_keys().chain(old_colocated));
         Ok(())
     }
 
@@ -169,8 +176,8 @@ impl Actor {
         self.recreate_tunnels()
     }
 
-    /// Recreates the tunnels of all networks, whose source is the data path address. The bridges and their other ports
-    /// are kept.
+    /// Recreates the VXLAN interfaces of all networks and the WireGuard tunnel, because they use the data path address
+    /// as their source. The bridges and their other ports are kept.
     pub(super) fn recreate_tunnels(&mut self) -> Result<(), NetworkError> {
         let mut removal = NetworkPlan::default();
         let mut specs = Vec::new();
@@ -185,7 +192,7 @@ impl Actor {
         for spec in specs {
             self.ensure_network(spec)?;
         }
-        // The peer entries and eBPF programs were deleted along with the tunnels.
+        // The peer entries and eBPF programs were deleted along with the VXLAN interfaces.
         self.overlays.verify_peers(&mut self.executor)?;
         self.swarm_path()?.reattach_to_ports()?;
         Ok(())

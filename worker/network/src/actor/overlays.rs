@@ -1,8 +1,11 @@
-//! This host's overlay networks, and the peers on them. All have swarm scope.
+//! Keeps track of this host's overlay networks, and of the peers on them. All have swarm scope.
 //!
 //! [`Overlays`] owns the networks' records, their peer tables in the kernel, and the workarounds for faulty paths
 //! between hosts. A *peer table* maps each container address on another host to that host. `networks` creates and
 //! removes networks, because that involves the WireGuard tunnel and the firewall too.
+//!
+//! Two fields are named `tunnel`: [`OverlayRecord`]'s names the network's VXLAN interface, and [`Peer`]'s is that
+//! host's WireGuard identity.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +36,7 @@ pub(super) struct Overlays {
     /// The peers programmed into the kernel. A network has no entry if an update failed part-way and the kernel's state
     /// is unknown.
     peers: BTreeMap<NetworkId, PeerTable>,
-    /// Addresses that belong to other daemons on this same host. They are reached without a tunnel.
+    /// Addresses that belong to other daemons on this same host. They are reached without VXLAN.
     colocated: BTreeMap<NetworkId, BTreeSet<IpAddr>>,
     fallbacks: Fallbacks,
 }
@@ -133,6 +136,7 @@ impl Overlays {
     fn vxlan_link(&self, spec: &NetworkPlanInput, executor: &mut Executor) -> Result<Option<String>, NetworkError> {
         let vni = spec.vni;
         let own_name = self.tag.vxlan(vni);
+        // Every Shoal daemon names its VXLAN interfaces `sx<tag>-<VNI in hexadecimal>`.
         let suffix = format!("-{vni:x}");
         let is_vxlan_for_vni = |name: &str| name.starts_with("sx") && name.ends_with(&suffix);
         let links = link_names(executor)?;
@@ -283,7 +287,8 @@ impl Overlays {
         self.fallbacks = fallbacks;
     }
 
-    /// Disables TX offload on newly created interfaces if necessary; they have it enabled by default.
+    /// Disables TX checksum offload again if a workaround requires that. Call this after creating a VXLAN interface,
+    /// which starts with offload enabled.
     pub(super) fn reapply_offloads(&self) {
         if !self.can_offload() {
             self.apply_offloads();
@@ -295,15 +300,15 @@ impl Overlays {
     pub(super) fn apply_offloads(&self) {
         let unencrypted = self.networks.values().filter(|network| !network.spec.encrypted);
         for link in unencrypted.filter_map(|network| network.tunnel.as_ref()) {
-            // The probes detect any resulting fault.
+            // A warning is enough, because the probes detect any fault that results.
             if let Err(error) = offload_checksums(link, self.can_offload()) {
                 tracing::warn!(link, %error, "failed to set checksum offload on a VXLAN interface");
             }
         }
     }
 
-    /// Returns whether TX checksum offload can stay enabled. A rule that rewrites the port does not fix the outer
-    /// checksum of a packet whose inner checksum is offloaded.
+    /// Returns whether TX checksum offload can stay enabled. The fallback port rules it out too: the rule that rewrites
+    /// the port does not fix the outer checksum of a packet whose inner checksum is offloaded.
     fn can_offload(&self) -> bool {
         !self.fallbacks.software_checksums && self.fallbacks.fallback_port_to.is_empty()
     }
@@ -333,8 +338,8 @@ impl SortedPeers {
             }
             let host = if !network.spec.encrypted {
                 peer.host
-            } else if let Some(tunnel_end) = &peer.tunnel {
-                IpAddr::V6(tunnel_end.address)
+            } else if let Some(wireguard_peer) = &peer.tunnel {
+                IpAddr::V6(wireguard_peer.address)
             } else {
                 // The peer's keys are not known yet, and its traffic must not be sent unencrypted.
                 continue;
@@ -352,7 +357,7 @@ fn vxlan_port_of(networks: &BTreeMap<NetworkId, OverlayRecord>) -> Option<u16> {
     networks.values().next().map(|network| network.spec.data_path_port)
 }
 
-/// Returns the bytes that the tunnel headers add to each of a network's packets.
+/// Returns the bytes that the VXLAN and WireGuard headers add to each of a network's packets.
 fn overhead(spec: &NetworkPlanInput, data_path_addr: IpAddr) -> u32 {
     if spec.encrypted {
         // Inside the WireGuard tunnel, VXLAN always runs over IPv6.
@@ -366,10 +371,13 @@ fn overhead(spec: &NetworkPlanInput, data_path_addr: IpAddr) -> u32 {
 
 /// Reads the peers from the kernel's FDB. Each IP address is derived from its MAC address.
 fn peers_in_kernel(network: &OverlayRecord, executor: &mut Executor) -> Result<PeerTable, NetworkError> {
-    let Some(tunnel) = &network.tunnel else {
+    let Some(vxlan_link) = &network.tunnel else {
         return Ok(PeerTable::new());
     };
-    let entries = executor.routes.tunnels(tunnel).map_err(kernel("list tunnel entries"))?;
+    let entries = executor
+        .routes
+        .tunnels(vxlan_link)
+        .map_err(kernel("list tunnel entries"))?;
     let peers = entries
         .into_iter()
         .map(|entry| (network.spec.address_of_mac(entry.mac), entry.host));

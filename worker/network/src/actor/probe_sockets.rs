@@ -1,6 +1,7 @@
 //! Opens the sockets with which the prober tests the paths to other hosts on an overlay network.
 //!
-//! Liveness and path MTU probes are required. The others are left out if the host or the network cannot support them.
+//! The sockets for liveness and path MTU probes are required. Those for probing checksums, TCP and the fallback VXLAN
+//! port are left out if the host or the network cannot support them.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -48,8 +49,8 @@ pub(super) fn open_probe_sockets(
     let fallback = open_fallback_socket(network, vxlan_params)
         .inspect_err(|error| tracing::debug!(%error, "the fallback VXLAN port is unavailable"))
         .ok();
-    let tcp = checksum.as_ref().and_then(|checksum| {
-        checksum
+    let tcp = checksum.as_ref().and_then(|socket| {
+        socket
             .listen()
             .inspect_err(|error| tracing::debug!(%error, "TCP probing is unavailable"))
             .ok()

@@ -1,4 +1,4 @@
-//! The kernel objects and files that exist once per scope: the bridge, nftables tables, eBPF programs and state files.
+//! Owns what exists once per scope (local or swarm): the bridge, nftables tables, eBPF programs and state files.
 //!
 //! Each scope has its own directory, and its own tag in the names of its links and tables. Leaving a swarm therefore
 //! deletes whole tables and programs without touching those that serve standalone containers. Running hosts have these
@@ -152,7 +152,7 @@ impl Scopes {
         executor: &mut Executor,
     ) -> Result<(), NetworkError> {
         let scope = new.scope;
-        // The daemon's choice of mechanisms applies to services only.
+        // The configured mechanisms apply only to the swarm scope.
         let (vip_translation, mesh_forwarding) = match scope {
             Local => (Mechanism::Nftables, Mechanism::Auto),
             Swarm if new.defers_programs => (Mechanism::Nftables, Mechanism::Nftables),
@@ -230,8 +230,9 @@ impl Scopes {
         })
     }
 
-    /// Returns whether each task's namespace must track which host forwarded a client's packets, and isolate the task.
-    /// With eBPF, the programs do both instead.
+    /// Returns whether each task's namespace needs its own nftables rules for the ingress network. Those rules send
+    /// replies back to the host that forwarded the request, and isolate the task. They are unnecessary if the eBPF
+    /// programs are loaded and client addresses are preserved, because the programs then do both.
     pub(super) fn namespaces_track_return_path(&self) -> bool {
         self.get(Swarm)
             .is_ok_and(|swarm| !swarm.preserves_client_ip || !swarm.mesh.has_programs())
@@ -325,14 +326,16 @@ impl<'a> DataPath<'a> {
 /// Returns whether a swarm scope that has no endpoints can be opened without its eBPF programs.
 pub(super) fn can_defer_programs(config: &NetworkConfig, stored: &NetworkState, reply_hook: ReplyHook) -> bool {
     // If eBPF was asked for, the lack of it must fail the join.
-    let is_required = [config.vip_translation, config.mesh_forwarding].contains(&Mechanism::Ebpf);
+    let requires_ebpf = [config.vip_translation, config.mesh_forwarding].contains(&Mechanism::Ebpf);
     let has_overlays = stored
         .networks
         .values()
         .any(|network| network.spec.kind == NetworkKind::Overlay);
+    // Programs that an earlier run pinned may still be attached, so their maps must be kept up to date.
     let has_pins = config.directory(Swarm).join("bpf").exists();
-    // Without a reply hook, the programs decide whether tasks see their clients' addresses.
-    !is_required && !has_overlays && !has_pins && reply_hook != ReplyHook::Missing
+    // Without a reply hook, tasks can see their clients' addresses only if the programs load. That is decided when the
+    // scope opens, so the programs cannot wait.
+    !requires_ebpf && !has_overlays && !has_pins && reply_hook != ReplyHook::Missing
 }
 
 /// Returns whether tasks' replies return to the host that forwarded the request, so that tasks can see the source

@@ -141,7 +141,7 @@ impl Actor {
         let Some(mesh) = self.scopes.load_deferred_programs(&self.config, &mut self.executor)? else {
             return Ok(());
         };
-        // The virtual IPs are set even if the mesh fails.
+        // Set the virtual IPs even if switching the published ports to eBPF fails.
         let replaced = self.swarm_path()?.replace_mesh(mesh);
         self.apply_known_vips(Swarm)?;
         replaced
@@ -195,19 +195,25 @@ impl Actor {
         self.locals.adopt(scope, stored.locals);
         if scope == Swarm {
             self.overlays.adopt(stored.networks, &present, &mut self.executor)?;
-            if self.scopes.namespaces_track_return_path() {
-                let files = self.scopes.get(Swarm)?.files();
-                self.endpoints
-                    .restore_return_path(self.reply_hook, files, &mut self.executor)?;
-            }
-            self.overlays.apply_offloads();
-            self.swarm_path()?.apply_fallback_rules()?;
+            self.configure_adopted_overlays()?;
         }
         self.update_adopted_links(scope, &present)?;
         self.endpoints.restore_ports(scope);
         self.start_firewall(scope)?;
         start_forwarding(&self.config, &mut self.executor)?;
         Ok(stored.data_path_addr)
+    }
+
+    /// Adds any missing return-path rules to the adopted endpoints, and clears the earlier run's workarounds for faulty
+    /// paths between hosts.
+    fn configure_adopted_overlays(&mut self) -> Result<(), NetworkError> {
+        if self.scopes.namespaces_track_return_path() {
+            let files = self.scopes.get(Swarm)?.files();
+            self.endpoints
+                .restore_return_path(self.reply_hook, files, &mut self.executor)?;
+        }
+        self.overlays.apply_offloads();
+        self.swarm_path()?.apply_fallback_rules()
     }
 
     fn set_up_bridge(
@@ -217,7 +223,8 @@ impl Actor {
         present: &BTreeSet<String>,
     ) -> Result<(), NetworkError> {
         if scope == Local && present.contains(&bridge.name) {
-            // This comes first, because the bridge's IPv6 settings exist only if its MTU allows IPv6.
+            // `--mtu` may have changed. Set it first, because the bridge's IPv6 sysctls exist only if its MTU allows
+            // IPv6.
             self.executor.perform(&NetworkPlan::on_host([Step::Mtu {
                 name: bridge.name.clone(),
                 mtu: bridge.mtu,
@@ -229,6 +236,7 @@ impl Actor {
     /// Applies this run's options to the `present` links, which an earlier run may have created with other settings or
     /// an older version. That does not interrupt traffic. Missing links get their options when they are created.
     fn update_adopted_links(&mut self, scope: NetworkScope, present: &BTreeSet<String>) -> Result<(), NetworkError> {
+        // First the options of bridge ports, then the link group of each bridge.
         let mut steps: Vec<Step> = self.overlays.all().filter_map(OverlayRecord::tunnel_port).collect();
         steps.extend(self.endpoints.update_isolation(scope, &self.config.bridges));
         steps.retain(|step| matches!(step, Step::Join { name, .. } if present.contains(name)));

@@ -55,7 +55,8 @@ impl Actor {
         Ok(containers)
     }
 
-    /// Marks the overlay interfaces of all remaining endpoints as detached, even if saving one of them fails.
+    /// Marks the overlay interfaces of all remaining endpoints as detached, and saves those endpoints. All are marked
+    /// in memory even if saving fails.
     fn detach_overlay_interfaces(&mut self) -> Result<(), NetworkError> {
         self.endpoints.detach_from_overlays();
         for record in self.endpoints.all().filter(|record| record.is_on_overlay()) {
@@ -106,13 +107,18 @@ impl Actor {
         namespaces.retain(|file| !used_namespaces.contains(file));
 
         let mut used_links = BTreeSet::from([state.bridge().name.as_str()]);
-        used_links.extend(self.tunnel.device_name());
+        if let Some(device) = self.tunnel.device_name() {
+            used_links.insert(device);
+        }
         used_links.extend(self.overlays.all().flat_map(OverlayRecord::links));
         used_links.extend(self.locals.all().map(|local| local.bridge.as_str()));
         used_links.extend(self.endpoints.interfaces().map(|interface| interface.link.as_str()));
+        // The interfaces of removed endpoints are deleted in the background. Wait, so that they are not taken for
+        // orphans.
         self.executor.wait_for_retired()?;
         let mut orphaned = link_names(&mut self.executor)?;
         orphaned.retain(|name| tag.owns_link(name) && !used_links.contains(name.as_str()));
+        // Only containers' interfaces, which are bridge ports, have an endpoint number in their names.
         let (ports, links) = orphaned
             .into_iter()
             .partition(|name| tag.endpoint_number(name).is_some());

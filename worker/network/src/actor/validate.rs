@@ -7,7 +7,8 @@ use crate::limits::{ATTACHMENTS_MAX, CONTAINER_ID_LENGTH_MAX};
 use crate::plan::Interface;
 use crate::{AttachmentNetwork, EndpointRequest, LocalSubnet, NetworkError, NetworkKind, NetworkPlanInput};
 
-/// The MTUs that a network may have, in bytes.
+/// The MTUs that a network may have, in bytes: from the datagram size that every IPv4 host must accept, to the largest
+/// IP packet less the 50 bytes that VXLAN adds.
 const MTUS: RangeInclusive<u32> = 576..=65_485;
 
 /// A VXLAN network identifier has 24 bits.
@@ -50,7 +51,7 @@ pub(super) fn too_many_attachments(count: usize) -> NetworkError {
     invalid("attachments", count, "attach at most 62 networks")
 }
 
-/// The ID becomes the name of files.
+/// Checks that the ID is safe to use as a file name.
 fn check_container_id(id: &str) -> Result<(), NetworkError> {
     let has_valid_length = (1..=CONTAINER_ID_LENGTH_MAX).contains(&id.len());
     let has_valid_characters = id

@@ -27,7 +27,7 @@ enum Check {
 }
 
 impl Check {
-    /// In dependency order: tunnels must exist before the entries that use them.
+    /// In dependency order: VXLAN interfaces must exist before the entries that use them.
     const ALL: [Self; 8] = [
         Self::Forwarding,
         Self::Drift,
@@ -59,6 +59,7 @@ impl Actor {
         let mut results = Vec::new();
         for check in Check::ALL.into_iter().filter(|check| check.depth() <= depth) {
             results.push(self.run_check(check, trigger));
+            // Nobody waits for a periodic verification, so queued jobs run between its checks.
             if trigger == Trigger::Periodic {
                 self.serve_queued();
             }
@@ -114,8 +115,8 @@ impl Actor {
         }
     }
 
-    /// The mesh checks its tc filters by replacing them. That must not count as a change, or every verification would
-    /// be full.
+    /// Verifies the eBPF programs for published ports. That checks their tc filters by replacing them, so filter
+    /// changes are ignored meanwhile. Otherwise each full verification would trigger another one.
     fn verify_mesh(&mut self) -> Result<Vec<String>, NetworkError> {
         self.verify_schedule.ignore_filters()?;
         let found = self.each_path(|path| path.verify_mesh());

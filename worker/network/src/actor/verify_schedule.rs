@@ -1,7 +1,8 @@
-//! Decides which periodic verifications are full ones.
+//! Decides which periodic verifications are full ones, and which are quick.
 //!
-//! A full verification takes time for every container. A host with many therefore runs it only after the kernel has
-//! reported a change, and at longer intervals for eBPF maps and other state that has no notifications.
+//! A full verification takes time in proportion to the containers. A host with many therefore runs one only in two
+//! cases: after the kernel has reported a change, and after a number of quick verifications. The second case covers
+//! eBPF maps and other state whose changes the kernel does not report.
 
 use crate::NetworkError;
 use crate::error::kernel;
@@ -47,7 +48,8 @@ impl VerifySchedule {
         self.skips_left = 0;
     }
 
-    /// Stops counting changes to tc filters, until [`VerifySchedule::watch_filters`] is called.
+    /// Stops counting changes to tc filters, until [`VerifySchedule::watch_filters`] is called. A full verification
+    /// replaces Shoal's own filters in order to check them, and that must not trigger the next full verification.
     pub(super) fn ignore_filters(&mut self) -> Result<(), NetworkError> {
         self.changes
             .watch_filters(false)

@@ -1,8 +1,10 @@
-//! Manages the device of the WireGuard tunnel for encrypted networks, and this node's keys. Publishes what the tunnel's
-//! process must do, and receives its status. The tunnel exists only while the host has an encrypted network.
+//! Manages the device of the WireGuard tunnel for encrypted networks, and this node's keys. The tunnel exists only
+//! while the host has an encrypted network.
 //!
-//! The process probes the host firewall through the first encrypted network, so every method that publishes its setup
-//! takes the overlay networks.
+//! A separate process does the encryption. This module publishes its *setup* (configuration, keys and peers) and
+//! receives its status. To detect a host firewall that blocks the tunnel, the process sends probes to the VXLAN
+//! interface of the first encrypted network. The setup names that network, so every method that publishes it takes the
+//! overlay networks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -195,7 +197,8 @@ impl TunnelState {
         }
     }
 
-    /// Records the status of the process. Reports a firewall if the probed VXLAN interface receives nothing.
+    /// Records the status of the process. If the process has sent probes but the probed VXLAN interface has received
+    /// nothing since the previous reading, reports that the host firewall blocks the tunnel.
     pub(super) fn set_status(&mut self, status: TunnelStatus, overlays: &Overlays) {
         self.ready_keys = status.ready_keys;
         publish(&self.notifications.unreachable_peers, status.unreachable);
@@ -212,7 +215,10 @@ impl TunnelState {
                 .and_then(|network| network.tunnel.as_deref());
             received = probed_link.and_then(|link| bytes_received(link).ok());
         }
-        let is_blocked = self.last_reading.is_some_and(|last| Some(last.bytes) == received);
+        let is_blocked = match (self.last_reading, received) {
+            (Some(previous), Some(bytes)) => previous.bytes == bytes,
+            _ => false,
+        };
         publish(&self.notifications.tunnel_blocked, is_blocked);
         self.last_reading = received.map(|bytes| CounterReading {
             bytes,
@@ -258,6 +264,7 @@ impl TunnelState {
     /// Advances key rotation by one step, if one is due.
     pub(super) fn rotate_keys(&mut self, swarm: &SwarmConfig, overlays: &Overlays) {
         let Some(keyring) = &mut self.keyring else { return };
+        // Switch to the next key only once its publication is acknowledged and every peer has a session with it.
         let peers_are_ready =
             self.running.is_none() || keyring.next().is_none_or(|next| self.ready_keys.contains(&next));
         let now = now();
@@ -308,7 +315,8 @@ impl RunningTunnel {
         let is_new = executor
             .create_tap(name, DEVICE_MAC)
             .map_err(kernel("create the device for encrypted networks"))?;
-        // A port that is in use must fail the network. On an existing device, this test would take packets away.
+        // Open the descriptors once as a test, so that a UDP port in use fails the creation of the network. Skip this
+        // for an existing device, where it would take packets away from the running process.
         if is_new && let Err(error) = open_descriptors(&self.process) {
             executor.perform(&tunnel_removal(name))?;
             return Err(kernel("start the tunnel for encrypted networks")(error));

@@ -1,9 +1,12 @@
-//! Numbered backend sets as the eBPF maps store them, and the order of updates that replaces one set with another.
+//! Models the numbered backend sets that the eBPF maps store, and orders the updates that replace one set with another.
 //!
-//! A key maps to a set number and a backend count. A set number and an index (a slot) map to one backend. Invariant: a
-//! reader that follows a key to its set and then to a backend sees a complete set at every step of a plan. New backends
-//! are written under a new number before the key points to it, and old ones are removed only afterwards. Keys
-//! that get the same backends in one plan share a set, so a port range writes its backends once.
+//! There are two maps. The first maps a key (a virtual IP or a published port) to a set number and a backend count. The
+//! second maps a *slot*, which is a set number and an index, to one backend. Keys that get the same backends in one
+//! update share a set, so a port range writes its backends once.
+//!
+//! Invariant: a reader that follows a key to its set and then to a backend sees a complete set at every step of an
+//! update. New backends are written under a new number before the key points to it, and old ones are removed only
+//! afterwards.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -23,16 +26,28 @@ pub(crate) struct SetTables<K, A> {
     backends: BTreeMap<u32, Vec<IpAddr>>,
     /// Slots that no key refers to, left behind by an interrupted plan.
     orphans: Vec<SlotKey>,
+    /// The most recently used set number. The search for a free number continues after it.
     last_set: u32,
 }
 
 /// One change of a map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SetChange<K, A> {
-    Slot { key: SlotKey, task: IpAddr },
+    /// Writes one backend of a set.
+    Slot {
+        key: SlotKey,
+        task: IpAddr,
+    },
     SlotRemoved(SlotKey),
-    Set { key: K, entry: SetEntry<A> },
-    Removed { key: K },
+    /// Points a key to a set.
+    Set {
+        key: K,
+        entry: SetEntry<A>,
+    },
+    /// Removes a key.
+    Removed {
+        key: K,
+    },
 }
 
 /// The value stored under a key.
@@ -60,12 +75,12 @@ impl<K: Copy + Ord, A: Copy + PartialEq> SetTables<K, A> {
     pub(crate) fn from_maps(entries: BTreeMap<K, SetEntry<A>>, mut slots: BTreeMap<SlotKey, IpAddr>) -> Self {
         let mut backends = BTreeMap::new();
         for &SetEntry { set, count, .. } in entries.values() {
-            let read = || {
+            // Take the set's slots out of `slots`, so that only the orphans remain there.
+            backends.entry(set).or_insert_with(|| {
                 (0..count)
                     .map_while(|index| slots.remove(&SlotKey { set, index }))
                     .collect::<Vec<_>>()
-            };
-            backends.entry(set).or_insert_with(read);
+            });
         }
         let last_set = slots
             .keys()
@@ -101,9 +116,9 @@ impl<K: Copy + Ord, A: Copy + PartialEq> SetTables<K, A> {
             let count = tasks.len() as u32;
             let is_current =
                 |known: &&SetEntry<A>| known.info == info && known.count == count && self.tasks(known) == tasks;
-            let known = self.installed.get(key).filter(is_current).copied();
-            let entry = if let Some(known) = known {
-                known
+            let unchanged = self.installed.get(key).filter(is_current).copied();
+            let entry = if let Some(unchanged) = unchanged {
+                unchanged
             } else {
                 let set = match new_sets.entry(tasks) {
                     Entry::Occupied(shared) => *shared.get(),
@@ -120,16 +135,13 @@ impl<K: Copy + Ord, A: Copy + PartialEq> SetTables<K, A> {
             updated.backends.entry(entry.set).or_insert_with(|| tasks.to_vec());
             updated.installed.insert(*key, entry);
         }
-        let replaced = self
-            .backends
-            .iter()
-            .filter(|(set, _)| !updated.backends.contains_key(*set));
-        let unreferenced = replaced.flat_map(|(set, tasks)| slots(*set, tasks)).map(|(key, _)| key);
-        changes.extend(
-            unreferenced
-                .chain(self.orphans.iter().copied())
-                .map(SetChange::SlotRemoved),
-        );
+        // No key points to the replaced sets any more, so their slots can go.
+        for (set, tasks) in &self.backends {
+            if !updated.backends.contains_key(set) {
+                changes.extend(slots(*set, tasks).map(|(key, _)| SetChange::SlotRemoved(key)));
+            }
+        }
+        changes.extend(self.orphans.iter().copied().map(SetChange::SlotRemoved));
         (changes, updated)
     }
 

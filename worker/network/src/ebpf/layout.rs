@@ -1,8 +1,12 @@
-//! The keys and values of the eBPF maps. Each struct mirrors the C struct of the same name in `program/`.
+//! Defines the keys and values of the eBPF maps. Each struct mirrors a C struct in `program/`, which has the same name
+//! unless the struct's comment gives another.
 //!
 //! Sizes are checked three times: by the assertions at the end of this file, by `_Static_assert` at the end of the C
-//! sources, and by aya when it opens a map. Deriving `IntoBytes` proves that a struct has no implicit padding. `U16` fields
-//! and byte arrays are in network byte order, and other integers in host byte order.
+//! sources, and by aya when it opens a map. Deriving `IntoBytes` proves that a struct has no implicit padding. `U16`
+//! fields and byte arrays are in network byte order, and other integers in host byte order.
+//!
+//! A *backend set* is a numbered list of tasks (see `backends`). A `u64` field named `set` is a *packed set*: the set's
+//! number in the upper half and its size in the lower half, so that one store changes both.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -38,26 +42,30 @@ impl Address {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 pub(crate) struct SlotKey {
+    /// The number of the backend set alone, not a packed set.
     pub(crate) set: u32,
     pub(crate) index: u32,
 }
 
+/// The backend at a [`SlotKey`].
 #[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 pub(super) struct Slot {
-    /// Repeated here because the kernel can reuse a map element while a program is reading it.
+    /// A copy of the key. The kernel can reuse a map element while a program is reading it, so the program compares
+    /// this with the key that it looked up.
     pub(super) key: SlotKey,
     pub(super) task: Address,
 }
 
 // `vip.bpf.c`
 
-/// A network namespace's resolver ports, and the networks whose virtual IPs it can reach.
+/// A network namespace: its DNS resolver's ports, and the networks whose virtual IPs it can reach.
 #[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 pub(super) struct Space {
     pub(super) udp: U16,
     pub(super) tcp: U16,
+    /// The number of entries of `networks` that are in use.
     pub(super) count: u32,
     pub(super) networks: [u64; ATTACHMENTS_MAX],
 }
@@ -66,7 +74,7 @@ pub(super) struct Space {
 #[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 pub(super) struct Service {
-    /// The number of the backend set in the upper half, and its size in the lower half.
+    /// The packed set of its backends.
     pub(super) set: u64,
     pub(super) network: u64,
     pub(super) address: Address,
@@ -87,7 +95,9 @@ pub(super) struct SocketFlow {
 #[repr(C)]
 pub(super) struct Choice {
     pub(super) task: Address,
+    /// The time of the last datagram, in nanoseconds of the monotonic clock.
     used: u64,
+    /// The packed set from which the backend was chosen.
     set: u64,
 }
 
@@ -113,7 +123,9 @@ pub(super) struct Tuple {
     pub(super) protocol: u8,
     /// 1 for the direction from the task to the client.
     pub(super) back: u8,
-    /// If another node forwarded the connection, the last two bytes of that node's MAC address.
+    /// Identifies the node that the client connected to, because one client socket may connect through several. For
+    /// packets that another node forwarded to a task here, it is the last two bytes of that node's MAC address. It is
+    /// all ones in the extra entry of a local client (see [`Flow::relayed`]), and otherwise zero.
     pub(super) asked: [u8; 2],
 }
 
@@ -121,21 +133,28 @@ pub(super) struct Tuple {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 pub(super) struct Flow {
-    /// A hash of the tuple, which detects a reused map element.
+    /// A hash of this entry's key. A program checks it to detect that the kernel has reused the element meanwhile.
     pub(super) seal: u64,
     /// The time of the last packet, in nanoseconds of the monotonic clock.
     pub(super) used: u64,
+    /// The packed set from which the backend was chosen.
     pub(super) set: u64,
     /// The translated destination, or source in the reply direction. For a forwarded connection, the other node's MAC.
     pub(super) address: Address,
+    /// The interface index of the bridge that leads to the task.
     pub(super) link: u32,
     pub(super) port: U16,
     /// The TCP state flags `OPENED`, `FINISHED` and `RESET` of `program/mesh_maps.h`.
     pub(super) state: u8,
-    /// Nonzero if another node forwarded the connection, or if it must be distinguished from such a connection.
+    /// How the client reached this node:
+    /// - 0: directly.
+    /// - 1: through another node, which did the DNAT.
+    /// - 2: directly, but the task may see the same client address and port through another node. The client's port may
+    ///   then be changed for the task, which an extra entry of kind 1 records.
     pub(super) relayed: u8,
 }
 
+/// A published port for one protocol and IP family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 pub(super) struct Port {
@@ -144,7 +163,8 @@ pub(super) struct Port {
     pub(super) is_ipv6: u8,
 }
 
-/// A published port on one host address. The zero address stands for all that have no entry of their own.
+/// The frontend of a published port: the port on one host address. The zero address stands for all addresses that have
+/// no entry of their own.
 #[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 pub(super) struct Front {
@@ -152,11 +172,11 @@ pub(super) struct Front {
     pub(super) address: Address,
 }
 
-/// The backends of a [`Front`], whose fields it repeats.
+/// The backends of a [`Front`]. It repeats the key's fields for the same reason as [`Slot::key`].
 #[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 pub(super) struct Published {
-    /// As [`Service::set`].
+    /// The packed set of its backends.
     pub(super) set: u64,
     pub(super) port: Port,
     pub(super) target: U16,
@@ -178,15 +198,19 @@ pub(super) struct Traffic {
     pub(super) sent: u64,
 }
 
-/// A bridge with containers that have published ports.
+/// A bridge with containers that have published ports. This is `struct face` in C.
 #[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
-pub(super) struct Face {
+pub(super) struct MeshBridge {
     pub(super) mac: [u8; 6],
     pub(super) mtu: u16,
     pub(super) subnet: [u8; 4],
     pub(super) mask: [u8; 4],
-    /// 0: no masquerading. 1 or 2: masquerade with the lower or upper half of the source ports.
+    /// Whether the programs masquerade the containers' outbound traffic, and with which source ports. The programs of
+    /// two scopes share the host's interfaces, so each uses half of the range.
+    /// - 0: no masquerading.
+    /// - 1: the lower half.
+    /// - 2: the upper half.
     pub(super) masquerades: u32,
     /// The VXLAN ports, to which containers may not send.
     pub(super) closed_ports: [U16; 2],
@@ -194,10 +218,10 @@ pub(super) struct Face {
     pub(super) mask6: [u8; 8],
 }
 
-/// A published port on one host interface: the key of [`Verdicts`].
+/// The key of [`Verdicts`]: a published port on one host interface. This is `struct judged` in C.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
-pub(super) struct Judged {
+pub(super) struct VerdictsKey {
     pub(super) link: u32,
     pub(super) port: Port,
 }
@@ -210,6 +234,7 @@ pub(super) struct Verdicts {
     pub(super) verdicts: [Verdict; VERDICTS_MAX],
 }
 
+/// Whether clients in one IPv4 subnet are refused (nonzero) or accepted.
 #[derive(Debug, Clone, Copy, Default, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 pub(super) struct Verdict {
@@ -218,13 +243,18 @@ pub(super) struct Verdict {
     pub(super) refused: u32,
 }
 
-/// A port of an overlay bridge. Here and below, `network` is the interface index of the bridge.
+/// A port of an overlay bridge. This is `struct port_of` in C. Here and below, `network` is the interface index of the
+/// bridge.
 #[derive(Debug, Clone, Copy, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
-pub(super) struct PortOf {
+pub(super) struct BridgePort {
     pub(super) network: u32,
-    /// The port's kind: 0 for a container, 1 for a tunnel, 2 or 3 for the ingress network's tunnel.
-    pub(super) is_tunnel: u32,
+    /// What is behind the port (`is_tunnel` in C):
+    /// - 0: a container.
+    /// - 1: a VXLAN device.
+    /// - 2: the ingress network's VXLAN device, while eBPF forwards the clients that connect directly to this host.
+    /// - 3: the same device, while nftables forwards those clients.
+    pub(super) kind: u32,
 }
 
 /// Finds a VXLAN device by its bridge or by its VNI. The other field is zero.
@@ -243,10 +273,12 @@ pub(super) struct Tunnel {
     pub(super) network: u32,
     pub(super) link: u32,
     pub(super) number: [u8; 4],
-    /// This host's data path address, or zero if only the device can encapsulate.
+    /// This host's data path address, with which the programs encapsulate frames themselves. Zero if they must leave
+    /// that to the VXLAN device, as on an encrypted network.
     pub(super) host: [u8; 4],
     pub(super) port: U16,
-    /// Nonzero on the ingress network, where other hosts forward client packets through this tunnel.
+    /// On the ingress network, where other hosts forward client packets through this device, its [`BridgePort::kind`]:
+    /// 2 or 3. Otherwise zero.
     pub(super) relays: u16,
 }
 
@@ -275,5 +307,5 @@ const fn plain_size<T: FromBytes + IntoBytes>() -> usize {
 
 map_types!(Address: 16, SlotKey: 8, Slot: 24);
 map_types!(Space: 504, Service: 32, SocketFlow: 32, Choice: 32, Bridge: 16);
-map_types!(Tuple: 40, Flow: 48, Front: 20, Published: 40, Face: 40, Judged: 8, Verdicts: 196);
-map_types!(PortOf: 8, TunnelKey: 8, Tunnel: 20, Station: 12, Port: 4, Traffic: 24);
+map_types!(Tuple: 40, Flow: 48, Front: 20, Published: 40, MeshBridge: 40, VerdictsKey: 8, Verdicts: 196);
+map_types!(BridgePort: 8, TunnelKey: 8, Tunnel: 20, Station: 12, Port: 4, Traffic: 24);

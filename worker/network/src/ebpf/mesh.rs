@@ -3,6 +3,9 @@
 //! The programs and the flow table outlive the daemon, so connections survive a restart. A daemon with a different
 //! build of the object keeps the existing flows and replaces the old programs on each interface. `mesh_maps` defines
 //! the map contents, `pins` handles pinning, and `actor` chooses the interfaces.
+//!
+//! The programs have their C names: `arrive` handles clients' packets on external interfaces, `leave` handles
+//! containers' packets on bridges, and `relay` handles frames on the ports of overlay bridges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -33,9 +36,9 @@ pub(crate) struct MeshPrograms {
     pins: Pins,
     published: HashMap<MapData, layout::Front, layout::Published>,
     slots: HashMap<MapData, SlotKey, Slot>,
-    deny_rules: HashMap<MapData, layout::Judged, layout::Verdicts>,
-    bridges: HashMap<MapData, u32, layout::Face>,
-    ports: HashMap<MapData, u32, layout::PortOf>,
+    deny_rules: HashMap<MapData, layout::VerdictsKey, layout::Verdicts>,
+    bridges: HashMap<MapData, u32, layout::MeshBridge>,
+    ports: HashMap<MapData, u32, layout::BridgePort>,
     stations: HashMap<MapData, layout::Station, u32>,
     tunnels: HashMap<MapData, layout::TunnelKey, layout::Tunnel>,
     hosts: HashMap<MapData, layout::Station, [u8; 4]>,
@@ -86,6 +89,7 @@ const MAPS: Maps = Maps {
     persistent: &[
         ("flows", size_of::<Tuple>(), size_of::<Flow>()),
         ("closing", size_of::<Tuple>(), size_of::<Flow>()),
+        // Only the programs use this map of recently closed connections, so its types have no Rust mirror.
         ("rests", 4, 64),
         ("traffic", size_of::<layout::Port>(), size_of::<layout::Traffic>()),
     ],
@@ -159,17 +163,17 @@ impl MeshPrograms {
 
     /// Reads the published-port maps.
     pub(crate) fn read_back(&self) -> Result<MeshTables, EbpfError> {
-        let read = || map_error("read the published ports");
+        let read_failed = || map_error("read the published ports");
         let mut entries = BTreeMap::new();
         for entry in &self.published {
-            let (port, value) = entry.map_err(read())?;
+            let (port, value) = entry.map_err(read_failed())?;
             if let Some(port) = MeshPort::from_key(port) {
                 entries.insert(port, SetEntry::<PortEntry>::from_value(value));
             }
         }
         let mut slots = BTreeMap::new();
         for entry in &self.slots {
-            let (key, value) = entry.map_err(read())?;
+            let (key, value) = entry.map_err(read_failed())?;
             slots.insert(key, value.task.ip());
         }
         Ok(MeshTables::from_maps(entries, slots))
@@ -204,7 +208,8 @@ impl MeshPrograms {
             .iter()
             .map(|(station, link)| (station_key(*station), *link))
             .collect();
-        // Until the hosts are known again, keep the previous run's entries, so that tasks stay isolated.
+        // Tasks may send only to hosts on the ingress network. Until those are known again after a restart, keep the
+        // previous run's list of them, so that tasks stay isolated.
         let has_hosts = desired.stations.keys().any(|(bridge, _)| bridge & IS_HOST != 0);
         for (bridge, tunnel) in &desired.tunnels {
             if !has_hosts && matches!(tunnel.kind, PortKind::MeshTunnel(_)) {
@@ -233,10 +238,12 @@ impl MeshPrograms {
             .pins
             .previous_maps::<HashMap<MapData, layout::Station, u32>>("stations")?;
         let mut hosts = Vec::new();
-        for entry in previous.iter().chain([&self.stations]).flatten() {
-            let (station, link) = entry.map_err(map_error("read the MAC address map"))?;
-            if station.network == bridge | IS_HOST {
-                hosts.push((station, link));
+        for map in previous.iter().chain([&self.stations]) {
+            for entry in map {
+                let (station, link) = entry.map_err(map_error("read the MAC address map"))?;
+                if station.network == bridge | IS_HOST {
+                    hosts.push((station, link));
+                }
             }
         }
         Ok(hosts)
@@ -261,13 +268,13 @@ impl MeshPrograms {
 
     /// Updates the MAC-to-host map incrementally from `applied`, or rewrites it if `applied` is `None`.
     pub(crate) fn set_hosts(&mut self, applied: Option<&Hosts>, desired: &Hosts) -> Result<(), EbpfError> {
-        let changing = || map_error("update the peer map");
+        let update_failed = || map_error("update the peer map");
         let Some(applied) = applied else {
             let all = desired
                 .iter()
                 .map(|(station, host)| (station_key(*station), host.octets()))
                 .collect();
-            return replace(&mut self.hosts, &all).map_err(changing());
+            return replace(&mut self.hosts, &all).map_err(update_failed());
         };
         for (station, host) in desired
             .iter()
@@ -275,10 +282,10 @@ impl MeshPrograms {
         {
             self.hosts
                 .insert(station_key(*station), host.octets(), 0)
-                .map_err(changing())?;
+                .map_err(update_failed())?;
         }
         for station in applied.keys().filter(|station| !desired.contains_key(station)) {
-            ignore_missing(self.hosts.remove(&station_key(*station))).map_err(changing())?;
+            ignore_missing(self.hosts.remove(&station_key(*station))).map_err(update_failed())?;
         }
         Ok(())
     }
@@ -296,6 +303,8 @@ impl MeshPrograms {
             name,
             source,
         };
+        // This only describes the filter that an earlier call would have added. Replacing it fails if there is none,
+        // and then a new filter is added.
         let existing = SchedClassifierLink::attached(link, TcAttachType::Ingress, PRIORITY, self.handle, None);
         let existing = existing.map_err(|source| failed(io::Error::other(source).into()))?;
         let (attached, replaced) = match program.attach_to_link(existing) {
@@ -337,7 +346,7 @@ fn tc_handle(tag: Tag) -> TcHandle {
 pub(crate) fn detach_from_link(link: &str, tag: Tag) {
     let handle = tc_handle(tag);
     if let Ok(existing) = SchedClassifierLink::attached(link, TcAttachType::Ingress, PRIORITY, handle, None) {
-        // Detached on drop.
+        // Dropping the link detaches its program.
         drop(existing);
     }
 }
@@ -374,20 +383,21 @@ impl MeshFlows {
     pub(crate) fn expire(&mut self) -> Result<usize, EbpfError> {
         let now = monotonic()?;
         let all = self.all()?;
-        let opening = if all.len() > FLOWS_HIGH_WATERMARK {
+        let opening_timeout = if all.len() > FLOWS_HIGH_WATERMARK {
             FLOW_IDLE_OPENING_UNDER_LOAD
         } else {
             FLOW_IDLE_OPENING
         };
         let mut count = 0;
-        for flow in all.into_iter().filter(|flow| flow.is_idle(None, now, opening)) {
+        // Look up the opposite direction only for the flows that are idle themselves.
+        for flow in all.into_iter().filter(|flow| flow.is_idle(None, now, opening_timeout)) {
             let reversed = flow.reverse_tuple();
             let reply = self
                 .flows
                 .get(&reversed, 0)
                 .ok()
                 .map(|value| MeshFlow { tuple: reversed, value });
-            if flow.is_idle(reply.as_ref(), now, opening) {
+            if flow.is_idle(reply.as_ref(), now, opening_timeout) {
                 self.remove(&flow.tuple)?;
                 self.remove(&reversed)?;
                 count += 1;
@@ -418,7 +428,8 @@ fn replace<K: aya::Pod + Ord, V: aya::Pod>(
 
 /// Loads and pins the object's programs, and fills the tail-call map.
 fn load_and_pin(mut object: Ebpf, directory: &Path) -> Result<(), EbpfError> {
-    // The verifier needs tens of milliseconds for each program, while the first container waits.
+    // Load the programs in parallel. The verifier needs tens of milliseconds for each, and the first container is
+    // waiting.
     std::thread::scope(|scope| {
         for (_, program) in object.programs_mut() {
             if let Program::SchedClassifier(classifier) = program {

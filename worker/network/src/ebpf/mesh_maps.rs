@@ -1,6 +1,7 @@
-//! The desired contents of the eBPF maps for published ports, and their conversion to the `layout` types.
+//! Describes the desired contents of the eBPF maps for published ports, and converts them to the `layout` types. Also
+//! interprets the entries that the programs write to the flow table.
 //!
-//! `backends` decides the order in which backend sets are updated.
+//! `backends` decides the order in which backend sets are updated. A field named `link` is an interface index.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -54,10 +55,12 @@ const UDP: u8 = 17;
 /// Flags in a flow's `state` field in `program/mesh_maps.h`.
 const OPENED: u8 = 1;
 const FINISHED: u8 = 2;
-/// Values of `relayed` in `program/mesh_maps.h`: the client connected through another host, or must be distinguished
-/// from one that did.
+/// A value of [`Flow::relayed`]: the client connected to another host, which forwarded its packets here.
 const VIA_OTHER_HOST: u8 = 1;
+/// A value of [`Flow::relayed`]: the client connected to this host, but the task may see the same client address and
+/// port through another host. The connection has an extra entry that tells the two apart.
 const DISAMBIGUATED: u8 = 2;
+/// The value of [`Tuple::asked`] in that extra entry.
 const THIS_HOST: [u8; 2] = [0xff; 2];
 
 impl MeshPort {
@@ -161,7 +164,7 @@ pub(crate) enum PortHalf {
 }
 
 impl BridgeInfo {
-    pub(super) fn value(&self, closed_ports: [u16; 2]) -> layout::Face {
+    pub(super) fn value(&self, closed_ports: [u16; 2]) -> layout::MeshBridge {
         let mtu = u16::try_from(self.mtu).unwrap_or(u16::MAX);
         let [subnet, mask] = network_and_mask(self.subnet);
         let masquerades = match self.masquerades {
@@ -169,16 +172,9 @@ impl BridgeInfo {
             Some(PortHalf::Lower) => 1,
             Some(PortHalf::Upper) => 2,
         };
-        let (subnet6, bits) = match self.subnet6.map(|subnet| (subnet.network().address, subnet.prefix)) {
-            Some((IpAddr::V6(address), prefix)) => (
-                ((address.to_bits() >> 64) as u64).to_be_bytes(),
-                u32::from(prefix.min(64)),
-            ),
-            _ => ([0; 8], 0),
-        };
-        let mask6 = u64::MAX.checked_shl(64 - bits).unwrap_or_default().to_be_bytes();
+        let [subnet6, mask6] = ipv6_prefix_and_mask(self.subnet6);
         let closed_ports = closed_ports.map(Into::into);
-        layout::Face {
+        layout::MeshBridge {
             mac: self.mac.0,
             mtu,
             subnet,
@@ -265,7 +261,7 @@ impl PortKind {
         }
     }
 
-    /// Returns the same value for an ingress tunnel, and zero for any other kind.
+    /// Returns [`Self::number`] for the ingress network's tunnel, and zero for any other kind.
     fn ingress_number(self) -> u16 {
         if matches!(self, Self::MeshTunnel(_)) {
             self.number()
@@ -279,7 +275,8 @@ impl PortKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DirectClients {
     Ebpf,
-    /// The programs must not present a task with source ports that nftables may also use.
+    /// The programs do not see the connections that nftables forwards. For clients of other hosts, they must therefore
+    /// choose source ports that cannot collide with those.
     Nftables,
 }
 
@@ -312,8 +309,8 @@ pub(crate) struct Tunnel {
 /// Maps an interface and a port to an ordered list of source subnets, each with whether it is denied.
 pub(crate) type DenyRules = BTreeMap<(u32, MeshPort), Vec<(Cidr, bool)>>;
 
-pub(super) fn deny_rules_key((link, port): (u32, MeshPort)) -> layout::Judged {
-    layout::Judged {
+pub(super) fn deny_rules_key((link, port): (u32, MeshPort)) -> layout::VerdictsKey {
+    layout::VerdictsKey {
         link,
         port: port.key().port,
     }
@@ -348,10 +345,24 @@ fn network_and_mask(subnet: Cidr) -> [[u8; 4]; 2] {
     }
 }
 
-pub(super) fn port_value((network, kind): (u32, PortKind)) -> layout::PortOf {
-    layout::PortOf {
+/// Returns the first 64 bits of an IPv6 subnet and of its mask, in network byte order. Both are zero without a subnet.
+fn ipv6_prefix_and_mask(subnet: Option<Cidr>) -> [[u8; 8]; 2] {
+    let Some(subnet) = subnet else {
+        return [[0; 8]; 2];
+    };
+    let IpAddr::V6(address) = subnet.network().address else {
+        return [[0; 8]; 2];
+    };
+    let prefix = (address.to_bits() >> 64) as u64;
+    let host_bits = 64 - u32::from(subnet.prefix.min(64));
+    let mask = u64::MAX.checked_shl(host_bits).unwrap_or_default();
+    [prefix.to_be_bytes(), mask.to_be_bytes()]
+}
+
+pub(super) fn port_value((network, kind): (u32, PortKind)) -> layout::BridgePort {
+    layout::BridgePort {
         network,
-        is_tunnel: kind.number().into(),
+        kind: kind.number().into(),
     }
 }
 
@@ -389,7 +400,8 @@ impl Tunnel {
 }
 
 impl MeshFlow {
-    /// Returns the key of the opposite direction.
+    /// Returns the key of the opposite direction. It is this key with source and destination swapped, and with this
+    /// entry's translation applied.
     pub(super) fn reverse_tuple(&self) -> Tuple {
         let Tuple {
             from,
@@ -413,6 +425,7 @@ impl MeshFlow {
             asked: [0; 2],
         };
         match (relayed, self.is_reply()) {
+            // The other host did the DNAT, so only the client's port is translated here.
             (VIA_OTHER_HOST, true) => {
                 // Here the address is the MAC of the node that forwarded the connection, or zero.
                 let asked = match address.0 {
@@ -435,6 +448,7 @@ impl MeshFlow {
                 asked: THIS_HOST,
                 ..reverse
             },
+            // Plain DNAT. A reply's entry has the host's address and port, and a request's entry has the task's.
             (_, true) => Tuple {
                 to: address,
                 to_port: port,
@@ -452,6 +466,7 @@ impl MeshFlow {
         self.tuple.back != 0
     }
 
+    /// Returns the address of the connection's task.
     pub(super) fn task(&self) -> IpAddr {
         match (self.is_reply(), self.value.relayed) {
             (true, _) => self.tuple.from.ip(),
@@ -463,9 +478,12 @@ impl MeshFlow {
     /// Returns whether the flow and its opposite direction, if known, have exceeded their idle timeout. `now` is the
     /// monotonic clock, and `opening` is the timeout for a client's second packet.
     pub(super) fn is_idle(&self, reverse: Option<&Self>, now: Duration, opening: Duration) -> bool {
-        let both = || std::iter::once(self).chain(reverse);
-        let state = both().fold(0, |state, flow| state | flow.value.state);
-        let used = both().map(|flow| flow.value.used).max().unwrap_or_default();
+        let mut state = self.value.state;
+        let mut used = self.value.used;
+        if let Some(reverse) = reverse {
+            state |= reverse.value.state;
+            used = used.max(reverse.value.used);
+        }
         let limit = match self.tuple.protocol {
             TCP if state & FINISHED != 0 => FLOW_IDLE_CLOSING,
             TCP if state & OPENED != 0 => FLOW_IDLE_TCP,
@@ -524,7 +542,10 @@ impl fmt::Display for MeshPort {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let family = if self.family == IpFamily::V6 { " over IPv6" } else { "" };
         write!(out, "{}/{}{family}", self.port, protocol_name(self.protocol))?;
-        self.address.map_or(Ok(()), |address| write!(out, " at {address}"))
+        if let Some(address) = self.address {
+            write!(out, " at {address}")?;
+        }
+        Ok(())
     }
 }
 

@@ -21,6 +21,7 @@ impl Notifier {
     /// Waits for a notification, or returns at once if one arrived since the last call. Cancel safe.
     pub(crate) async fn notified(&mut self) -> io::Result<()> {
         let mut ready = self.0.readable_mut().await?;
+        // Discard the records, so that the buffer has room for later notifications.
         while ready.get_inner_mut().next().is_some() {}
         ready.clear_ready();
         Ok(())

@@ -127,11 +127,14 @@ impl Pins {
     /// Pins a previous build's map in `directory`, if one exists with the same key and value sizes.
     fn share(&self, name: &str, key_bytes: usize, value_bytes: usize, directory: &Path) -> Result<(), EbpfError> {
         for build in self.previous_builds()? {
-            if let Ok(map) = MapData::from_pin(build.join(name))
-                && let Ok(info) = map.info()
-                && info.key_size() as usize == key_bytes
-                && info.value_size() as usize == value_bytes
-            {
+            let Ok(map) = MapData::from_pin(build.join(name)) else {
+                continue;
+            };
+            let Ok(info) = map.info() else {
+                continue;
+            };
+            let has_same_sizes = info.key_size() as usize == key_bytes && info.value_size() as usize == value_bytes;
+            if has_same_sizes {
                 return map.pin(directory.join(name)).map_err(|source| EbpfError::Pin {
                     name: name.to_owned(),
                     source,
@@ -176,7 +179,7 @@ impl Pins {
 
     /// Unpins previous builds, complete or not, which detaches their links.
     pub(super) fn remove_previous_builds(&self) -> Result<(), EbpfError> {
-        let unfinished = self.others(UNFINISHED)?;
+        let unfinished = self.other_directories(&format!("{UNFINISHED}{}-", self.kind))?;
         self.previous_builds()?
             .iter()
             .chain(&unfinished)
@@ -185,11 +188,11 @@ impl Pins {
 
     /// Returns the pin directories of previous builds.
     pub(super) fn previous_builds(&self) -> Result<Vec<PathBuf>, EbpfError> {
-        self.others("")
+        self.other_directories(&format!("{}-", self.kind))
     }
 
-    fn others(&self, prefix: &str) -> Result<Vec<PathBuf>, EbpfError> {
-        let name_prefix = format!("{prefix}{}-", self.kind);
+    /// Returns the pin directories whose names start with `name_prefix`, except this build's own.
+    fn other_directories(&self, name_prefix: &str) -> Result<Vec<PathBuf>, EbpfError> {
         let is_other_build = |path: &PathBuf| {
             let name = path.file_name().unwrap_or_default().as_encoded_bytes();
             name.starts_with(name_prefix.as_bytes()) && *path != self.directory
@@ -229,6 +232,7 @@ pub(super) fn pin_classifier(object: &mut Ebpf, name: &'static str, directory: &
     })
 }
 
+/// Finds an object's program by name, as the program type `P`.
 pub(super) fn program<'a, P>(object: &'a mut Ebpf, name: &'static str) -> Result<&'a mut P, EbpfError>
 where
     &'a mut P: TryFrom<&'a mut aya::programs::Program, Error = ProgramError>,
@@ -259,7 +263,7 @@ pub(crate) fn remove_programs(exec_root: &Path) -> Result<(), EbpfError> {
     let root = exec_root.join("bpf");
     if is_mounted(&root) {
         builds(&root)?.iter().try_for_each(|path| remove_directory(path))?;
-        // It is mounted twice if two daemons started at the same time.
+        // Unmount repeatedly, because bpffs is mounted twice if two daemons started at the same time.
         while umount2(&root, MntFlags::MNT_DETACH).is_ok() {}
     }
     match fs::remove_dir(&root) {
@@ -326,6 +330,7 @@ pub(super) fn ignore_missing(outcome: Result<(), MapError>) -> Result<(), MapErr
     }
 }
 
+/// Returns a function for `map_err` that reports a failed file operation.
 pub(super) fn file(what: &'static str) -> impl FnOnce(io::Error) -> EbpfError {
     move |source| EbpfError::File {
         what: what.to_owned(),

@@ -1,5 +1,5 @@
-//! The per-CPU map in which the programs for published ports count traffic. They count only the ports that have an
-//! entry.
+//! Manages the per-CPU map in which the programs for published ports count traffic. They count only the ports that have
+//! an entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -22,6 +22,7 @@ impl CounterMap {
             what: "update the port counters".to_owned(),
             source,
         };
+        // The programs count both IP families under the port's IPv4 key.
         let supported = ports.iter().filter_map(|port| MeshPort::new((IpFamily::V4, *port)));
         let desired: BTreeSet<layout::Port> = supported.map(|port| port.key().port).collect();
         let present: BTreeSet<layout::Port> = self.0.keys().collect::<Result<_, _>>().map_err(failed)?;
@@ -43,7 +44,8 @@ impl CounterMap {
     pub(crate) fn read(&self) -> Result<BTreeMap<PortKey, PortCounters>, MapError> {
         let mut found: BTreeMap<PortKey, PortCounters> = BTreeMap::new();
         for entry in &self.0 {
-            let (port, cpus) = entry?;
+            let (port, per_cpu) = entry?;
+            // Add a wildcard address, so that the key can be decoded like that of a published port.
             let front = layout::Front {
                 port,
                 address: layout::Address::default(),
@@ -52,7 +54,7 @@ impl CounterMap {
                 continue;
             };
             let sum = found.entry((protocol, port)).or_default();
-            for cpu in cpus.iter() {
+            for cpu in per_cpu.iter() {
                 *sum += PortCounters {
                     connections: cpu.connections,
                     received_bytes: cpu.received,

@@ -1,4 +1,5 @@
-//! Attaches the program that readdresses a task's replies on kernels without the nftables egress hook.
+//! Attaches the program that sends a task's replies back to the host that forwarded the request, by rewriting their
+//! destination MAC address. It is needed on kernels without the nftables egress hook (see `firewall::container`).
 //!
 //! The program has no maps and lives as long as the interface, so nothing is pinned.
 

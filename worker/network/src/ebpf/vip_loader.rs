@@ -71,7 +71,9 @@ const MAPS: Maps = Maps {
     persistent: &[
         ("choices", size_of::<SocketFlow>(), size_of::<Choice>()),
         ("senders", size_of::<SocketFlow>(), size_of::<Address>()),
+        // The key and value sizes of `peers` in `program/vip.bpf.c`, whose types have no Rust mirror.
         ("peers", 4, 36),
+        // A namespace cookie, and a byte without meaning.
         ("sctp_spaces", 8, 1),
     ],
 };
@@ -133,18 +135,18 @@ impl VipPrograms {
 
     /// Reads the virtual IP maps.
     pub(crate) fn vips(&self) -> Result<VipTables, EbpfError> {
-        let read = |source| EbpfError::Map {
+        let read_failed = |source| EbpfError::Map {
             what: "read the virtual IP maps".to_owned(),
             source,
         };
         let mut services = BTreeMap::new();
         for entry in &self.services {
-            let (address, value) = entry.map_err(read)?;
+            let (address, value) = entry.map_err(read_failed)?;
             services.insert(address.ip(), ServiceEntry::from_value(value));
         }
         let mut slots = BTreeMap::new();
         for entry in &self.slots {
-            let (key, value) = entry.map_err(read)?;
+            let (key, value) = entry.map_err(read_failed)?;
             slots.insert(key, value.task.ip());
         }
         Ok(VipTables::from_maps(services, slots))
@@ -152,27 +154,28 @@ impl VipPrograms {
 
     /// Reads the registered namespaces, by cookie.
     pub(crate) fn namespaces(&self) -> Result<BTreeMap<u64, NetnsEntry>, EbpfError> {
-        let read = |source| EbpfError::Map {
+        let read_failed = |source| EbpfError::Map {
             what: "read the namespaces".to_owned(),
             source,
         };
-        self.namespaces
-            .iter()
-            .map(|entry| {
-                entry
-                    .map(|(cookie, value)| (cookie, NetnsEntry::from_value(value)))
-                    .map_err(read)
-            })
-            .collect()
+        let mut namespaces = BTreeMap::new();
+        for entry in &self.namespaces {
+            let (cookie, value) = entry.map_err(read_failed)?;
+            namespaces.insert(cookie, NetnsEntry::from_value(value));
+        }
+        Ok(namespaces)
     }
 
     /// Returns the cookies of the namespaces in which an SCTP socket was opened.
     pub(crate) fn sctp_namespaces(&self) -> Result<BTreeSet<u64>, EbpfError> {
-        let read = |source| EbpfError::Map {
+        let read_failed = |source| EbpfError::Map {
             what: "read the namespaces".to_owned(),
             source,
         };
-        self.sctp_namespaces.keys().collect::<Result<_, _>>().map_err(read)
+        self.sctp_namespaces
+            .keys()
+            .collect::<Result<_, _>>()
+            .map_err(read_failed)
     }
 
     /// Returns a notifier that fires when another namespace starts to use SCTP.
@@ -221,14 +224,14 @@ impl VipPrograms {
 
     /// Removes all bridges except these from the map.
     pub(crate) fn retain_bridges(&mut self, indices: &BTreeSet<u32>) -> Result<(), EbpfError> {
-        let changed = |source| EbpfError::Map {
+        let removal_failed = |source| EbpfError::Map {
             what: "remove deleted bridges".to_owned(),
             source,
         };
-        let known: Vec<u32> = self.bridges.keys().collect::<Result<_, _>>().map_err(changed)?;
+        let known: Vec<u32> = self.bridges.keys().collect::<Result<_, _>>().map_err(removal_failed)?;
         let stale = known.iter().filter(|index| !indices.contains(*index));
         for index in stale {
-            ignore_missing(self.bridges.remove(index)).map_err(changed)?;
+            ignore_missing(self.bridges.remove(index)).map_err(removal_failed)?;
         }
         Ok(())
     }
@@ -242,20 +245,20 @@ impl VipPrograms {
 impl FlowTable {
     /// Removes the flows to these tasks, so that they choose a new backend.
     pub(crate) fn forget(&mut self, tasks: &BTreeSet<IpAddr>) -> Result<(), EbpfError> {
-        let read = |source| EbpfError::Map {
+        let read_failed = |source| EbpfError::Map {
             what: "read the UDP flow map".to_owned(),
             source,
         };
         let mut stale = Vec::new();
         for entry in &self.choices {
-            let (flow, choice) = entry.map_err(read)?;
+            let (flow, choice) = entry.map_err(read_failed)?;
             if tasks.contains(&choice.task.ip()) {
                 stale.push(flow);
             }
         }
         stale
             .iter()
-            .try_for_each(|flow| ignore_missing(self.choices.remove(flow)).map_err(read))
+            .try_for_each(|flow| ignore_missing(self.choices.remove(flow)).map_err(read_failed))
     }
 }
 
@@ -272,7 +275,8 @@ fn attach_and_pin(mut object: Ebpf, directory: &Path) -> Result<(), EbpfError> {
         let failed = |what| move |source| EbpfError::Program { what, name, source };
         let hook: &mut CgroupSockAddr = program(&mut object, name)?;
         hook.load().map_err(failed("load"))?;
-        // BPF links always allow multiple programs, so those of other software stay attached.
+        // `Single` only means that no flags are passed. BPF links always allow multiple programs, so those of other
+        // software stay attached.
         let attached = hook
             .attach(&cgroup, CgroupAttachMode::Single)
             .map_err(failed("attach"))?;
@@ -312,10 +316,10 @@ fn pin_link(link: impl TryInto<FdLink>, name: &str, directory: &Path) -> Result<
 /// Returns the mount point of the root of the cgroup2 hierarchy.
 fn cgroup_root() -> Result<PathBuf, EbpfError> {
     let mounts = shoal_fs::mount_table::read().map_err(file("list mounts"))?;
-    let first = mounts
+    let cgroup2_root = mounts
         .into_iter()
         .rfind(|mount| mount.file_system == "cgroup2" && mount.root == Path::new("/"));
-    first
+    cgroup2_root
         .map(|mount| mount.point)
         .ok_or(EbpfError::Missing("no cgroup2 file system is mounted"))
 }

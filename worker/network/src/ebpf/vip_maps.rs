@@ -61,7 +61,7 @@ impl From<Vec<SetChange<IpAddr, NetworkNumber>>> for TablePlan {
     }
 }
 
-/// One change of a map.
+/// One change of a map. A `cookie` is the kernel's unique number for a network namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TableChange {
     Vip(SetChange<IpAddr, NetworkNumber>),
@@ -85,6 +85,7 @@ impl ServiceEntry {
 
 impl NetnsEntry {
     pub(super) fn value(&self) -> layout::Space {
+        // Two zero ports mean that the namespace has no resolver.
         let (udp, tcp) = self.resolver.map_or((0, 0), |ports| (ports.udp, ports.tcp));
         let count = self.networks.len().min(ATTACHMENTS_MAX) as u32;
         let networks = std::array::from_fn(|index| self.networks.get(index).map_or(0, |network| network.0));
@@ -99,7 +100,12 @@ impl NetnsEntry {
     pub(super) fn from_value(value: layout::Space) -> Self {
         let udp = value.udp.get();
         let tcp = value.tcp.get();
-        let resolver = (udp != 0 || tcp != 0).then_some(ResolverPorts { udp, tcp });
+        let has_resolver = udp != 0 || tcp != 0;
+        let resolver = if has_resolver {
+            Some(ResolverPorts { udp, tcp })
+        } else {
+            None
+        };
         Self {
             resolver,
             networks: value
@@ -134,10 +140,10 @@ impl fmt::Display for TableChange {
             Self::Namespace { cookie, entry } => {
                 let networks: Vec<String> = entry.networks.iter().map(NetworkNumber::to_string).collect();
                 write!(out, "register namespace {cookie} on {}", networks.join(" "))?;
-                let resolver = entry.resolver;
-                resolver.map_or(Ok(()), |ports| {
-                    write!(out, " resolver udp {} tcp {}", ports.udp, ports.tcp)
-                })
+                if let Some(ports) = entry.resolver {
+                    write!(out, " resolver udp {} tcp {}", ports.udp, ports.tcp)?;
+                }
+                Ok(())
             }
             Self::NamespaceRemoved { cookie } => write!(out, "remove namespace {cookie}"),
         }

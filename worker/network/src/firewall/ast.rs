@@ -1,6 +1,9 @@
 //! The subset of the nftables rule language that the data path uses, and transactions of changes.
 //!
 //! Values print in `nft` syntax. `netlink` handles registers and attribute numbers.
+//!
+//! A `&'static str` in a match or an action is the name of a set or map, unless the variant is about a name prefix. A
+//! *link* is a network interface.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -48,7 +51,7 @@ pub(crate) enum IpFamily {
     V6,
 }
 
-/// One change of a table.
+/// One change of a table. A variant that is only a noun, such as `Table` or `Chain`, adds that object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Change {
     Table,
@@ -142,6 +145,7 @@ pub(crate) struct Rule {
     pub(crate) action: Action,
 }
 
+/// A condition of a rule. `In` and `Out` at the start of a name refer to the packet's input and output interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Match {
     Ipv4,

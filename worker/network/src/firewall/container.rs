@@ -1,7 +1,6 @@
-//! The nftables tables in a container's namespace that send each reply back to the host that forwarded the request, and
-//! keep tasks from reaching each other over the ingress network.
-//! Hosts that forward published ports with eBPF do this outside the namespace (`ebpf/program/mesh_relayed.h`), without
-//! conntrack.
+//! Builds the nftables tables in a container's namespace. They send each reply back to the host that forwarded the
+//! request, and keep tasks from reaching each other over the ingress network. Hosts that forward published ports with
+//! eBPF do this outside the namespace instead (`ebpf/program/mesh_relayed.h`), without conntrack.
 //!
 //! A published port preserves the client's address, so a reply cannot be routed by its destination. Each host's MAC
 //! address on the ingress network is derived from its IP address there ([`MacAddress`](crate::MacAddress)). The source
@@ -40,68 +39,99 @@ pub(crate) fn container_rules(
     addresses: impl Iterator<Item = (Cidr, IpAddr)>,
     reply_hook: ReplyHook,
 ) -> Vec<Transaction> {
-    let chain = |name: &str, hook: Hook, priority: i32, is_nat: bool| Change::Chain {
-        name: name.to_owned(),
-        hook: Some(ChainHook { hook, priority, is_nat }),
-    };
-    let rule = |chain: &str, matches: Vec<Match>, action: Action| {
-        Change::Rule(Rule {
-            chain: chain.to_owned(),
-            matches,
-            action,
-        })
-    };
-    let incoming = || Match::InLink(link.to_owned());
-    let tracking = [
-        // Runs before the conntrack lookup.
-        chain("sorting", Hook::Prerouting, -300, false),
-        rule("sorting", vec![incoming()], Action::ZoneFromSourceMac),
-        chain("arriving", Hook::Prerouting, -150, false),
-        rule("arriving", vec![incoming(), Match::New], Action::CtMarkFromSourceMac),
-        // An empty NAT chain is enough to make the kernel resolve colliding reply tuples.
-        chain("telling-apart", Hook::Input, 100, true),
-    ];
-    let marking = rule(
-        "leaving",
-        vec![Match::OutLink(link.to_owned()), Match::Reply],
-        Action::MarkFromCtMark,
-    );
-    let tracks = reply_hook != ReplyHook::Missing;
-    let mut inet = vec![Change::Table];
-    if tracks {
-        inet.extend(tracking);
-    }
-    inet.push(chain("leaving", Hook::Postrouting, -150, false));
-    if tracks {
-        inet.push(marking);
-    }
-    // The ingress network is for client traffic only, so tasks must not connect to each other over it.
-    for (own, host) in addresses {
-        let out = Match::OutLink(link.to_owned());
-        let family = IpFamily::of(host).packet_match();
-        for (to, action) in [(Cidr::host(host), Action::Accept), (own.network(), Action::Drop)] {
-            inet.push(rule(
-                "leaving",
-                vec![out.clone(), Match::New, family.clone(), Match::DestinationIn(to)],
-                action,
-            ));
-        }
-    }
-    let netdev = vec![
-        Change::Table,
-        chain("answers", Hook::Egress(link.to_owned()), 0, false),
-        rule("answers", vec![Match::Marked], Action::DestinationMacFromMark),
-    ];
-    let table = |family, changes| Transaction {
-        family,
-        table: TABLE.to_owned(),
-        changes,
-    };
-    let mut tables = vec![table(Family::Inet, inet)];
+    let mut tables = vec![inet_table(link, addresses, reply_hook)];
     if reply_hook == ReplyHook::Nftables {
-        tables.push(table(Family::Netdev, netdev));
+        tables.push(egress_table(link));
     }
     tables
+}
+
+/// Returns the table that isolates the task and, unless nothing could use the mark, marks each reply with its host.
+fn inet_table(link: &str, addresses: impl Iterator<Item = (Cidr, IpAddr)>, reply_hook: ReplyHook) -> Transaction {
+    let incoming = Match::InLink(link.to_owned());
+    let outgoing = Match::OutLink(link.to_owned());
+    let tracks_hosts = reply_hook != ReplyHook::Missing;
+    let mut changes = vec![Change::Table];
+    if tracks_hosts {
+        changes.extend([
+            // Runs before the conntrack lookup.
+            filter_chain("sorting", Hook::Prerouting, -300),
+            rule("sorting", vec![incoming.clone()], Action::ZoneFromSourceMac),
+            filter_chain("arriving", Hook::Prerouting, -150),
+            rule("arriving", vec![incoming, Match::New], Action::CtMarkFromSourceMac),
+            // An empty NAT chain is enough to make the kernel resolve colliding reply tuples.
+            Change::Chain {
+                name: "telling-apart".to_owned(),
+                hook: Some(ChainHook {
+                    hook: Hook::Input,
+                    priority: 100,
+                    is_nat: true,
+                }),
+            },
+        ]);
+    }
+    changes.push(filter_chain("leaving", Hook::Postrouting, -150));
+    if tracks_hosts {
+        changes.push(rule(
+            "leaving",
+            vec![outgoing.clone(), Match::Reply],
+            Action::MarkFromCtMark,
+        ));
+    }
+    // The ingress network is for client traffic only. A task may connect to its host, but to nothing else on it.
+    for (task_address, host) in addresses {
+        let family = IpFamily::of(host).packet_match();
+        for (destination, action) in [
+            (Cidr::host(host), Action::Accept),
+            (task_address.network(), Action::Drop),
+        ] {
+            let matches = vec![
+                outgoing.clone(),
+                Match::New,
+                family.clone(),
+                Match::DestinationIn(destination),
+            ];
+            changes.push(rule("leaving", matches, action));
+        }
+    }
+    Transaction {
+        family: Family::Inet,
+        table: TABLE.to_owned(),
+        changes,
+    }
+}
+
+/// Returns the table that writes a reply's mark into its destination MAC address.
+fn egress_table(link: &str) -> Transaction {
+    let changes = vec![
+        Change::Table,
+        filter_chain("answers", Hook::Egress(link.to_owned()), 0),
+        rule("answers", vec![Match::Marked], Action::DestinationMacFromMark),
+    ];
+    Transaction {
+        family: Family::Netdev,
+        table: TABLE.to_owned(),
+        changes,
+    }
+}
+
+fn filter_chain(name: &str, hook: Hook, priority: i32) -> Change {
+    Change::Chain {
+        name: name.to_owned(),
+        hook: Some(ChainHook {
+            hook,
+            priority,
+            is_nat: false,
+        }),
+    }
+}
+
+fn rule(chain: &str, matches: Vec<Match>, action: Action) -> Change {
+    Change::Rule(Rule {
+        chain: chain.to_owned(),
+        matches,
+        action,
+    })
 }
 
 #[cfg(test)]

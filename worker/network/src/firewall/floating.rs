@@ -1,7 +1,8 @@
-//! The tables for the connections to a floating address that began on another host.
+//! Builds the tables that handle TCP connections to a floating address that began while another host held the address.
 //!
-//! During a handover their packets go to the previous holder, which replies to the clients directly. Otherwise they are
-//! reset. For a published port that takes a rule, because a task's own reset would not find its way back.
+//! During a handover their packets go to the previous holder, which replies to the clients directly. Otherwise the
+//! connections are reset. On a published port, a rule must send that reset, because a task's own reset would not find
+//! its way back to the client.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,13 +11,15 @@ use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::{Action, ChainHook, Change, Family, Hook, IpFamily, Match, NextHop, Rule, Transaction};
 
-/// Each floating address of this host, with the way to its previous holder.
+/// Each floating address of this host, with the next hop towards its previous holder. That is `None` unless a handover
+/// is in progress.
 pub(crate) type NextHops = BTreeMap<IpAddr, Option<NextHop>>;
 
 /// After conntrack, and before DNAT and the host's firewall.
 const PRIORITY: i32 = -150;
 
-/// Recreates one family's table, or only deletes it if it would be empty. The `inet` family has no `dup`.
+/// Recreates one IP family's table, or only deletes it if it would be empty. Each family has its own table, because
+/// nftables does not support the `dup` statement in an `inet` table.
 pub(crate) fn floating_rules(table: &str, family: IpFamily, next_hops: &NextHops) -> Transaction {
     let mut changes = vec![Change::Table, Change::TableRemoved];
     for (&address, next_hop) in next_hops {
@@ -45,8 +48,8 @@ pub(crate) fn floating_rules(table: &str, family: IpFamily, next_hops: &NextHops
     }
 }
 
-/// Returns a rule for the TCP connections whose start this host has not seen. Its table and chain come first, which
-/// changes nothing if they exist.
+/// Returns a rule for the TCP connections whose start this host has not seen. It is preceded by changes that add its
+/// table and chain, which have no effect if those exist.
 fn midstream_rule(chain: &str, hook: Hook, destination: Match, action: Action) -> [Change; 3] {
     let hook = ChainHook {
         hook,

@@ -1,9 +1,8 @@
-//! The table that keeps a host from routing between its other networks after Shoal has enabled IP forwarding.
+//! Builds the table that keeps a host from routing between its other networks after Shoal has enabled IP forwarding.
 //!
-//! There is one for each IP version. It belongs to the host and not to one network thread, so it recognizes Shoal's bridges
-//! by their link group, which covers custom bridge names and other Shoal daemons too. No rule in another table can override
-//! a drop in this one. It therefore also accepts dockerd's traffic, and bridged frames, which br_netfilter passes to the
-//! same hook.
+//! There is one table for each IP version, which all Shoal daemons on the host share. It recognizes their bridges by
+//! their link group, which also covers custom bridge names. No rule in another table can override a drop in this table.
+//! It must therefore also accept dockerd's traffic, and bridged frames, which br_netfilter passes to the same hook.
 
 use std::collections::BTreeSet;
 
@@ -23,21 +22,25 @@ const SAME_BRIDGE: &str = "same_bridge";
 
 /// Creates or replaces the table. `links` names the host's interfaces.
 pub(crate) fn forwarding_rules(family: IpFamily, links: &BTreeSet<String>) -> Transaction {
+    // Docker's bridges are matched by the prefix `br-`, so the host's own interfaces with that prefix are excluded by
+    // name.
     let lookalikes = links
         .iter()
         .filter(|name| name.starts_with("br-") && !is_docker_bridge(name));
     let lookalikes = lookalikes.take(DOCKER_LOOKALIKES_MAX).cloned();
+    let mut from_docker_bridge = vec![Match::InLinkPrefix("br-")];
+    let mut to_docker_bridge = vec![Match::OutLinkPrefix("br-")];
+    for name in lookalikes {
+        from_docker_bridge.push(Match::InLinkNot(name.clone()));
+        to_docker_bridge.push(Match::OutLinkNot(name));
+    }
     let accepted = [
         vec![Match::InGroup(BRIDGE_GROUP)],
         vec![Match::OutGroup(BRIDGE_GROUP)],
         vec![Match::InLinkPrefix("docker")],
         vec![Match::OutLinkPrefix("docker")],
-        std::iter::once(Match::InLinkPrefix("br-"))
-            .chain(lookalikes.clone().map(Match::InLinkNot))
-            .collect(),
-        std::iter::once(Match::OutLinkPrefix("br-"))
-            .chain(lookalikes.map(Match::OutLinkNot))
-            .collect(),
+        from_docker_bridge,
+        to_docker_bridge,
     ];
     let rule = |matches, action| {
         Change::Rule(Rule {
@@ -67,6 +70,7 @@ pub(crate) fn forwarding_rules(family: IpFamily, links: &BTreeSet<String>) -> Tr
         .changes
         .extend(accepted.map(|matches| rule(matches, Action::Accept)));
     transaction.changes.extend([
+        // These two rules accept frames that enter and leave by the same bridge.
         rule(vec![Match::InBridge], Action::AddInLinkPair(SAME_BRIDGE)),
         rule(vec![Match::LinksAmong(SAME_BRIDGE)], Action::Accept),
         rule(Vec::new(), Action::Drop),

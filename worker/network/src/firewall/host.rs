@@ -3,6 +3,16 @@
 //! [`HostRules`] is the desired state. [`HostRules::rebuild`] recreates the table in one transaction, and
 //! [`HostRules::difference`] updates it incrementally. Published ports without a backend are rejected explicitly, so
 //! that a drop rule in the host firewall cannot make a client wait.
+//!
+//! The base chains are:
+//! - `arriving` and `opening`: DNAT published ports, for other hosts' packets and for this host's own.
+//! - `leaving`: source NAT.
+//! - `guard` and `entering`: keep traffic out of the container subnets, before and after DNAT.
+//! - `refusing`: rejects ports without a backend.
+//! - `refusing-some`: mirrors the host firewall's deny rules.
+//! - `tunnel`: confines encrypted networks to the WireGuard device.
+//! - `overlay-in` and `overlay-out`: handle VXLAN packets before conntrack.
+//! - `homing`: marks replies to ::1.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -65,9 +75,11 @@ pub(crate) struct TunnelGuard {
     pub(crate) port: u16,
 }
 
-/// The names of the maps for ports of individual containers: on all host addresses, and on a specific one.
+/// The names of the IPv4 and IPv6 maps for the ports that individual containers publish on all host addresses.
 pub(crate) const HOST_PORTS: [&str; 2] = ["host_ports", "host_ports6"];
+/// The same for ports that are published on one host address.
 pub(crate) const HOST_ADDRESS_PORTS: [&str; 2] = ["host_address_ports", "host_address_ports6"];
+/// The names of the IPv4 and IPv6 chains that look a packet up in the port maps.
 const PUBLISHED: [&str; 2] = ["published", "published6"];
 /// The chain for mirrored deny rules. It runs after conntrack and before DNAT.
 const DENY_CHAIN: &str = "refusing-some";
@@ -94,7 +106,9 @@ impl HostRules {
         changes.extend(local_rules(&self.locals));
         changes.extend(self.tunnel_rules());
         changes.extend(self.overlay_rules());
-        changes.extend(self.leak_rule());
+        if let Some(leak_rule) = self.leak_rule() {
+            changes.push(leak_rule);
+        }
         changes.extend(self.verdict_rules());
         changes.extend(HostRules::default().port_changes(self).into_iter().flatten());
         Transaction {
@@ -105,7 +119,7 @@ impl HostRules {
     }
 
     /// Returns three transactions that turn this table into `newer`; some may be empty. See
-    /// [`VipRules::difference`](super::VipRules::difference) for why there are three.
+    /// [`vip_changes`](super::vip_changes) for why there are three.
     pub(crate) fn difference(&self, newer: &HostRules, table: &str) -> [Transaction; 3] {
         let [mut changes, elements, removed] = self.port_changes(newer);
         let has_same_isolation = self.isolated == newer.isolated && self.exceptions == newer.exceptions;
@@ -126,7 +140,9 @@ impl HostRules {
         if self.overlay_port != newer.overlay_port || self.tunnel != newer.tunnel {
             changes.extend(OVERLAY_CHAINS.map(|name| Change::ChainEmptied { name: name.to_owned() }));
             changes.extend(newer.overlay_rules());
-            changes.extend(newer.leak_rule());
+            if let Some(leak_rule) = newer.leak_rule() {
+                changes.push(leak_rule);
+            }
         }
         if self.verdicts != newer.verdicts {
             changes.push(Change::ChainEmptied {
@@ -185,20 +201,20 @@ impl HostRules {
     /// Returns each chain's expected kernel use count: its rules plus the references to it.
     pub(crate) fn chains(&self) -> BTreeMap<String, u32> {
         let mut chains = BTreeMap::new();
-        let mut uses = |name: &str, count| *chains.entry(name.to_owned()).or_insert(0) += count;
+        let mut add_uses = |name: &str, count| *chains.entry(name.to_owned()).or_insert(0) += count;
         for change in self.rebuild("").changes {
             match change {
-                Change::Chain { name, .. } => uses(&name, 0),
+                Change::Chain { name, .. } => add_uses(&name, 0),
                 Change::Rule(rule) => {
-                    uses(&rule.chain, 1);
+                    add_uses(&rule.chain, 1);
                     if let Action::Jump(chain) = &rule.action {
-                        uses(chain, 1);
+                        add_uses(chain, 1);
                     }
                 }
                 Change::Elements { elements, .. } => {
                     for element in elements {
                         if let ElementValue::Chain(chain) = &element.value {
-                            uses(chain, 1);
+                            add_uses(chain, 1);
                         }
                     }
                 }
@@ -268,13 +284,13 @@ impl HostRules {
 
     /// Returns the rules that exempt VXLAN packets from conntrack and check them for spoofing.
     fn overlay_rules(&self) -> Vec<Change> {
-        let to = |port| vec![Match::Transport(PortProtocol::Udp), Match::DestinationPort(port)];
+        let udp_to = |port| vec![Match::Transport(PortProtocol::Udp), Match::DestinationPort(port)];
         let Some(port) = self.overlay_port else {
             return Vec::new();
         };
-        let guarded = |port| rule(OVERLAY_IN, to(port), Action::Jump(ANTI_SPOOF_CHAIN.to_owned()));
-        let untracked = OVERLAY_CHAINS.map(|chain| rule(chain, to(port), Action::Untracked));
-        [TunnelDevice::unencrypted_ports(port).map(guarded), untracked].concat()
+        let spoof_check = |port| rule(OVERLAY_IN, udp_to(port), Action::Jump(ANTI_SPOOF_CHAIN.to_owned()));
+        let untracked = OVERLAY_CHAINS.map(|chain| rule(chain, udp_to(port), Action::Untracked));
+        [TunnelDevice::unencrypted_ports(port).map(spoof_check), untracked].concat()
     }
 
     /// Drops containers' packets to a VXLAN port on any host, because they could inject any frame into any network.
@@ -293,6 +309,7 @@ impl HostRules {
         let mut changes = Vec::new();
         let mut ports = self.verdicts.iter().peekable();
         while let Some((&(family, (protocol, first)), verdicts)) = ports.next() {
+            // Extend the range for as long as the next port has the same verdicts.
             let mut last = first;
             while let Some(next) = last.checked_add(1)
                 && ports.peek() == Some(&(&(family, (protocol, next)), verdicts))
@@ -306,16 +323,7 @@ impl HostRules {
                 Match::DestinationPorts(first, last)
             };
             for verdict in verdicts {
-                let mut matches: Vec<Match> = verdict.link.iter().cloned().map(Match::InLink).collect();
-                matches.extend([Match::InLinkNot("lo".to_owned()), Match::New, Match::DestinationLocal]);
-                matches.push(family.packet_match());
-                if verdict.source.prefix > 0 {
-                    matches.push(Match::SourceIn(verdict.source));
-                }
-                matches.extend(verdict.destination.map(Match::DestinationIn));
-                matches.extend([Match::Transport(protocol), port.clone()]);
-                let action = if verdict.denied { Action::Drop } else { Action::Accept };
-                changes.push(rule(DENY_CHAIN, matches, action));
+                changes.push(verdict_rule(verdict, family, protocol, port.clone()));
             }
         }
         changes
@@ -375,6 +383,7 @@ impl HostRules {
                 changes.push(rule("leaving", matches, Action::Masquerade));
                 continue;
             }
+            // A reply to a container on the same bridge, or to a loopback address, would bypass this host's NAT.
             let loopback = if family == IpFamily::V4 { LOOPBACK } else { LOOPBACK6 };
             for source in [range.subnet, loopback] {
                 let back = Match::OutLink(range.link.clone());
@@ -386,23 +395,38 @@ impl HostRules {
     }
 }
 
+/// Returns the rule that applies one verdict to new connections to `ports`.
+fn verdict_rule(verdict: &PortVerdict, family: IpFamily, protocol: PortProtocol, ports: Match) -> Change {
+    let mut matches = Vec::new();
+    if let Some(link) = &verdict.link {
+        matches.push(Match::InLink(link.clone()));
+    }
+    matches.extend([Match::InLinkNot("lo".to_owned()), Match::New, Match::DestinationLocal]);
+    matches.push(family.packet_match());
+    if verdict.source.prefix > 0 {
+        matches.push(Match::SourceIn(verdict.source));
+    }
+    if let Some(destination) = verdict.destination {
+        matches.push(Match::DestinationIn(destination));
+    }
+    matches.extend([Match::Transport(protocol), ports]);
+    let action = if verdict.denied { Action::Drop } else { Action::Accept };
+    rule(DENY_CHAIN, matches, action)
+}
+
 /// Returns the chains, sets and rules that always exist.
 fn skeleton() -> Vec<Change> {
-    let base = |name: &str, hook: Hook, priority: i32, is_nat: bool| Change::Chain {
-        name: name.to_owned(),
-        hook: Some(ChainHook { hook, priority, is_nat }),
-    };
     let mut changes = vec![
-        base("arriving", Hook::Prerouting, -100, true),
-        base("opening", Hook::Output, -100, true),
-        base("leaving", Hook::Postrouting, 100, true),
-        base("guard", Hook::Prerouting, -300, false),
-        base("entering", Hook::Forward, -10, false),
-        base("tunnel", Hook::Prerouting, -300, false),
-        base("refusing", Hook::Input, -10, false),
-        base(DENY_CHAIN, Hook::Prerouting, -110, false),
-        base(OVERLAY_IN, Hook::Prerouting, -300, false),
-        base(OVERLAY_OUT, Hook::Output, -300, false),
+        nat_chain("arriving", Hook::Prerouting, -100),
+        nat_chain("opening", Hook::Output, -100),
+        nat_chain("leaving", Hook::Postrouting, 100),
+        filter_chain("guard", Hook::Prerouting, -300),
+        filter_chain("entering", Hook::Forward, -10),
+        filter_chain("tunnel", Hook::Prerouting, -300),
+        filter_chain("refusing", Hook::Input, -10),
+        filter_chain(DENY_CHAIN, Hook::Prerouting, -110),
+        filter_chain(OVERLAY_IN, Hook::Prerouting, -300),
+        filter_chain(OVERLAY_OUT, Hook::Output, -300),
         Change::Chain {
             name: ANTI_SPOOF_CHAIN.to_owned(),
             hook: None,
@@ -415,7 +439,7 @@ fn skeleton() -> Vec<Change> {
             Action::Accept,
         ),
         // If replies are translated back to ::1 before they leave a bridge, mark them for forwarding to loopback.
-        base("homing", Hook::Prerouting, -50, false),
+        filter_chain("homing", Hook::Prerouting, -50),
         rule(
             "homing",
             vec![Match::Ipv6, Match::DestinationIn(LOOPBACK6), Match::Reply],
@@ -457,7 +481,7 @@ fn family_skeleton(family: IpFamily) -> [Change; 13] {
             name: published.to_owned(),
             hook: None,
         },
-        // Without the match, nft cannot load its own listing of this rule.
+        // The family match is redundant, but without it `nft` cannot load its own listing of this rule.
         rule(
             published,
             vec![family.packet_match()],
@@ -474,6 +498,28 @@ fn family_skeleton(family: IpFamily) -> [Change; 13] {
         ),
         rule("refusing", is_refused(&[Match::New]), Action::Unreachable),
     ]
+}
+
+fn nat_chain(name: &str, hook: Hook, priority: i32) -> Change {
+    Change::Chain {
+        name: name.to_owned(),
+        hook: Some(ChainHook {
+            hook,
+            priority,
+            is_nat: true,
+        }),
+    }
+}
+
+fn filter_chain(name: &str, hook: Hook, priority: i32) -> Change {
+    Change::Chain {
+        name: name.to_owned(),
+        hook: Some(ChainHook {
+            hook,
+            priority,
+            is_nat: false,
+        }),
+    }
 }
 
 fn rule(chain: impl Into<String>, matches: Vec<Match>, action: Action) -> Change {
@@ -501,9 +547,10 @@ fn host_port_set(address: Option<IpAddr>, (family, _): FamilyPort) -> &'static s
 
 fn host_port_element(address: Option<IpAddr>, family_port: FamilyPort, target: Target) -> Element {
     let (_, (protocol, port)) = family_port;
-    let key = address.map_or(port_key(family_port), |address| {
-        Key::AddressPort(address, protocol, port)
-    });
+    let key = match address {
+        Some(address) => Key::AddressPort(address, protocol, port),
+        None => port_key(family_port),
+    };
     let (target_address, target_port) = target;
     Element::new(key).with(ElementValue::Target(target_address, target_port))
 }

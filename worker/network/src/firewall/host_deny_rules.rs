@@ -7,6 +7,10 @@
 //! Rules are evaluated in order, for a client's first packet. The supported matches are family, protocol, port, source,
 //! destination and interface. A rule with any other match (a rate limit, for example) neither accepts nor denies.
 //! `netlink` reads the rules from the kernel.
+//!
+//! The evaluation has two stages. First, each input chain is reduced to a list of *decisions* for the port, of which
+//! the first match wins. Then the lists are merged into one list of *verdicts*, ordered from the most specific to the
+//! most general.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -117,6 +121,7 @@ pub(crate) fn verdicts(tables: &[FoundTable], port_key: FamilyPort) -> Vec<PortV
     sort_by_prefix_length(&mut destinations);
     let (family, _) = port_key;
     let mut verdicts = Vec::new();
+    // Evaluate each interface and destination that some rule names, and then `None` for all others.
     for link in links.into_iter().map(Some).chain([None]) {
         for destination in destinations.iter().copied().map(Some).chain([None]) {
             verdicts.extend(by_longest_prefix(&lists, Arrival { link, destination }, family));
@@ -160,7 +165,10 @@ fn walk_chain(
     let Some(depth) = depth.checked_sub(1) else {
         return false;
     };
-    for rule in table.chains.get(chain).into_iter().flatten() {
+    let Some(rules) = table.chains.get(chain) else {
+        return false;
+    };
+    for rule in rules {
         let Some(conditions) = so_far.and(&rule.conditions, port_key) else {
             continue;
         };
@@ -173,6 +181,7 @@ fn walk_chain(
         };
         match &rule.verdict {
             FoundVerdict::None => {}
+            // Rules that cannot be mirrored, or that name no port, decide nothing.
             FoundVerdict::Accept | FoundVerdict::Deny if conditions.unsupported || !has_port => {}
             FoundVerdict::Accept if conditions.interface_set => {}
             FoundVerdict::Accept => {
@@ -222,6 +231,8 @@ impl Conditions {
             return None;
         }
         Some(Conditions {
+            // The family and protocol have been checked above. The ports are kept to show that some rule named the
+            // port.
             family: None,
             protocols: None,
             ports: other.ports.clone().or_else(|| self.ports.clone()),
@@ -279,16 +290,17 @@ impl PathMatch {
 
     /// Returns whether the interface and destination match, regardless of the source.
     fn matches_arrival(&self, arrival: Arrival<'_>) -> bool {
-        let holds = |wanted: &Cidr| arrival.destination.is_some_and(|known| is_within(&known, wanted));
+        let covers_destination = |wanted: &Cidr| arrival.destination.is_some_and(|known| is_within(&known, wanted));
         let link_matches = self.link.as_deref().is_none_or(|wanted| arrival.link == Some(wanted));
         let is_link_excluded = self
             .not_links
             .iter()
             .any(|excluded| arrival.link == Some(excluded.as_str()));
-        link_matches && !is_link_excluded && self.destination.as_ref().is_none_or(holds)
+        link_matches && !is_link_excluded && self.destination.as_ref().is_none_or(covers_destination)
     }
 
-    /// Returns whether every source in `subnet` matches, ignoring those that a longer prefix covers.
+    /// Returns whether the sources in `subnet` match. Smaller subnets within it are not considered, because they get
+    /// verdicts of their own.
     fn matches_source(&self, subnet: &Cidr) -> bool {
         self.sources
             .as_ref()
@@ -312,8 +324,10 @@ fn is_within(subnet: &Cidr, wider: &Cidr) -> bool {
 fn narrower(one: Cidr, other: Cidr) -> Option<Cidr> {
     if is_within(&one, &other) {
         Some(one)
+    } else if is_within(&other, &one) {
+        Some(other)
     } else {
-        is_within(&other, &one).then_some(other)
+        None
     }
 }
 
@@ -338,40 +352,37 @@ fn by_longest_prefix(lists: &[Vec<Decision>], arrival: Arrival<'_>, family: IpFa
                 .collect()
         })
         .collect();
-    let is_denied = |subnet: &Cidr| {
-        let denies = |list: &Vec<&Decision>| {
-            list.iter()
-                .find(|first| first.path.matches_source(subnet))
-                .is_some_and(|first| first.denied)
-        };
-        matching.iter().any(denies)
-    };
-    let named = |path: &PathMatch| {
-        let sources = path.sources.clone().unwrap_or_else(|| vec![everyone]);
-        sources.into_iter().chain(path.not_sources.clone())
-    };
-    let mut subnets: Vec<Cidr> = matching
-        .iter()
-        .flatten()
-        .flat_map(|decision| named(&decision.path))
-        .collect();
+    // The verdict can change only at the edge of a subnet that some decision names.
+    let mut subnets: Vec<Cidr> = Vec::new();
+    for decision in matching.iter().flatten() {
+        match &decision.path.sources {
+            Some(sources) => subnets.extend_from_slice(sources),
+            None => subnets.push(everyone),
+        }
+        subnets.extend_from_slice(&decision.path.not_sources);
+    }
     // A specific interface or destination needs its own catch-all entry, so that it does not fall through to the
     // general verdicts.
     if arrival.link.is_some() || arrival.destination.is_some() {
         subnets.push(everyone);
     }
     sort_by_prefix_length(&mut subnets);
-    let Arrival { link, destination } = arrival;
-    let verdict = |source: Cidr| {
-        let link = link.map(str::to_owned);
-        PortVerdict {
-            link,
-            destination,
+    let mut verdicts = Vec::new();
+    for source in subnets {
+        verdicts.push(PortVerdict {
+            link: arrival.link.map(str::to_owned),
+            destination: arrival.destination,
             source,
-            denied: is_denied(&source),
-        }
-    };
-    subnets.into_iter().map(verdict).collect()
+            denied: matching.iter().any(|list| first_match_denies(list, &source)),
+        });
+    }
+    verdicts
+}
+
+/// Returns whether the first of a chain's decisions that matches `source` denies it.
+fn first_match_denies(decisions: &[&Decision], source: &Cidr) -> bool {
+    let first_match = decisions.iter().find(|decision| decision.path.matches_source(source));
+    first_match.is_some_and(|decision| decision.denied)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The return path for replies to local clients that connect to ::1.
+//! Builds the table that returns replies to local clients that connect to a published port on ::1.
 //!
 //! The kernel accepts packets for ::1 only on the loopback interface. Normally a reply is translated back to ::1 after
 //! that check, so a route on the bridge is enough. With br_netfilter, the translation happens earlier. The host's table

@@ -1,4 +1,4 @@
-//! The bridge-family table that isolates containers that use the host's bridge only as a gateway.
+//! Builds the bridge-family table that isolates containers that use the host's bridge only as a gateway.
 //!
 //! Bridge port isolation is not suitable: it also blocks packets that br_netfilter has DNATed to a neighbour's
 //! published port, and it applies only if both ports are isolated.
@@ -6,6 +6,8 @@
 //! The table also drops containers' MLD reports. Every new IPv6 interface sends several, and a bridge would copy each to
 //! all its ports, so starting containers would take quadratic time. Shoal's bridges do not snoop, so multicast needs no
 //! reports. User-defined bridges keep them, because they may lead to a switch that does.
+//!
+//! A *legacy link* is Docker's `--link`, which lets one container reach another's ports despite the isolation.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -17,7 +19,7 @@ use crate::PortRange;
 /// The interface group of isolated containers' veths.
 pub(crate) const ISOLATED_GROUP: u32 = 0x5b00_0000;
 
-/// The interface group of the other veths whose MLD reports are dropped.
+/// The interface group of the veths that are not isolated, but whose MLD reports are dropped.
 pub(crate) const NO_MLD_GROUP: u32 = 0x5b00_0002;
 
 /// An exception to the isolation: a client may connect to these ports of a server on the same bridge, over IPv4.
@@ -37,8 +39,8 @@ pub(crate) struct LinkEnd {
 }
 
 impl LinkException {
-    /// The packets to accept in the host's table, through which br_netfilter sends bridged packets too. That table
-    /// already accepts replies.
+    /// Returns the matches for the packets that the host's table must accept, because br_netfilter sends bridged
+    /// packets through that table too. It already accepts replies.
     pub(super) fn packets(&self) -> impl Iterator<Item = Vec<Match>> {
         self.ports.iter().map(|ports| {
             vec![
@@ -52,7 +54,8 @@ impl LinkException {
         })
     }
 
-    /// The frames to accept in the bridge table, which has no connection tracking.
+    /// Returns the matches for the frames that the bridge table must accept. That table has no connection tracking, so
+    /// both directions are listed.
     fn frames(&self) -> Vec<Vec<Match>> {
         let client = &self.client.bridge_port;
         let server = &self.server.bridge_port;

@@ -19,7 +19,7 @@ pub(crate) struct LocalRange {
     pub(crate) internal: bool,
     /// Source-NATs outbound traffic to the host's address.
     pub(crate) masquerade: bool,
-    /// The address for that, if it is not that of the outgoing interface.
+    /// The source address for masquerading. `None` means the address of the outgoing interface.
     pub(crate) source: Option<IpAddr>,
 }
 
@@ -47,30 +47,36 @@ pub(super) fn local_rules(ranges: &[LocalRange]) -> Vec<Change> {
     changes
 }
 
+/// Returns the rules that keep other interfaces' packets out of each subnet, and an internal network's packets in.
 fn guard_rules(ranges: &[LocalRange]) -> Vec<Change> {
     let mut changes = Vec::new();
     for range in ranges {
-        let from = || Match::InLink(range.link.clone());
-        let packets = || IpFamily::of(range.subnet.address).packet_match();
-        let own = || Match::DestinationIn(range.subnet);
+        let from_bridge = || Match::InLink(range.link.clone());
+        let family_match = || IpFamily::of(range.subnet.address).packet_match();
+        let to_subnet = || Match::DestinationIn(range.subnet);
+        // Bridges have `route_localnet` enabled for the host's own clients. Containers must not exploit it.
         if range.subnet.address.is_ipv4() {
             changes.push(rule(
                 "guard",
-                vec![from(), Match::Ipv4, Match::DestinationIn(LOOPBACK)],
+                vec![from_bridge(), Match::Ipv4, Match::DestinationIn(LOOPBACK)],
                 Action::Drop,
             ));
         }
         changes.push(rule(
             "guard",
-            vec![Match::InLinkNot(range.link.clone()), packets(), own()],
+            vec![Match::InLinkNot(range.link.clone()), family_match(), to_subnet()],
             Action::Drop,
         ));
         if range.internal {
-            changes.push(rule("guard", vec![from(), packets(), own()], Action::Accept));
+            changes.push(rule(
+                "guard",
+                vec![from_bridge(), family_match(), to_subnet()],
+                Action::Accept,
+            ));
             // Neighbour discovery needs these.
             if range.subnet.address.is_ipv6() {
                 for link_local in LINK_LOCAL6 {
-                    let matches = vec![from(), Match::Ipv6, Match::DestinationIn(link_local)];
+                    let matches = vec![from_bridge(), Match::Ipv6, Match::DestinationIn(link_local)];
                     changes.push(rule("guard", matches, Action::Accept));
                 }
             }
@@ -81,6 +87,7 @@ fn guard_rules(ranges: &[LocalRange]) -> Vec<Change> {
         .filter(|range| range.internal)
         .map(|range| range.link.as_str())
         .collect();
+    // Drop whatever the rules above did not accept. This comes last, because a bridge can have several subnets.
     for link in internal_links {
         changes.push(rule("guard", vec![Match::InLink(link.to_owned())], Action::Drop));
     }
@@ -90,11 +97,11 @@ fn guard_rules(ranges: &[LocalRange]) -> Vec<Change> {
 fn source_nat_rules(ranges: &[LocalRange]) -> Vec<Change> {
     let mut changes = Vec::new();
     for range in ranges {
-        let to = || Match::OutLink(range.link.clone());
-        let packets = || IpFamily::of(range.subnet.address).packet_match();
+        let to_bridge = || Match::OutLink(range.link.clone());
+        let family_match = || IpFamily::of(range.subnet.address).packet_match();
         if range.masquerade && !range.internal {
             let matches = vec![
-                packets(),
+                family_match(),
                 Match::SourceIn(range.subnet),
                 Match::OutLinkNot(range.link.clone()),
             ];
@@ -104,13 +111,15 @@ fn source_nat_rules(ranges: &[LocalRange]) -> Vec<Change> {
                 range.source.map_or(Action::Masquerade, Action::SourceNat),
             ));
         }
+        // Also masquerade the clients of published ports that are on this bridge or on loopback. Replies to them would
+        // otherwise bypass the host's NAT.
         let loopback = if range.subnet.address.is_ipv4() {
             LOOPBACK
         } else {
             LOOPBACK6
         };
         for source in [range.subnet, loopback] {
-            let matches = vec![to(), packets(), Match::SourceIn(source), Match::Translated];
+            let matches = vec![to_bridge(), family_match(), Match::SourceIn(source), Match::Translated];
             changes.push(rule("leaving", matches, Action::Masquerade));
         }
     }

@@ -1,8 +1,8 @@
-//! The table that counts the traffic which nftables forwards for published ports.
+//! Builds the table that counts the traffic which nftables forwards for published ports.
 //!
-//! It is separate from the host's table, so that rebuilding that one resets no counter, and a kernel that rejects this
-//! one still forwards. Each set has a per-CPU counter for each port, which a lookup increments. Only the host that a
-//! client connected to applies DNAT, so only that host counts.
+//! It is separate from the host's table for two reasons: rebuilding the host's table resets no counter, and a kernel
+//! that rejects the counters still forwards. Each set has a per-CPU counter for each port, which a lookup increments.
+//! Only the host that a client connected to applies DNAT, so only that host counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,28 +80,40 @@ pub(crate) fn counter_rules(table: &str, present: &[BTreeSet<PortKey>], ports: &
 /// Returns each chain with the matches of its rules. A packet passes either the postrouting hook or, if it is a reply
 /// to a client on this host, the input hook.
 fn chains() -> [(&'static str, ChainHook, Vec<Vec<Match>>); 3] {
-    let hook = |hook, is_nat| ChainHook {
+    let filter_hook = |hook| ChainHook {
         hook,
         priority: 0,
-        is_nat,
+        is_nat: false,
     };
-    // Unless a rule names one protocol, nft cannot load its own listing of it.
-    let per_protocol = |first: &[Match], set| {
-        let rule = |protocol| [first, &[Match::Transport(protocol), Match::OriginalPortIn(set)]].concat();
-        [PortProtocol::Tcp, PortProtocol::Udp, PortProtocol::Sctp]
-            .map(rule)
-            .to_vec()
+    // A NAT chain sees only the first packet of a connection.
+    let first_packet_hook = ChainHook {
+        hook: Hook::Postrouting,
+        priority: 0,
+        is_nat: true,
     };
-    let count = |set| per_protocol(&[Match::Translated], set);
-    let replies = || per_protocol(&[Match::Translated, Match::Reply], SENT);
+    let connections = counting_matches(&[Match::Translated], CONNECTIONS);
+    let replies = counting_matches(&[Match::Translated, Match::Reply], SENT);
+    // These follow the rules for replies, which accept, so they see only the clients' packets.
+    let requests = counting_matches(&[Match::Translated], RECEIVED);
     [
-        // A NAT chain sees only the first packet of a connection.
-        ("first-packets", hook(Hook::Postrouting, true), count(CONNECTIONS)),
+        ("first-packets", first_packet_hook, connections),
         (
             "postrouting",
-            hook(Hook::Postrouting, false),
-            [replies(), count(RECEIVED)].concat(),
+            filter_hook(Hook::Postrouting),
+            [replies.clone(), requests].concat(),
         ),
-        ("input", hook(Hook::Input, false), replies()),
+        ("input", filter_hook(Hook::Input), replies),
     ]
+}
+
+/// Returns the matches of the rules that count the packets which meet `conditions` in `set`. There is one rule per
+/// protocol, because `nft` cannot load its own listing of such a rule unless it names a protocol.
+fn counting_matches(conditions: &[Match], set: &'static str) -> Vec<Vec<Match>> {
+    let mut rules = Vec::new();
+    for protocol in [PortProtocol::Tcp, PortProtocol::Udp, PortProtocol::Sctp] {
+        let mut matches = conditions.to_vec();
+        matches.extend([Match::Transport(protocol), Match::OriginalPortIn(set)]);
+        rules.push(matches);
+    }
+    rules
 }

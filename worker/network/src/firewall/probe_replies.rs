@@ -1,7 +1,8 @@
-//! The table that answers other hosts' liveness probes in the kernel.
+//! Builds the table that answers other hosts' liveness probes in the kernel.
 //!
-//! Published ports and virtual IPs keep working while the daemon is away, so a probe must not depend on the daemon. The
-//! rule turns a ping of `probe::frame` into its pong, before any firewall of the host sees it.
+//! Published ports and virtual IPs keep working while the daemon is not running, so answering a probe must not depend
+//! on the daemon. The rule turns a ping frame (defined in `probe::frame`) into its pong and sends it back, before any
+//! firewall of the host sees it.
 
 use super::{Action, ChainHook, Change, Family, Hook, Match, Rule, Transaction};
 use crate::MacAddress;
@@ -18,6 +19,7 @@ const PONG: u8 = 2;
 /// Recreates the table for the ingress bridge with this name and address, or only deletes it if there is none. Its name
 /// is derived from the host's `table`.
 pub(crate) fn probe_reply_rules(table: &str, bridge: Option<(&str, MacAddress)>) -> Transaction {
+    // Add the table before deleting it, so that the deletion succeeds whether or not it existed.
     let mut changes = vec![Change::Table, Change::TableRemoved];
     if let Some((bridge, from)) = bridge {
         let hook = Some(ChainHook {

@@ -19,10 +19,11 @@ pub(crate) type PortKey = (PortProtocol, u16);
 /// A published host port for one IP family.
 pub(crate) type FamilyPort = (IpFamily, PortKey);
 
-/// The names, per IP family, of the map of ports with backends, the map of their target ports, and the set of rejected
-/// ports.
+/// The names of the IPv4 and IPv6 maps from each port with backends to its group's chain.
 pub(crate) const SERVICES: [&str; 2] = ["services", "services6"];
+/// The names of the maps from those ports to their target ports.
 pub(crate) const TARGET_PORTS: [&str; 2] = ["target_ports", "target_ports6"];
+/// The names of the sets of ports without backends, which are rejected.
 pub(crate) const REFUSED_PORTS: [&str; 2] = ["refused", "refused6"];
 
 /// Published ports of one protocol that share their backends. A group is identified by one of the service's ports.
@@ -58,31 +59,37 @@ pub(super) fn group_changes(
         if old.backends == new.backends {
             continue;
         }
-        let name = group_chain(id);
+        let group_name = group_chain(id);
         let (family, (protocol, _)) = id;
         if new.backends.is_empty() {
-            removed.push(Change::ChainRemoved { name });
+            removed.push(Change::ChainRemoved { name: group_name });
         } else {
-            let chain = backend_chain(id, &new.backends);
+            let backends_name = backend_chain(id, &new.backends);
             let jump = Change::Rule(Rule {
-                chain: name.clone(),
+                chain: group_name.clone(),
                 matches: Vec::new(),
-                action: Action::Jump(chain.clone()),
+                action: Action::Jump(backends_name.clone()),
             });
             let action = Action::Balance(new.backends.clone(), for_family(family, TARGET_PORTS));
             prepared.push(Change::Chain {
-                name: chain.clone(),
+                name: backends_name.clone(),
                 hook: None,
             });
             prepared.push(Change::Rule(Rule {
-                chain,
+                chain: backends_name,
                 matches: vec![Match::Transport(protocol)],
                 action,
             }));
             if old.backends.is_empty() {
-                prepared.extend([Change::Chain { name, hook: None }, jump]);
+                prepared.extend([
+                    Change::Chain {
+                        name: group_name,
+                        hook: None,
+                    },
+                    jump,
+                ]);
             } else {
-                switched.extend([Change::ChainEmptied { name }, jump]);
+                switched.extend([Change::ChainEmptied { name: group_name }, jump]);
             }
         }
         if !old.backends.is_empty() {
@@ -99,12 +106,13 @@ impl PortGroup {
     fn elements_not_in(&self, other: &Self, id: FamilyPort) -> Vec<(&'static str, Element)> {
         let (family, (protocol, _)) = id;
         let chain = group_chain(id);
-        let is_alike = self.backends.is_empty() == other.backends.is_empty();
+        // A group with backends has its ports in other sets than a group without.
+        let uses_same_sets = self.backends.is_empty() == other.backends.is_empty();
         let mut elements = Vec::new();
         for (port, target) in self
             .ports
             .iter()
-            .filter(|(port, target)| !is_alike || other.ports.get(port) != Some(target))
+            .filter(|(port, target)| !uses_same_sets || other.ports.get(port) != Some(target))
         {
             let element = |sets, value| {
                 (
@@ -131,7 +139,8 @@ pub(super) fn for_family(family: IpFamily, [of_ipv4, of_ipv6]: [&'static str; 2]
     }
 }
 
-/// The name has at most 19 characters, which the limit on elements per message relies on.
+/// Returns the name of a group's chain. It has at most 19 characters, which `ELEMENTS_PER_MESSAGE` relies on to keep a
+/// netlink message within its size limit.
 fn group_chain((family, (protocol, port)): FamilyPort) -> String {
     format!(
         "{}_{}_{port}",
@@ -140,8 +149,8 @@ fn group_chain((family, (protocol, port)): FamilyPort) -> String {
     )
 }
 
-/// Returns a name that is specific to the backends. If two sets of one group collide, the kernel rejects the update and
-/// the table is rebuilt.
+/// Returns the name of the chain that holds a group's backends, which contains their hash. If the old and new backends
+/// of a group have the same hash, the kernel rejects the update and the table is rebuilt.
 fn backend_chain(id: FamilyPort, backends: &[IpAddr]) -> String {
     let text: String = backends.iter().map(|address| format!("{address} ")).collect();
     format!("{}_to_{:08x}", group_chain(id), stable_hash(text.as_bytes()) as u32)

@@ -1,11 +1,12 @@
-//! The table in a container's namespace that DNATs virtual IPs to tasks and port 53 to the resolver.
+//! Builds the table in a container's namespace that DNATs virtual IPs to tasks and port 53 to the resolver.
 //!
 //! A connection to a virtual IP is translated in the client's namespace, so its packets go straight to the task and
 //! keep the client's address. Connections to a virtual IP without backends are rejected immediately.
 //!
-//! The kernel visits every chain in each commit, and searches a list for each set. Services therefore have only map
-//! elements. One map leads from a virtual IP to the chain for its number of backends. That chain draws a slot below the
-//! number, and looks up the virtual IP and the slot in a second map.
+//! Every chain and set makes each nftables commit slower, so a service gets none of its own, only map elements. One map
+//! leads from a virtual IP to a chain that all services with the same number of backends share. That chain draws a
+//! random index below that number, called a *slot*. It then looks up the virtual IP and the slot in a second map, which
+//! gives the backend.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -109,7 +110,8 @@ pub(crate) fn vip_changes(old: &Vips, new: &Vips) -> Vec<Transaction> {
             Action::TranslateToSlot(family, VipSets::of(family).backends, count),
         ));
         if count > 1 {
-            // For a packet whose slot is deleted between its two lookups.
+            // The drawn slot may be deleted between a packet's two lookups. Fall back to the chain for one backend,
+            // which uses the first slot.
             prepared.push(rule(&name, Vec::new(), Action::Jump(chain_name(family, 1))));
         }
     }
@@ -122,6 +124,7 @@ pub(crate) fn vip_changes(old: &Vips, new: &Vips) -> Vec<Transaction> {
     for (vip, tasks) in new {
         elements_only_in(*vip, tasks, old.get(vip), &mut |set, element| batch.added(set, element));
     }
+    // Delete in descending order, because the larger chains jump to the chain for one backend.
     let unused = old_chains.iter().rev().filter(|chain| !new_chains.contains(chain));
     let removed = unused
         .map(|&(family, count)| Change::ChainRemoved {
@@ -136,29 +139,30 @@ pub(crate) fn vip_changes(old: &Vips, new: &Vips) -> Vec<Transaction> {
         .collect()
 }
 
-/// Passes on each element, with its set, that a virtual IP has with the backends `tasks` but not with `other`.
+/// Calls `report` with each element, and the name of its set, that a virtual IP needs for the backends `tasks` but not
+/// for `other_tasks`. That is `None` if the virtual IP does not exist in the other state.
 fn elements_only_in(
     vip: IpAddr,
     tasks: &[IpAddr],
-    other: Option<&Vec<IpAddr>>,
-    found: &mut dyn FnMut(&'static str, Element),
+    other_tasks: Option<&Vec<IpAddr>>,
+    report: &mut dyn FnMut(&'static str, Element),
 ) {
     let family = IpFamily::of(vip);
     let sets = VipSets::of(family);
-    if other.map(Vec::len) != Some(tasks.len()) {
+    if other_tasks.map(Vec::len) != Some(tasks.len()) {
         let element = Element::new(Key::Address(vip));
         if tasks.is_empty() {
-            found(sets.refused, element);
+            report(sets.refused, element);
         } else {
-            found(
+            report(
                 sets.vips,
                 element.with(ElementValue::Chain(chain_name(family, tasks.len() as u32))),
             );
         }
     }
     for (slot, task) in tasks.iter().enumerate() {
-        if other.and_then(|other| other.get(slot)) != Some(task) {
-            found(
+        if other_tasks.and_then(|other| other.get(slot)) != Some(task) {
+            report(
                 sets.backends,
                 Element::new(Key::AddressSlot(vip, slot as u32)).with(ElementValue::Address(*task)),
             );
@@ -166,7 +170,8 @@ fn elements_only_in(
     }
 }
 
-/// Returns the numbers of backends that need a chain.
+/// Returns the numbers of backends that need a chain, for each IP family. A family that is in use also keeps the chains
+/// for all small numbers, so that scaling a small service changes only elements.
 fn backend_counts(vips: &Vips) -> BTreeSet<(IpFamily, u32)> {
     let served = vips.iter().filter(|(_, tasks)| !tasks.is_empty());
     let mut counts: BTreeSet<(IpFamily, u32)> = served
@@ -208,7 +213,7 @@ fn skeleton() -> Vec<Change> {
             backends,
             refused,
         } = VipSets::of(family);
-        let among = || {
+        let to_refused_vip = || {
             vec![
                 family.packet_match(),
                 Match::DestinationAmong(family, refused),
@@ -228,8 +233,8 @@ fn skeleton() -> Vec<Change> {
                 name: refused,
                 kind: SetKind::Addresses(family),
             },
-            rule("refusing", [among(), vec![tcp()]].concat(), Action::Reset),
-            rule("refusing", among(), Action::Unreachable),
+            rule("refusing", [to_refused_vip(), vec![tcp()]].concat(), Action::Reset),
+            rule("refusing", to_refused_vip(), Action::Unreachable),
             rule(
                 "opening",
                 vec![family.packet_match()],

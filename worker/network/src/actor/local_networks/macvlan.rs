@@ -1,5 +1,7 @@
-//! Parent interfaces of macvlan and ipvlan networks: finds them, decides which network owns a VLAN interface that Shoal
-//! creates, and checks that they work.
+//! Handles the parent interfaces of macvlan and ipvlan networks: finds them, decides which network owns a VLAN
+//! interface that Shoal creates, and checks that they work.
+//!
+//! For these networks, the `bridge` field of the record holds the name of the parent.
 
 use std::io;
 
@@ -27,33 +29,34 @@ impl LocalNetworks {
             let remedy = "the loopback interface cannot be a parent; use an external interface";
             return Err(invalid("parent", &link.parent, remedy));
         }
-        let mut find = |name: &str| {
+        let mut find_link = |name: &str| {
             executor
                 .routes
                 .find_link(name)
                 .map_err(kernel("find the parent interface"))
         };
-        let existing = find(&link.parent)?;
+        let existing = find_link(&link.parent)?;
+        // A missing parent such as `eth0.50` can be created if `eth0` exists, and then has the MTU of `eth0`.
         let vlan_parent = match (&existing, link.vlan()) {
-            (None, Some((vlan_parent, _))) => find(vlan_parent)?,
+            (None, Some((vlan_parent, _))) => find_link(vlan_parent)?,
             _ => None,
         };
-        let Some(found) = existing.as_ref().or(vlan_parent.as_ref()) else {
+        let Some(parent) = existing.as_ref().or(vlan_parent.as_ref()) else {
             let remedy = "use an interface of this host, optionally with a VLAN ID, such as eth0.50";
             return Err(invalid("parent", &link.parent, remedy));
         };
         let owns_vlan_already = self.get(spec.id).is_some_and(|known| known.created_vlan);
         Ok(LocalRecord {
             bridge: link.parent.clone(),
-            mtu: spec.mtu.unwrap_or(found.mtu).min(found.mtu),
+            mtu: spec.mtu.unwrap_or(parent.mtu).min(parent.mtu),
             created_vlan: existing.is_none() || owns_vlan_already,
             spec,
             scope,
         })
     }
 
-    /// If `leaving` created its VLAN interface, passes ownership to another network that uses it, so that it is not
-    /// deleted.
+    /// Prepares for the removal of the network `leaving`. If it owns its VLAN interface and another network uses that
+    /// too, passes the ownership on, so that the interface is not deleted.
     pub(super) fn transfer_vlan(&mut self, leaving: NetworkId) {
         let owner = self.networks.get(&leaving).filter(|local| local.created_vlan);
         let Some(vlan) = owner.map(|local| local.bridge.clone()) else {

@@ -1,4 +1,7 @@
 //! Derives the desired contents of a scope's nftables table from the networks, endpoints and services. It does no I/O.
+//!
+//! A task's *allocated address* is the one that the managers gave it. On a dual-stack network, its IPv6 address is
+//! derived from that one. A *legacy link* is Docker's `--link` on the default bridge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -34,10 +37,10 @@ impl DataPath<'_> {
         for (address, (protocol, port)) in self.port_reservations.taken_addresses() {
             let family = IpFamily::of(address);
             // Map the address to itself, so that no service rule captures its traffic.
-            rules
-                .host_ports
-                .insert((Some(address), (family, (protocol, port))), (address, port));
-            // A reject rule matches on the port alone, so it would also hit the host server's clients.
+            let published = (family, (protocol, port));
+            rules.host_ports.insert((Some(address), published), (address, port));
+            // A service without backends rejects by port alone, which would also reject the host server's clients.
+            // Leave the port out of such a group.
             for (&(group_family, (group_protocol, _)), group) in &mut rules.services {
                 if group_family == family && group_protocol == protocol && group.backends.is_empty() {
                     group.ports.remove(&port);
@@ -48,18 +51,18 @@ impl DataPath<'_> {
 
     /// Returns the bridges on which the host has an IPv6 address and receives replies.
     pub(super) fn ipv6_bridges(&self) -> BTreeSet<String> {
-        let of_swarm = self
-            .source_ranges()
-            .into_iter()
-            .filter(|range| range.subnet.address.is_ipv6());
-        let local = self
-            .local_ranges()
-            .into_iter()
-            .filter(|range| range.subnet.address.is_ipv6());
-        of_swarm
-            .map(|range| range.link)
-            .chain(local.map(|range| range.link))
-            .collect()
+        let mut bridges = BTreeSet::new();
+        for range in self.source_ranges() {
+            if range.subnet.address.is_ipv6() {
+                bridges.insert(range.link);
+            }
+        }
+        for range in self.local_ranges() {
+            if range.subnet.address.is_ipv6() {
+                bridges.insert(range.link);
+            }
+        }
+        bridges
     }
 
     /// Returns the subnets of tasks on whose bridges this host has an address.
@@ -208,8 +211,8 @@ impl DataPath<'_> {
         dnat
     }
 
-    /// Returns the addresses of a group's tasks that listen on `family`. Those that no local network reaches are
-    /// omitted, because their packets would follow the default route.
+    /// Returns the addresses of a group's tasks that listen on `family`. A task that is on none of this host's overlay
+    /// networks is omitted, because packets to it would follow the default route.
     fn backends_in_family(&self, group: &PortGroup, family: IpFamily) -> Vec<IpAddr> {
         let listens = |task: IpAddr| self.rules.listens(task, family);
         // If no task listens, keep them all, so that clients are refused immediately.
@@ -235,7 +238,7 @@ impl DataPath<'_> {
     }
 }
 
-/// Returns `None` unless the container is a member of the default bridge network.
+/// Returns a container's end of a legacy link, or `None` unless it is a member of the default bridge network.
 fn link_end(record: &EndpointRecord) -> Option<LinkEnd> {
     if record.request.uses_bridge_as_gateway() {
         return None;

@@ -1,9 +1,9 @@
-//! Applies a workaround for faulty paths between hosts: the fallback VXLAN port. `Overlays` applies the other one,
-//! software checksums.
+//! Applies one of the two workarounds for faulty paths between hosts: sending VXLAN packets to a fallback port.
+//! `Overlays` applies the second, which is computing checksums in software.
 //!
-//! The prober decides when either is needed. Invariant: probes and container traffic take the same path. eBPF therefore
-//! never encapsulates traffic that needs a workaround, because only the VXLAN interface and nftables apply them. The
-//! previous run's workarounds are cleared at startup.
+//! The prober decides when a workaround is needed. Invariant: probes and container traffic take the same path. Only the
+//! VXLAN interface and nftables apply the workarounds, so eBPF never encapsulates traffic that needs one. The previous
+//! run's workarounds are cleared at startup.
 
 use std::net::IpAddr;
 
@@ -25,12 +25,13 @@ impl DataPath<'_> {
         if self.scope == NetworkScope::Local {
             return Ok(());
         }
+        // Only the table's name is needed here, which does not depend on the port.
         let table = fallback_port_rules(&self.tag.table(), None, self.overlays.fallbacks()).table;
         // A complete table has two chains with one rule each.
         let intact_chains = found.iter().filter(|chain| chain.table == table && chain.uses == 1);
-        let installed = intact_chains.count() == 2;
-        let wanted = !self.overlays.fallbacks().fallback_port_from.is_empty();
-        if installed == wanted {
+        let is_installed = intact_chains.count() == 2;
+        let is_wanted = !self.overlays.fallbacks().fallback_port_from.is_empty();
+        if is_installed == is_wanted {
             Ok(())
         } else {
             self.apply_fallback_rules()

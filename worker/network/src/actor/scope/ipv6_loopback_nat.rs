@@ -38,8 +38,9 @@ impl DataPath<'_> {
     /// Checks the table after a ruleset change. If it was modified, the next update rewrites it.
     pub(super) fn check_loopback_nat(&mut self, found: &[FoundChain]) {
         let table = loopback_reply_table(&self.tag.table());
-        let own = found.iter().filter(|chain| chain.table == table && chain.uses == 1);
-        let actual: BTreeSet<String> = own.map(|chain| chain.name.clone()).collect();
+        // The table has one chain for each bridge, with the name of the bridge and one rule.
+        let intact_chains = found.iter().filter(|chain| chain.table == table && chain.uses == 1);
+        let actual: BTreeSet<String> = intact_chains.map(|chain| chain.name.clone()).collect();
         if self.loopback_nat.bridges.as_ref() != Some(&actual) {
             self.loopback_nat.bridges = None;
         }

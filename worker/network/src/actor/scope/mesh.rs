@@ -8,6 +8,9 @@
 //!
 //! The `ebpf` module owns the maps and programs, and `nftables` owns the desired state. Invariant: a connection stays
 //! on the path (eBPF or nftables) on which it started.
+//!
+//! The *previous build* is the set of programs that another version of the daemon left attached. It keeps forwarding
+//! until this run's maps are filled.
 
 mod fast_path;
 mod published_ports;
@@ -141,7 +144,7 @@ impl MeshForwarding {
         Ok(())
     }
 
-    /// Returns how many ports' deny rules fit in the map.
+    /// Returns how many ports' deny rules fit in the map, which needs one entry per port and external interface.
     fn restricted_ports_max(&self) -> usize {
         EBPF_DENY_RULES_MAX / self.external.len().max(1)
     }
@@ -156,7 +159,8 @@ impl MeshForwarding {
         for (link, attach_point) in links {
             let was_attached = programs.attach(link, *attach_point)?;
             let is_new_link = self.attached.insert(link.clone());
-            if !is_new_link && !was_attached {
+            let has_gone_missing = !is_new_link && !was_attached;
+            if has_gone_missing {
                 missing.push(format!(
                     "interface {link}: the eBPF program for published ports was missing"
                 ));
@@ -184,7 +188,8 @@ impl DataPath<'_> {
         self.update_links()
     }
 
-    /// Chooses again, because there is no notification when IPsec policies change.
+    /// Chooses between eBPF and nftables again. This is polled, because a change of IPsec policies sends no
+    /// notification.
     pub(in crate::actor) fn poll_ipsec_policies(&mut self) -> Result<(), NetworkError> {
         self.choose_mesh_backend_for(self.mesh.firewall)
     }
@@ -250,17 +255,18 @@ impl DataPath<'_> {
 
     /// Replaces the programs of a previous build, whose maps are no longer updated.
     fn replace_previous_build(&mut self) -> Result<(), NetworkError> {
-        let failed = || failed("remove the eBPF programs of a previous build");
+        let removal_failed = || failed("remove the eBPF programs of a previous build");
         let Some(programs) = &self.mesh.programs else {
             return Ok(());
         };
-        if programs.has_previous_build().map_err(failed())? {
+        if programs.has_previous_build().map_err(removal_failed())? {
             self.attach_to_links()?;
         }
+        // Borrow the programs again, because attaching needed all of `self`.
         let Some(programs) = &self.mesh.programs else {
             return Ok(());
         };
-        programs.remove_previous_builds().map_err(failed())?;
+        programs.remove_previous_builds().map_err(removal_failed())?;
         self.mesh.previous_build_attached = false;
         Ok(())
     }
@@ -324,14 +330,15 @@ impl DataPath<'_> {
         self.mesh.bridges = self.find_bridges()?;
         self.mesh.external = self.find_external_links()?;
         let bridge_map = self.bridge_map();
-        let tunnels = self
+        // Containers must not send to these ports. They are zero while the host has no overlay network.
+        let vxlan_ports = self
             .overlays
             .vxlan_port()
             .map(TunnelDevice::unencrypted_ports)
             .unwrap_or_default();
         if let Some(programs) = &mut self.mesh.programs {
             programs
-                .set_bridges(&bridge_map, tunnels)
+                .set_bridges(&bridge_map, vxlan_ports)
                 .map_err(failed("update the eBPF bridge map"))?;
             // After an upgrade, the old programs serve published ports until the new maps can be filled.
             if !self.rules.are_known()
@@ -374,7 +381,8 @@ impl DataPath<'_> {
     fn bridge_map(&self) -> BTreeMap<u32, BridgeInfo> {
         let own_bridges = self.mesh.bridges.values();
         let mut map: BTreeMap<u32, BridgeInfo> = own_bridges.map(|bridge| (bridge.index, bridge.info)).collect();
-        // Egress traffic is never routed over a container bridge, whichever scope owns that bridge.
+        // The programs never route egress traffic out of an interface that is in this map. The interfaces of the other
+        // scope and of other Shoal daemons get a placeholder entry for that purpose alone.
         let foreign_bridge = BridgeInfo {
             mac: MacAddress([0; 6]),
             mtu: 0,
@@ -408,11 +416,17 @@ impl DataPath<'_> {
 
     /// Returns the bridges behind which this scope's containers can publish ports, with their names.
     fn desired_bridges(&self) -> Vec<(String, BridgeInfo)> {
+        // The programs of both scopes share the host's interfaces, so each masquerades with its own half of the ports.
         let source_ports = match self.scope {
             NetworkScope::Local => PortHalf::Upper,
             NetworkScope::Swarm => PortHalf::Lower,
         };
-        let masquerades = self.mesh.firewall.drops_by_default.then_some(source_ports);
+        // If the host firewall would drop the containers' outbound packets, eBPF forwards and masquerades those too.
+        let masquerades = if self.mesh.firewall.drops_by_default {
+            Some(source_ports)
+        } else {
+            None
+        };
         let mut bridges = Vec::new();
         for network in self.ingress_networks() {
             let Some(address) = network.spec.node_address else {
@@ -442,7 +456,7 @@ impl DataPath<'_> {
                 continue;
             }
             // eBPF can only translate to the address of the outgoing interface.
-            let is_plain = spec.masquerade && !spec.internal && spec.source_addresses.is_empty();
+            let ebpf_can_masquerade = spec.masquerade && !spec.internal && spec.source_addresses.is_empty();
             let info = BridgeInfo {
                 mac: MacAddress::from_ip(spec.gateway),
                 mtu: local.mtu,
@@ -451,7 +465,7 @@ impl DataPath<'_> {
                     .subnets()
                     .map(|part| part.subnet)
                     .find(|subnet| subnet.address.is_ipv6()),
-                masquerades: if is_plain { masquerades } else { None },
+                masquerades: if ebpf_can_masquerade { masquerades } else { None },
             };
             bridges.push((local.bridge.clone(), info));
         }
@@ -469,10 +483,12 @@ impl HostFirewall {
         }
     }
 
-    /// Bypassing the firewall is safe if it drops regardless of the packet, or if it has no rules.
+    /// Returns whether `auto` mode lets eBPF forward packets past the host firewall. It does if the firewall has no
+    /// rules to apply, or if it drops forwarded packets by default, which would block published ports under nftables.
+    /// It never does with IPsec.
     fn may_be_bypassed(self) -> bool {
-        let ignores_packets = self.drops_by_default || !self.has_rules;
-        ignores_packets && !self.ipsec
+        let firewall_allows_ebpf = self.drops_by_default || !self.has_rules;
+        firewall_allows_ebpf && !self.ipsec
     }
 }
 

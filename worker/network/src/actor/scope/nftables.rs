@@ -2,6 +2,9 @@
 //!
 //! `desired_rules` says what the table should contain. Published ports bypass the host firewall's input rules, so this
 //! module reads those too, and the table mirrors their decisions as *verdicts*.
+//!
+//! The kernel increments the ruleset's *generation* with every transaction. If it has advanced by no more than this
+//! thread's own commits, no other process has changed anything, and a periodic verification need not read the table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -57,7 +60,8 @@ pub(super) struct KnownRules {
 }
 
 impl KnownRules {
-    /// Returns whether `applied` describes everything in the table.
+    /// Returns whether `applied` describes everything in the table. After a restart it does not, until the services
+    /// have been set.
     pub(super) fn are_known(&self) -> bool {
         self.services_known
     }
@@ -98,6 +102,7 @@ impl DataPath<'_> {
         warn_about_unsupported_rules(&self.rules.filters);
         let table = self.tag.table();
         self.rules.in_sync = found.iter().any(|chain| chain.table == table);
+        // An existing table is left as it is, so that the previous run's ports keep working until the services are set.
         if self.rules.in_sync {
             self.rules.applied = self.desired_rules();
         } else {
@@ -131,8 +136,10 @@ impl DataPath<'_> {
         if ports_changed {
             self.check_new_ports();
         }
-        // The previous run's entries are unknown, so the table is rebuilt.
-        self.rules.in_sync &= self.rules.services_known;
+        if !self.rules.services_known {
+            // The previous run's entries are unknown, so the table must be rebuilt.
+            self.rules.in_sync = false;
+        }
         if let Err(error) = self.commit_rules(self.desired_rules()) {
             self.rules.services = previous;
             self.rules.not_listening = previous_not_listening;
@@ -174,6 +181,7 @@ impl DataPath<'_> {
         self.executor.flush_connections(unused, tasks, standalone);
     }
 
+    /// Returns those of `addresses` that no service, container, peer or virtual IP uses.
     fn unused_among(&self, mut addresses: BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
         for address in self.rules.services.values().flat_map(|group| &group.backends) {
             addresses.remove(address);
@@ -191,8 +199,9 @@ impl DataPath<'_> {
         addresses
     }
 
-    /// Returns the namespaces of those containers of `scope` that can reach this data path's addresses. No others have
-    /// connections to them.
+    /// Returns the namespaces of the containers in `scope` that may have connections to addresses in `self.scope`. That
+    /// is all of them if the scopes are the same, and for the swarm's addresses also the standalone containers on
+    /// overlay networks.
     fn reaching_namespaces(&self, scope: NetworkScope) -> Vec<PathBuf> {
         let mut namespaces = Vec::new();
         for record in self.all_endpoints.in_scope(scope) {
@@ -210,14 +219,16 @@ impl DataPath<'_> {
             self.reserve_published_ports()?;
         }
         self.refresh_legacy_filters();
-        let now = generation(self.executor.firewall()).map_err(kernel("read the nftables generation"))?;
-        // Reading the table takes time in proportion to the ports, so it waits until another process changes the ruleset.
+        let current_generation =
+            generation(self.executor.firewall()).map_err(kernel("read the nftables generation"))?;
+        // Reading the table takes time in proportion to the ports. A periodic verification therefore skips it until
+        // another process changes the ruleset.
         let after_own_commits = self
             .rules
             .generation
             .map(|verified| verified.wrapping_add(self.rules.commits));
-        let can_wait = now == after_own_commits && trigger == Trigger::Periodic;
-        let is_unchanged = now == self.rules.generation;
+        let can_wait = current_generation == after_own_commits && trigger == Trigger::Periodic;
+        let is_unchanged = current_generation == self.rules.generation;
         if can_wait || is_unchanged || !self.rules.services_known {
             return Ok(Vec::new());
         }
@@ -229,7 +240,7 @@ impl DataPath<'_> {
         }
         self.update_loopback_nat()?;
         // This is the generation from before the read, so a change that another process made meanwhile is not missed.
-        self.rules.generation = now;
+        self.rules.generation = current_generation;
         Ok(found)
     }
 
@@ -241,6 +252,7 @@ impl DataPath<'_> {
             .perform(&NetworkPlan::on_host([Step::Firewall(transaction)]))?;
         self.remove_loopback_nat()?;
         let mut isolation = isolation_rules(&self.tag.table(), &[]);
+        // Here too, the first two changes only delete the table.
         isolation.changes.truncate(2);
         if let Err(failure) = self.executor.commit(&isolation) {
             tracing::debug!(error = %failure.error, "failed to remove the bridge-family table");
@@ -299,6 +311,8 @@ impl DataPath<'_> {
         Ok(found)
     }
 
+    /// Reads the ruleset, and returns how the host's table and the isolation table differ from the applied rules. Along
+    /// the way, checks the auxiliary tables and follows any change of the host firewall.
     fn rule_differences(&mut self) -> Result<Vec<String>, NetworkError> {
         let table = self.tag.table();
         let found = self.read_chains()?;
@@ -306,9 +320,12 @@ impl DataPath<'_> {
         self.check_loopback_nat(&found);
         self.check_counters(&found);
         self.check_fallback_rules(&found)?;
-        let mut changed = Vec::from_iter(self.ensure_isolation_table(&found));
+        let mut modified_tables = Vec::new();
+        if let Some(recreated) = self.ensure_isolation_table(&found) {
+            modified_tables.push(recreated);
+        }
         // `found` predates the update below, so compare it with the rules as they were before that update.
-        let expected = self.rules.applied.chains();
+        let expected_chains = self.rules.applied.chains();
         let filters = self.read_input_filters(&found)?;
         if filters != self.rules.filters {
             warn_about_unsupported_rules(&filters);
@@ -316,19 +333,19 @@ impl DataPath<'_> {
             self.rules.verdicts_current = false;
             self.update_rules()?;
         }
-        let found: BTreeMap<String, u32> = found
+        let actual_chains: BTreeMap<String, u32> = found
             .into_iter()
             .filter(|chain| chain.table == table)
             .map(|chain| (chain.name, chain.uses))
             .collect();
-        if found != expected {
-            changed.push(table);
+        if actual_chains != expected_chains {
+            modified_tables.push(table);
         }
-        let mut differences: Vec<String> = changed
+        let mut differences: Vec<String> = modified_tables
             .iter()
             .map(|table| format!("nftables table {table} was modified by another process"))
             .collect();
-        if !found.is_empty() {
+        if !actual_chains.is_empty() {
             differences.extend(self.port_differences().map_err(kernel("read the published ports"))?);
         }
         Ok(differences)
@@ -375,6 +392,7 @@ impl DataPath<'_> {
         Ok(differences)
     }
 
+    /// Writes the table. Then flushes the UDP flows to newly forwarded ports, which would otherwise stay untranslated.
     fn commit_rules(&mut self, desired: HostRules) -> Result<(), NetworkError> {
         let udp_ports = if self.rules.in_sync {
             desired.udp_ports_added_to(&self.rules.applied)
@@ -394,6 +412,7 @@ impl DataPath<'_> {
         Ok(())
     }
 
+    /// Updates the table incrementally if its contents are known. Rebuilds it if they are not, or if the update fails.
     fn write_table(&mut self, desired: HostRules) -> Result<(), NetworkError> {
         let table = self.tag.table();
         if self.rules.in_sync {
@@ -426,6 +445,7 @@ impl DataPath<'_> {
     }
 }
 
+/// Returns a group's protocol, and its map from published ports to target ports.
 fn ports_of<'a>((&(protocol, _), group): (&PortKey, &'a PortGroup)) -> (PortProtocol, &'a BTreeMap<u16, u16>) {
     (protocol, &group.ports)
 }

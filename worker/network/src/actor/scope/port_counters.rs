@@ -1,7 +1,7 @@
-//! Keeps counters for the ports of services in both backends of the routing mesh, and reads them.
+//! Keeps traffic counters for the published ports of services, in both eBPF and nftables, and reads them.
 //!
-//! Each packet is forwarded by one backend, so a port's traffic is the sum of the two. Invariant: a failure to set up
-//! counters is logged, and affects neither forwarding nor the result of a verification.
+//! Each packet is forwarded by only one of the two, so a port's traffic is the sum of both counters. Invariant: a
+//! failure to set up counters is logged, and affects neither forwarding nor the result of a verification.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -45,8 +45,10 @@ impl DataPath<'_> {
     /// Repairs the table of counters if another process has deleted it or its rules.
     pub(super) fn check_counters(&mut self, found: &[FoundChain]) {
         let table = counter_table(&self.tag.table());
-        let own = found.iter().filter(|chain| chain.table == table);
-        let chains: BTreeMap<&str, usize> = own.map(|chain| (chain.name.as_str(), chain.uses as usize)).collect();
+        let own_chains = found.iter().filter(|chain| chain.table == table);
+        let chains: BTreeMap<&str, usize> = own_chains
+            .map(|chain| (chain.name.as_str(), chain.uses as usize))
+            .collect();
         let is_intact = counter_chains()
             .iter()
             .all(|(name, rules)| chains.get(name) == Some(rules));

@@ -41,8 +41,10 @@ pub(super) fn port_groups(
             let Some(&lowest) = ports.keys().next() else { continue };
             let mut backends: Vec<IpAddr> = tasks.iter().map(|(_, address)| *address).collect();
             // Each host starts at a different backend; otherwise one backend would get every host's first connection.
-            let start = stable_hash(format!("{node} {lowest}").as_bytes()).checked_rem(tasks.len() as u64);
-            backends.rotate_left(start.unwrap_or_default() as usize);
+            if !backends.is_empty() {
+                let start = stable_hash(format!("{node} {lowest}").as_bytes()) % backends.len() as u64;
+                backends.rotate_left(start as usize);
+            }
             groups.insert((protocol, lowest), PortGroup { ports, backends });
         }
     }
@@ -51,12 +53,18 @@ pub(super) fn port_groups(
 
 /// Returns the tasks that do not listen on an IP family, with that family.
 pub(super) fn not_listening(services: &[PublishedService]) -> BTreeSet<(IpAddr, IpFamily)> {
-    let backends = services.iter().flat_map(|service| &service.backends);
-    let missing_family = |backend: &Backend| {
-        let family = IpFamily::BOTH
-            .into_iter()
-            .find(|family| !backend.listening.accepts(*family == IpFamily::V4));
-        family.map(|family| (backend.address, family))
-    };
-    backends.filter_map(missing_family).collect()
+    let mut not_listening = BTreeSet::new();
+    for backend in services.iter().flat_map(|service| &service.backends) {
+        if let Some(family) = missing_family(backend) {
+            not_listening.insert((backend.address, family));
+        }
+    }
+    not_listening
+}
+
+/// Returns the first IP family that a task does not listen on.
+fn missing_family(backend: &Backend) -> Option<IpFamily> {
+    IpFamily::BOTH
+        .into_iter()
+        .find(|family| !backend.listening.accepts(*family == IpFamily::V4))
 }

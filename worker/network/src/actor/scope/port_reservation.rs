@@ -1,10 +1,11 @@
-//! Reserves published host ports against other processes, while yielding to the host's own servers.
+//! Reserves the published ports of services by binding them, so that no other process takes them later. The host's own
+//! servers have priority.
 //!
 //! A port is reserved only after it has been free for a grace period, so a host server that restarts, or starts after
-//! this daemon, can still bind it. A port that another process used is forwarded to its service from the moment it is
-//! reserved. If a server binds only one host address (a DNS resolver for virtual machines, for example), it keeps the
-//! port there and the service gets it on all other addresses. During a migration, a port that Docker frees is
-//! forwarded at once.
+//! this daemon, can still bind it. While another process has a port, the port is not forwarded to the service;
+//! forwarding resumes when the port is reserved. If a server binds only one host address (a DNS resolver for virtual
+//! machines, for example), it keeps the port there and the service gets it on all other addresses. During a migration
+//! from Docker, a port that Docker frees is forwarded at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -32,12 +33,15 @@ pub(super) struct PortReservations {
     taken: BTreeMap<PortKey, PortConflict>,
     /// The same conflicts in human-readable form.
     conflicts: watch::Sender<BTreeSet<String>>,
+    /// A file that exists while the host is migrating from Docker.
     migration_marker: Option<PathBuf>,
 }
 
 /// A port that a server on the host has bound.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct PortConflict {
+    /// The addresses on which the server keeps the port. The list is empty for an unprivileged process, which may not
+    /// take a port from a service.
     at: BoundAt,
     /// A human-readable description of the process.
     holder: String,
@@ -87,7 +91,10 @@ impl PortConflict {
             BoundAt::Addresses(addresses) => {
                 let external = addresses.iter().filter(|address| !address.is_loopback());
                 let external: Vec<String> = external.map(IpAddr::to_string).collect();
-                (!external.is_empty()).then(|| format!("{port}/{protocol} at {} ({holder})", external.join(", ")))
+                if external.is_empty() {
+                    return None;
+                }
+                Some(format!("{port}/{protocol} at {} ({holder})", external.join(", ")))
             }
         }
     }
@@ -137,14 +144,15 @@ impl PortReservations {
     }
 
     /// Reserves the desired ports that have been free for at least `grace`, and releases those no longer desired. If
-    /// `grace` is `None`, only checks new ports. Returns whether the set of conflicts changed.
+    /// `grace` is `None`, reserves nothing, and only looks for conflicts on ports that it has not seen before. Returns
+    /// whether the set of conflicts changed.
     fn reconcile(&mut self, desired: &BTreeSet<PortKey>, grace: Option<Duration>) -> bool {
         self.reserved.retain(|key, _| desired.contains(key));
         self.free_since.retain(|key, _| desired.contains(key));
         let mut taken = BTreeMap::new();
         for &key in desired.iter().filter(|(protocol, _)| *protocol != PortProtocol::Sctp) {
-            let is_known = self.free_since.contains_key(&key) || self.taken.contains_key(&key);
-            let is_due = grace.is_some() || !is_known;
+            let was_checked_before = self.free_since.contains_key(&key) || self.taken.contains_key(&key);
+            let is_due = grace.is_some() || !was_checked_before;
             let needs_check = is_due && !self.reserved.contains_key(&key);
             let conflict = if needs_check {
                 self.try_reserve(key, grace)
@@ -177,7 +185,8 @@ impl PortReservations {
                     self.reserved.insert(key, held);
                     return None;
                 }
-                // The previous holder may be restarting, so its conflict lasts for the grace period. Docker's does not.
+                // The previous holder may be restarting, so its conflict lasts for the grace period. Docker will not
+                // take the port back, so its conflict ends now.
                 self.taken.get(&key).filter(|conflict| !conflict.is_docker).cloned()
             }
             Err(NetworkError::PortTaken { holder, .. }) => {
@@ -189,7 +198,7 @@ impl PortReservations {
                     is_docker,
                 })
             }
-            // The port is still forwarded.
+            // Any other failure is no conflict, so the port is forwarded without a reservation.
             Err(error) => {
                 tracing::debug!(
                     published,
@@ -226,8 +235,8 @@ impl PortReservations {
 }
 
 impl DataPath<'_> {
-    /// Returns the published ports to reserve. Of a large range, it returns only those that some socket has, so that
-    /// their conflicts are found.
+    /// Returns the published ports to reserve. A large range would need too many sockets, so only its ports that are
+    /// already in use are returned, in order to find their conflicts.
     fn ports_to_bind(&self) -> BTreeSet<PortKey> {
         let mut keys = BTreeSet::new();
         let mut in_use = BTreeMap::new();

@@ -1,7 +1,7 @@
-//! Keeps the rule that answers liveness probes on the ingress bridge.
+//! Maintains the nftables rule with which the kernel answers other hosts' liveness probes on the ingress bridge.
 //!
-//! If the kernel rejects the rule, probes reach the prober's socket and the daemon answers them. The host then counts as
-//! unreachable while its daemon is away.
+//! If the kernel rejects the rule, probes reach the prober's socket and the daemon answers them. The host then counts
+//! as unreachable whenever its daemon is not running.
 
 use nix::net::if_::if_nametoindex;
 
@@ -37,6 +37,7 @@ impl DataPath<'_> {
     }
 }
 
+/// The ingress network's bridge, as it exists in the kernel now.
 #[derive(Clone, Copy)]
 struct IngressBridge<'a> {
     name: &'a str,

@@ -1,8 +1,8 @@
-//! Virtual IP load balancing and DNS redirection inside container namespaces.
+//! Sets up virtual IP load balancing and DNS redirection inside container namespaces.
 //!
-//! Holds the desired state and applies it through one of two backends, chosen at startup: `ebpf` (translates when a
-//! socket connects) or `nftables` (one table per namespace). Invariant: the previous run's translations keep working
-//! until the virtual IPs are set for the first time.
+//! Holds the desired state and applies it through one of two *translators*, chosen at startup: `ebpf` (translates when
+//! a socket connects) or `nftables` (one table per namespace). A *backend* is a task behind a virtual IP. Invariant:
+//! the previous run's translations keep working until the virtual IPs are set for the first time.
 
 mod ebpf;
 mod nftables;
@@ -25,13 +25,14 @@ use crate::netlink::namespace_cookie;
 use crate::plan::OverlayRecord;
 use crate::{NetworkError, NetworkKind, NetworkScope, ResolverSockets, VirtualService};
 
-/// The desired virtual IP state and the backend that applies it.
+/// The desired virtual IP state and the translator that applies it.
 #[derive(Debug)]
 pub(super) struct VipState {
     desired: DesiredVips,
     translator: Box<dyn VipTranslator>,
     notifier: Option<Notifier>,
-    /// Virtual IPs that just gained their first backends. Sockets may be waiting for them.
+    /// Virtual IPs that just gained their first backends. With eBPF, a UDP socket that connected to one of them earlier
+    /// was not translated, and must be reconnected.
     newly_backed: Vec<IpAddr>,
 }
 
@@ -58,7 +59,7 @@ pub(super) struct ContainerNetns {
     inherited: bool,
 }
 
-/// A backend that translates virtual IPs.
+/// A mechanism that translates virtual IPs.
 pub(super) trait VipTranslator: fmt::Debug + Send {
     /// Applies the virtual IPs to all namespaces. A failure in one does not stop the others.
     fn set_vips(&mut self, desired: &DesiredVips, executor: &mut Executor) -> Result<(), NetworkError>;
@@ -71,9 +72,10 @@ pub(super) trait VipTranslator: fmt::Debug + Send {
     ) -> Result<(), NetworkError>;
     /// Forgets a namespace that is being removed.
     fn remove_namespace(&mut self, container: &str, netns: Option<&ContainerNetns>, executor: &mut Executor);
-    /// Forgets every namespace except these, which are the only ones of this daemon that exist.
+    /// Forgets every namespace whose cookie is not in `cookies`, which lists all of this daemon's existing namespaces.
     fn retain_namespaces(&mut self, cookies: &BTreeSet<u64>);
-    /// Sets up ping replies for virtual IPs on the bridges of `networks`, if nothing in the namespaces handles them.
+    /// Makes the bridges of `networks` answer pings to virtual IPs. Only eBPF needs this, because nftables translates
+    /// pings like any other packet.
     fn update_ping_responders(&mut self, networks: &[&OverlayRecord], executor: &mut Executor);
     /// Reads the kernel state back and repairs it. Returns the differences found.
     fn verify(
@@ -88,15 +90,15 @@ pub(super) trait VipTranslator: fmt::Debug + Send {
         desired: &DesiredVips,
         executor: &mut Executor,
     ) -> Result<BTreeMap<String, Vips>, NetworkError>;
-    /// Returns a notifier that fires when a namespace needs additional rules. The caller must then reapply the virtual
-    /// IPs.
+    /// Returns a notifier that fires when a namespace starts to use SCTP, or `None` if the translator handles SCTP
+    /// anyway. After a notification, the caller must reapply the virtual IPs.
     fn notifier(&self) -> Result<Option<Notifier>, NetworkError>;
     /// Removes all kernel state that is not deleted along with the namespaces and bridges.
     fn remove(&mut self) -> Result<(), NetworkError>;
 }
 
 impl VipState {
-    /// Chooses the backend. `inherited` lists the containers from a previous run.
+    /// Chooses the translator. `inherited` lists the containers from a previous run.
     pub(super) fn start(
         scope: NetworkScope,
         mechanism: Mechanism,
@@ -258,7 +260,7 @@ impl DataPath<'_> {
             .verify(&self.vip_state.desired, self.executor, trigger)
     }
 
-    /// Removes the translation backend during teardown.
+    /// Removes the translator during teardown.
     pub(in crate::actor) fn remove_vips(&mut self) -> Result<(), NetworkError> {
         self.vip_state.translator.remove()
     }

@@ -1,6 +1,7 @@
 //! Fills the maps of the eBPF fast path, which moves frames between the ports of overlay bridges and encapsulates them.
 //!
 //! A *station* is a MAC address on a bridge. The maps lead from each station to its port, or to the host that has it.
+//! A *tunnel* here is a network's VXLAN interface, which is one of its bridge's ports.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,6 +14,12 @@ use crate::actor::scope::DataPath;
 use crate::ebpf::{AttachPoint, ContainerPort, DirectClients, FastPath, Hosts, IS_HOST, PortKind, Tunnel};
 use crate::plan::{Interface, OverlayRecord};
 use crate::{AttachmentNetwork, MacAddress, NetworkError};
+
+/// The port index of a station that is behind no port: the bridge itself, or an entry in the list of hosts.
+const NO_PORT: u32 = 0;
+
+/// An entry with this address in the list of hosts tells the program that the list is complete.
+const HOSTS_ARE_KNOWN: MacAddress = MacAddress([0; 6]);
 
 /// What the fast path should look like.
 #[derive(Default)]
@@ -35,10 +42,7 @@ impl DataPath<'_> {
         if !self.mesh.has_programs() || stays_empty {
             return Ok(());
         }
-        let DesiredFastPath {
-            maps: fast_path,
-            ports: names,
-        } = if is_needed {
+        let desired = if is_needed {
             self.desired_fast_path()?
         } else {
             DesiredFastPath::default()
@@ -46,19 +50,20 @@ impl DataPath<'_> {
         let Some(programs) = &mut self.mesh.programs else {
             return Ok(());
         };
-        if fast_path != self.mesh.fast_path {
+        if desired.maps != self.mesh.fast_path {
             programs
-                .set_fast_path(&fast_path)
+                .set_fast_path(&desired.maps)
                 .map_err(failed("update the eBPF bridge-port maps"))?;
-            self.mesh.fast_path = fast_path;
-            // All maps are filled before a program that uses them replaces one of a previous build.
+            self.mesh.fast_path = desired.maps;
+            // Fill this map before attaching below, because that may replace a working program of a previous daemon
+            // version.
             self.update_hosts()?;
         }
         let Some(programs) = &mut self.mesh.programs else {
             return Ok(());
         };
-        self.mesh.fast_path_ports.retain(|name| names.contains(name));
-        for name in names {
+        self.mesh.fast_path_ports.retain(|name| desired.ports.contains(name));
+        for name in desired.ports {
             if !self.mesh.fast_path_ports.contains(&name) {
                 programs
                     .attach(&name, AttachPoint::Port)
@@ -96,13 +101,18 @@ impl DataPath<'_> {
     fn desired_hosts(&self) -> Hosts {
         let mut hosts = Hosts::new();
         for network in self.networks.values() {
-            let bridge = if_nametoindex(network.bridge.as_str()).unwrap_or_default();
+            let Some(bridge) = link_index(&network.bridge) else {
+                continue;
+            };
             let tunnel = self.mesh.fast_path.tunnels.get(&bridge);
             let encapsulates = tunnel.is_some_and(|tunnel| tunnel.host.is_some());
             if !encapsulates {
                 continue;
             }
-            for (address, host) in self.overlays.peers_of(network.spec.id).into_iter().flatten() {
+            let Some(peers) = self.overlays.peers_of(network.spec.id) else {
+                continue;
+            };
+            for (address, host) in peers {
                 if let IpAddr::V4(host_ipv4) = host
                     && self.needs_no_fallback(*host)
                 {
@@ -150,8 +160,8 @@ impl DataPath<'_> {
         Ok(desired)
     }
 
-    /// Returns the source address of the packets that eBPF encapsulates, or `None` if the VXLAN interfaces must do
-    /// that.
+    /// Returns the source address of the packets that eBPF encapsulates. Returns `None` if the VXLAN interfaces must
+    /// encapsulate instead: over IPv6, behind NAT, or with IPsec.
     fn encapsulation_source(&mut self) -> Result<Option<Ipv4Addr>, NetworkError> {
         let address = self.swarm.data_path_addr;
         let is_local_address = underlay_link(self.executor, address)?.is_some();
@@ -184,18 +194,13 @@ impl DataPath<'_> {
         };
         desired.maps.ports.insert(link, (bridge, kind));
         desired.maps.tunnels.insert(bridge, tunnel);
-        desired.maps.stations.insert((bridge, network.host_mac()), 0);
+        desired.maps.stations.insert((bridge, network.host_mac()), NO_PORT);
         if network.is_ingress()
             && let Some(hosts) = &self.mesh.other_hosts
         {
-            // The all-zero address tells the program that the list of hosts is known.
-            let macs = hosts
-                .iter()
-                .copied()
-                .map(MacAddress::from_ip)
-                .chain([MacAddress([0; 6])]);
-            for mac in macs {
-                desired.maps.stations.insert((bridge | IS_HOST, mac), 0);
+            let host_macs = hosts.iter().copied().map(MacAddress::from_ip);
+            for mac in host_macs.chain([HOSTS_ARE_KNOWN]) {
+                desired.maps.stations.insert((bridge | IS_HOST, mac), NO_PORT);
             }
         }
         desired.ports.insert(name.clone());
@@ -207,6 +212,7 @@ impl DataPath<'_> {
             if !self.is_on_tunnel(interface) {
                 continue;
             }
+            // If the maps do not have the interface's network yet, fall back to a full update.
             let port = port_with_tunnel(&self.mesh.fast_path, interface);
             let (Some(port), Some(programs)) = (port, &mut self.mesh.programs) else {
                 return self.update_fast_path();
@@ -229,7 +235,8 @@ impl DataPath<'_> {
             if !had_program && !self.is_on_tunnel(interface) {
                 continue;
             }
-            // The container may have deleted the interface, or a newer one may have its address.
+            // The container may have deleted the interface, or a newer one may have its address. Then its entries
+            // cannot be identified, so fall back to a full update.
             let port = container_port(interface).filter(|port| self.mesh.fast_path.contains(*port));
             let (Some(port), Some(programs)) = (port, &mut self.mesh.programs) else {
                 return self.update_fast_path();
@@ -266,7 +273,11 @@ fn container_port(interface: &Interface) -> Option<ContainerPort> {
 /// Returns the interface's port if the fast path has the tunnel of its bridge.
 fn port_with_tunnel(fast_path: &FastPath, interface: &Interface) -> Option<ContainerPort> {
     let port = container_port(interface)?;
-    fast_path.tunnels.contains_key(&port.bridge()).then_some(port)
+    if fast_path.tunnels.contains_key(&port.bridge()) {
+        Some(port)
+    } else {
+        None
+    }
 }
 
 /// Returns `None` if the interface has been deleted.

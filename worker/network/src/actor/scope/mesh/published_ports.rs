@@ -40,7 +40,7 @@ impl DataPath<'_> {
         }
         let selection = PortSelection {
             rules,
-            first_excess: rules.verdicts.keys().nth(self.mesh.restricted_ports_max()).copied(),
+            first_without_room: rules.verdicts.keys().nth(self.mesh.restricted_ports_max()).copied(),
             bridge_of: self.bridge_indexes(),
         };
         selection.add_service_ports(&mut sets);
@@ -73,12 +73,14 @@ impl DataPath<'_> {
 struct PortSelection<'a> {
     rules: &'a HostRules,
     /// The first port for whose deny rules the map has no room.
-    first_excess: Option<FamilyPort>,
+    first_without_room: Option<FamilyPort>,
+    /// The index of the bridge that leads to each container address, or `None` if the programs do not know that bridge.
     bridge_of: BTreeMap<IpAddr, Option<u32>>,
 }
 
 impl PortSelection<'_> {
     fn add_service_ports(&self, sets: &mut PublishedSets) {
+        // Leave room for the ports of individual containers.
         let room = EBPF_PORTS_MAX.saturating_sub(self.rules.host_ports.len());
         for (&(family, (protocol, _)), group) in &self.rules.services {
             let Some(link) = self.common_bridge(&group.backends) else {
@@ -109,14 +111,14 @@ impl PortSelection<'_> {
             let Some(port) = self.mesh_port(published) else {
                 continue;
             };
-            let set = match self.bridge(container) {
+            let entry_and_tasks = match self.bridge(container) {
                 Some(link) => (PortEntry { target, link }, Rc::from([container])),
                 // An address-specific port that nftables handles gets an empty entry, so that it does not match the
                 // wildcard entry.
                 None if address.is_some() => (PortEntry::default(), Rc::default()),
                 None => continue,
             };
-            sets.insert(MeshPort { address, ..port }, set);
+            sets.insert(MeshPort { address, ..port }, entry_and_tasks);
             added += 1;
         }
     }
@@ -124,7 +126,7 @@ impl PortSelection<'_> {
     /// Returns the port's key in the eBPF map, or `None` if eBPF cannot handle its protocol or its deny rules.
     fn mesh_port(&self, port: FamilyPort) -> Option<MeshPort> {
         if let Some(verdicts) = self.rules.verdicts.get(&port) {
-            let has_room = self.first_excess.is_none_or(|excess| port < excess);
+            let has_room = self.first_without_room.is_none_or(|excess| port < excess);
             if !has_room || !fits_ebpf(verdicts) {
                 return None;
             }
@@ -139,19 +141,17 @@ impl PortSelection<'_> {
     /// Returns the bridge of these tasks. eBPF requires all of a port's tasks to be on the same one.
     fn common_bridge(&self, tasks: &[IpAddr]) -> Option<u32> {
         let link = self.bridge(*tasks.first()?)?;
-        tasks
-            .iter()
-            .all(|task| self.bridge(*task) == Some(link))
-            .then_some(link)
+        let is_shared = tasks.iter().all(|task| self.bridge(*task) == Some(link));
+        if is_shared { Some(link) } else { None }
     }
 }
 
 /// Returns whether eBPF can enforce these rules. It supports a limited number of IPv4 source subnets, and rules that
 /// match every source.
 fn fits_ebpf(verdicts: &[PortVerdict]) -> bool {
-    let is_known = |verdict: &PortVerdict| verdict.source.address.is_ipv4() || verdict.source.prefix == 0;
+    let has_supported_source = |verdict: &PortVerdict| verdict.source.address.is_ipv4() || verdict.source.prefix == 0;
     verdicts.len() <= VERDICTS_MAX
         && verdicts
             .iter()
-            .all(|verdict| verdict.destination.is_none() && is_known(verdict))
+            .all(|verdict| verdict.destination.is_none() && has_supported_source(verdict))
 }

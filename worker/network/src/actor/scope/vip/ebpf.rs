@@ -5,6 +5,9 @@
 //!
 //! No eBPF hook sees SCTP connects, so a namespace also gets nftables rules once an SCTP socket is opened in it. The
 //! first INIT may be sent before the rules exist; it is then retransmitted (RFC 9260, section 5.1).
+//!
+//! A *cookie* is the kernel's unique number for a network namespace. A *stale table* is one that a previous run, which
+//! used nftables, left in a namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -75,14 +78,14 @@ impl EbpfTranslator {
             .programs
             .sctp_namespaces()
             .map_err(failed("list the namespaces that use SCTP"))?;
-        let mut users = Vec::new();
+        let mut sctp_users = Vec::new();
         for (container, netns) in &desired.namespaces {
             if netns.cookie.is_some_and(|cookie| sctp_cookies.contains(&cookie)) {
                 self.stale_tables.remove(container);
-                users.push((container.as_str(), netns));
+                sctp_users.push((container.as_str(), netns));
             }
         }
-        self.nftables.update(&users, desired, executor)
+        self.nftables.update(&sctp_users, desired, executor)
     }
 
     /// Removes the virtual IPs from a previous run's tables. The tables stay, so that established connections keep
@@ -108,6 +111,8 @@ impl EbpfTranslator {
         Ok(())
     }
 
+    /// Attaches the program that answers pings to a network's bridge, unless it is attached already. Returns the
+    /// bridge's interface index, or `None` if the bridge does not exist.
     fn attach_ping_responder(
         &mut self,
         network: &OverlayRecord,
@@ -165,7 +170,7 @@ impl VipTranslator for EbpfTranslator {
         let plan = TablePlan {
             changes: vec![TableChange::Namespace {
                 cookie,
-                entry: entry(netns),
+                entry: netns_entry(netns),
             }],
         };
         self.programs.perform(&plan).map_err(|error| NetworkError::Kernel {
@@ -224,7 +229,10 @@ impl VipTranslator for EbpfTranslator {
         let mut indices = BTreeSet::new();
         for network in networks {
             match self.attach_ping_responder(network, executor) {
-                Ok(index) => indices.extend(index),
+                Ok(Some(index)) => {
+                    indices.insert(index);
+                }
+                Ok(None) => {}
                 Err(error) => {
                     let error = &error as &dyn std::error::Error;
                     tracing::warn!(
@@ -250,24 +258,28 @@ impl VipTranslator for EbpfTranslator {
         executor: &mut Executor,
         trigger: Trigger,
     ) -> Result<Vec<String>, NetworkError> {
-        let read = || failed("read the virtual IP maps");
-        let found = self.programs.vips().map_err(read())?;
+        let read_failed = || failed("read the virtual IP maps");
+        let found = self.programs.vips().map_err(read_failed())?;
         let actual = found.sets();
         let backends = backend_map(desired);
         let mut differences = Vec::new();
         if actual != backends {
-            let tasks = |all: &VipBackends| all.iter().map(|(vip, (_, tasks))| (*vip, tasks.clone())).collect();
-            let name = |vip: &IpAddr| format!("virtual address {vip}");
-            differences.extend(compare(&tasks(&backends), &tasks(&actual), name, IpAddr::to_string));
+            let describe_vip = |vip: &IpAddr| format!("virtual address {vip}");
+            differences.extend(compare(
+                &tasks_by_vip(&backends),
+                &tasks_by_vip(&actual),
+                describe_vip,
+                IpAddr::to_string,
+            ));
             self.applied = Some(found);
             self.apply(&backends)
                 .map_err(failed("update the virtual IP backends"))?;
         }
-        let registered = self.programs.namespaces().map_err(read())?;
+        let registered = self.programs.namespaces().map_err(read_failed())?;
         let mut missing = TablePlan::default();
         for (container, netns) in &desired.namespaces {
             let Some(cookie) = netns.cookie else { continue };
-            let entry = entry(netns);
+            let entry = netns_entry(netns);
             if registered.get(&cookie) != Some(&entry) {
                 differences.push(format!(
                     "container {container}: its namespace entry in the eBPF map was missing or wrong"
@@ -282,9 +294,9 @@ impl VipTranslator for EbpfTranslator {
     }
 
     fn read_back(&mut self, desired: &DesiredVips, _: &mut Executor) -> Result<BTreeMap<String, Vips>, NetworkError> {
-        let read = || failed("read the virtual IP maps");
-        let backends = self.programs.vips().map_err(read())?.sets();
-        let entries = self.programs.namespaces().map_err(read())?;
+        let read_failed = || failed("read the virtual IP maps");
+        let backends = self.programs.vips().map_err(read_failed())?.sets();
+        let entries = self.programs.namespaces().map_err(read_failed())?;
         let mut by_container = BTreeMap::new();
         for (container, netns) in &desired.namespaces {
             let registered = netns.cookie.and_then(|cookie| entries.get(&cookie));
@@ -323,8 +335,13 @@ fn backend_map(desired: &DesiredVips) -> VipBackends {
     backends
 }
 
+/// Returns each virtual IP's tasks, without its network.
+fn tasks_by_vip(backends: &VipBackends) -> Vips {
+    backends.iter().map(|(vip, (_, tasks))| (*vip, tasks.clone())).collect()
+}
+
 /// Returns a namespace's map entry: its resolver and the networks it may reach.
-fn entry(netns: &ContainerNetns) -> NetnsEntry {
+fn netns_entry(netns: &ContainerNetns) -> NetnsEntry {
     NetnsEntry {
         resolver: Some(netns.resolver),
         networks: netns.networks.iter().copied().map(NetworkNumber::from_id).collect(),

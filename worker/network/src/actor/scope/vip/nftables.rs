@@ -25,15 +25,18 @@ pub(super) struct NftablesTranslator {
     stale_programs: bool,
 }
 
+/// What this run has written to one namespace's table.
 #[derive(Debug)]
 struct AppliedTable {
     resolver: ResolverPorts,
     vips: Arc<Vips>,
-    /// The namespace's ruleset generation, unless another process has committed since the table was built or verified.
+    /// The ruleset generation that the namespace has if no other process has changed its rules. Every transaction
+    /// increments the generation by one.
     generation: Option<u32>,
 }
 
-/// A change of virtual IPs. It is computed once for all namespaces on the same networks, which then share `new`.
+/// A change to the virtual IPs `new`. Namespaces on the same networks need the same transactions, so `steps` caches
+/// those that lead from `old` to `new`.
 struct VipUpdate {
     old: Arc<Vips>,
     new: Arc<Vips>,
@@ -55,7 +58,8 @@ impl VipUpdate {
         if self.old != old {
             self.steps = vip_changes(&old, &self.new);
         }
-        // Equal pointers make the next comparison free.
+        // Keep this `Arc` even if the contents are equal. The next namespace probably shares it, and equal pointers
+        // compare at once.
         self.old = old;
         &self.steps
     }
@@ -87,11 +91,15 @@ impl NftablesTranslator {
                 .or_insert_with(|| VipUpdate::to(desired.vips_of(netns)));
             let updated = self.update_table(container, netns, update, executor);
             let step = || format!("create the virtual IP table of {container}");
-            outcome = outcome.and(updated.map_err(|source| NetworkError::Kernel { step: step(), source }));
+            // Only the first failure is returned.
+            if outcome.is_ok() {
+                outcome = updated.map_err(|source| NetworkError::Kernel { step: step(), source });
+            }
         }
         outcome
     }
 
+    /// Updates one table incrementally if its contents are known, and otherwise rebuilds it.
     fn update_table(
         &mut self,
         container: &str,
@@ -123,6 +131,7 @@ impl NftablesTranslator {
             }
             tracing::warn!(container, "the virtual IP table was modified externally; rebuilding it");
         }
+        // The commit below increments the generation.
         let generation = executor
             .generation_inside(container, &netns.namespace)?
             .map(|known| known.wrapping_add(1));
@@ -151,7 +160,8 @@ impl VipTranslator for NftablesTranslator {
             .collect();
         self.update(&all, desired, executor)?;
         if self.stale_programs {
-            // The programs for published ports are pinned next to these, and are still in use.
+            // Remove only the virtual IP programs. Those for published ports are pinned next to them, and are still in
+            // use.
             remove_vip_programs(&self.exec_root).map_err(removal_failed)?;
             self.stale_programs = false;
         }
@@ -201,19 +211,21 @@ impl VipTranslator for NftablesTranslator {
             let Some(applied) = self.applied.get_mut(container) else {
                 continue;
             };
-            let read = |source| NetworkError::Kernel {
+            let read_failed = |source| NetworkError::Kernel {
                 step: format!("read the virtual IP table of {container}"),
                 source,
             };
-            let now = executor.generation_inside(container, &netns.namespace).map_err(read)?;
-            // Reading every table after each of this thread's own changes would hold up the next change.
-            if now == applied.generation && trigger == Trigger::Periodic {
+            let current_generation = executor
+                .generation_inside(container, &netns.namespace)
+                .map_err(read_failed)?;
+            // Skip a table that no other process has changed. Reading them all would hold up the next job.
+            if current_generation == applied.generation && trigger == Trigger::Periodic {
                 continue;
             }
             let actual = executor
                 .translations_inside(container, &netns.namespace)
-                .map_err(read)?;
-            applied.generation = now;
+                .map_err(read_failed)?;
+            applied.generation = current_generation;
             let name = |vip: &IpAddr| format!("virtual address {vip} in container {container}");
             let found = compare(&desired.vips_of(netns), &actual, name, IpAddr::to_string);
             if !found.is_empty() {
@@ -230,13 +242,17 @@ impl VipTranslator for NftablesTranslator {
         desired: &DesiredVips,
         executor: &mut Executor,
     ) -> Result<BTreeMap<String, Vips>, NetworkError> {
-        let of_container = |(container, netns): (&String, &ContainerNetns)| {
-            let actual = executor.translations_inside(container, &netns.namespace);
-            let step = || format!("read the virtual IP table of {container}");
-            let actual = actual.map_err(|source| NetworkError::Kernel { step: step(), source })?;
-            Ok((container.clone(), actual))
-        };
-        desired.namespaces.iter().map(of_container).collect()
+        let mut by_container = BTreeMap::new();
+        for (container, netns) in &desired.namespaces {
+            let actual = executor
+                .translations_inside(container, &netns.namespace)
+                .map_err(|source| NetworkError::Kernel {
+                    step: format!("read the virtual IP table of {container}"),
+                    source,
+                })?;
+            by_container.insert(container.clone(), actual);
+        }
+        Ok(by_container)
     }
 
     fn notifier(&self) -> Result<Option<Notifier>, NetworkError> {
