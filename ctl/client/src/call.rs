@@ -20,7 +20,8 @@ use shoal_syntax::reason::ErrorCode;
 use crate::connections::{Connection, Connections, RequestBody};
 use crate::limits::RESPONSE_BYTES_MAX;
 
-/// The `filters` parameter of a list request: the accepted values for each key.
+/// The `filters` parameter of a list request: the accepted values for each key. Docker encodes a set of values as a map
+/// from each value to `true`.
 pub type Filters = BTreeMap<String, BTreeMap<String, bool>>;
 
 /// The bytes that are percent-encoded in a query parameter: all but the unreserved characters of RFC 3986.
@@ -190,6 +191,7 @@ impl<'a> Call<'a> {
         Ok((content_type, TokioIo::new(upgraded)))
     }
 
+    /// Sends the request. Returns the response with its body unread, and the connection that carries it.
     async fn send(self) -> Result<(Response<Incoming>, Connection), Error> {
         let action = self.action;
         let body = self.body.map_err(|source| Error::Encode { action, source })?;
@@ -229,9 +231,11 @@ async fn read(response: Response<Incoming>, action: &'static str) -> Result<Resp
     }
 }
 
-/// Converts a response with a failure status to an error.
+/// Converts a response with a failure status to an error. shoald names the error's code in a header. dockerd and older
+/// releases do not, so their code is inferred from the message.
 fn failure(response: &Response<Bytes>, action: &'static str) -> Error {
     let status = response.status().as_u16();
+    // The suffix of a version conflict is there for Docker's clients to match, and would only confuse the user.
     let message = failure_message(response)
         .trim_end_matches(ErrorResponse::OUT_OF_SEQUENCE_SUFFIX)
         .to_owned();

@@ -21,8 +21,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the endpoint, or else to another manager that its context names. They are tried in turn, because
-    /// each `ssh` may prompt.
+    /// Connects to the endpoint. If that fails and `swarm create` has made its context, tries the context's other
+    /// managers. They are tried one at a time, because each `ssh` may prompt. If none works, returns the first error.
     pub async fn connect(endpoint: Endpoint) -> Result<Self, Error> {
         let error = match Self::ping(endpoint.clone()).await {
             Ok(client) => return Ok(client),
@@ -81,6 +81,7 @@ impl Client {
             }
             client.version = version.min(API_VERSION_MAX);
         }
+        // Only a manager's port for users sends this header, which lists the swarm's current managers.
         if let Some(list) = header_text(&ping, UserCredentials::MANAGERS_HEADER) {
             client.is_user = true;
             if let Some(managers) = &client.endpoint().managers {
@@ -91,8 +92,8 @@ impl Client {
     }
 
     /// Replaces the error for a lost connection with its likely cause. When a user is changed or removed, the manager
-    /// closes their connections without a message, so this asks it in a new request. Other errors are returned
-    /// unchanged.
+    /// closes their connections without a message. So this sends a new request, which shows whether the manager still
+    /// accepts the user. Other errors are returned unchanged.
     pub async fn explain_lost_connection(&self, error: Error) -> Error {
         let (Error::Transport { action, .. } | Error::Body { action, .. }) = error else {
             return error;

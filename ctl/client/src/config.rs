@@ -1,7 +1,8 @@
 //! Docker's client configuration directory: `config.json` and the context store.
 //!
-//! `shoal` writes only the credentials in `config.json`, a context's list of managers, and the context of a new swarm. A
-//! file that exists but cannot be read or parsed is an error, because ignoring it could send a command to the wrong daemon.
+//! `shoal` writes only the credentials in `config.json`, a context's list of managers, and the context of a new swarm.
+//! A file that exists but cannot be read or parsed is an error, because ignoring it could send a command to the wrong
+//! daemon.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
@@ -34,7 +35,7 @@ pub(crate) struct Context {
     /// Holds `ca.pem`, `cert.pem` and `key.pem`, if the context has them.
     #[serde(skip)]
     pub(crate) tls_dir: PathBuf,
-    /// The addresses of the swarm's managers, if the context is a user's.
+    /// The addresses of the swarm's managers, if `user create` or `swarm create` has made the context.
     #[serde(skip)]
     pub(crate) managers: Vec<String>,
     /// The file in which commands save the current list of managers. `docker context rm` removes it with the context.
@@ -56,7 +57,8 @@ pub struct SwarmContext {
 }
 
 impl Context {
-    /// Returns `None` unless `swarm create` has made the context, and nobody has pointed it elsewhere since.
+    /// Returns this context as a [`SwarmContext`]. Returns `None` if `swarm create` has not made it, or if someone has
+    /// changed its address since, which shows because that address is no longer the first of its managers.
     pub(crate) fn of_swarm(&self, name: &str) -> Option<SwarmContext> {
         if self.managers.first() != Some(&self.host) {
             return None;
@@ -135,6 +137,7 @@ impl ConfigDir {
         let Some(endpoint) = metadata.endpoints.remove("docker") else {
             return Ok(None);
         };
+        // The list that a later command has saved takes precedence over the one that the context was created with.
         let managers_file = path.with_file_name("shoal-managers");
         let managers = match input::read_text(&managers_file, CLIENT_FILE_BYTES_MAX) {
             Ok(learned) => learned.split(',').map(str::to_owned).collect(),

@@ -1,7 +1,7 @@
-//! The HTTP/1.1 connections to one daemon.
+//! Opens the HTTP/1.1 connections to one daemon.
 //!
-//! Each request opens its own, so a stream or a hijacked connection never blocks the next. Only ssh connections are
-//! reused, because each one costs a login.
+//! Each request opens its own connection, so a stream or a hijacked connection never blocks the next request. Only ssh
+//! connections are reused, because each one costs a login.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -26,7 +26,7 @@ pub(crate) type Connection = SendRequest<RequestBody>;
 #[derive(Clone, Debug)]
 pub(crate) struct Connections {
     pub(crate) endpoint: Endpoint,
-    /// At most as many as there were concurrent requests.
+    /// The ssh connections that await reuse. There are never more than the peak number of concurrent requests.
     idle: Arc<Mutex<Vec<Connection>>>,
 }
 
@@ -38,7 +38,8 @@ impl Connections {
         }
     }
 
-    /// Sends one request. The connection stays open until the response is read, even if it is dropped.
+    /// Sends one request. The caller may drop the returned [`Connection`]: the socket stays open until the response has
+    /// been read.
     pub(crate) async fn send(
         &self,
         request: Request<RequestBody>,

@@ -25,7 +25,8 @@ pub fn save(directory: &ConfigDir, credentials: &AuthConfig) -> Result<Option<Pa
     } = credentials;
     let config = directory.settings::<CredentialSettings>()?;
     let helper = config.helper(registry, is_installed);
-    // With a helper, an empty entry records which registries have a login.
+    // This becomes the registry's entry in `auths`. If a helper keeps the credentials, the entry stays empty, and only
+    // records that the registry has a login.
     let mut entry = json!({});
     if let Some(helper) = helper {
         let has_token = !identity_token.is_empty();
@@ -45,27 +46,32 @@ pub fn save(directory: &ConfigDir, credentials: &AuthConfig) -> Result<Option<Pa
             entry["identitytoken"] = identity_token.as_str().into();
         }
     }
-    let has_own_helper = config
+    let has_registry_helper = config
         .cred_helpers
         .as_ref()
         .is_some_and(|helpers| helpers.contains_key(registry));
     let path = directory.update(|settings| {
-        // A default helper applies only while the file has no entries, so it is recorded.
+        // The platform's default helper is chosen only while the file has no entries. This adds an entry, so the file
+        // must name the helper from now on.
         if let Some(helper) = helper
-            && !has_own_helper
+            && !has_registry_helper
         {
             settings.insert("credsStore".to_owned(), helper.into());
         }
-        settings.entry("auths").or_insert(Value::Null)[registry] = entry;
+        let auths = settings.entry("auths").or_insert(Value::Null);
+        auths[registry] = entry;
     })?;
-    Ok(helper.is_none().then_some(path))
+    if helper.is_some() { Ok(None) } else { Ok(Some(path)) }
 }
 
 /// Erases a registry's credentials from its helper and from the file. Returns whether there were any.
 pub fn erase(directory: &ConfigDir, registry: &str) -> Result<bool, Error> {
     let config = directory.settings::<CredentialSettings>()?;
     let is_match = |key: &String| key_for_server(key) == registry;
-    let in_file = config.auths.iter().flatten().any(|(key, _)| is_match(key));
+    let in_file = config
+        .auths
+        .as_ref()
+        .is_some_and(|entries| entries.keys().any(is_match));
     // If the helper fails, the file is still cleaned before the error is returned.
     let in_helper = match config.helper(registry, is_installed) {
         Some(helper) => run(helper, "erase", registry),

@@ -1,4 +1,7 @@
 //! Waits until a drained node has no tasks or floating addresses left, or until it is clear that its tasks cannot move.
+//!
+//! A drain is *stuck* if none of the node's remaining tasks can be replaced on another node. Task states are ordered by
+//! the life cycle, so the code compares them: a desired state above `Complete` means that the task must stop.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +22,7 @@ struct DrainStatus {
     message: String,
     /// Tasks that are still on the node.
     remaining: Vec<Task>,
-    /// All tasks of their services.
+    /// All tasks, on any node, of the services that have a task in `remaining`.
     all: Vec<Task>,
     /// The node is down or disconnected.
     is_away: bool,
@@ -69,6 +72,7 @@ async fn is_handing_over(client: &Client, id: &str) -> bool {
         .any(|previous| previous.id == id)
 }
 
+/// Fetches the node, the tasks that are still on it, and all tasks of their services.
 async fn poll_drain(client: &Client, id: &str) -> Result<DrainStatus, Error> {
     let node: Node = client.get(format!("/nodes/{id}"), "inspect the node").fetch().await?;
     let on_node = Filters::from([("node".to_owned(), [(id.to_owned(), true)].into())]);
@@ -127,7 +131,8 @@ impl DrainStatus {
         }
     }
 
-    /// Returns whether a task in the slot of a remaining one waits for its local volumes or its home node.
+    /// Returns whether local data holds the drain up: the slot of some remaining task has a task that should run, but
+    /// waits for its local volumes or its home node.
     fn is_kept_by_volume(&self) -> bool {
         let is_in_remaining_slot = |task: &Task| self.remaining.iter().any(|old| is_same_slot(old, task));
         self.all
@@ -157,7 +162,8 @@ impl DrainStatus {
                 .filter(|task| task.service_id == service_id && is_wanted(task))
         };
         let is_unschedulable = |task: &Task| task.status.state < TaskState::Assigned && !task.status.err.is_empty();
-        // A task that is kept for its data may itself be starting, if its health check has not passed.
+        // A task that is starting shows progress, unless it is on the drained node. A task that stays there for its
+        // data also counts as starting until its health check passes.
         let is_starting_elsewhere = |task: &Task| {
             (TaskState::Assigned..TaskState::Running).contains(&task.status.state)
                 && self.remaining.iter().all(|remaining| remaining.id != task.id)

@@ -13,7 +13,8 @@ pub async fn request_plan(client: &Client, request: &PlanRequest) -> Result<Valu
         .json(request)
         .fetch()
         .await;
-    // A manager of an earlier release ignores `Activate`, which leaves an empty request.
+    // A manager of an earlier release ignores the field `Activate`, and then complains that the request is empty. That
+    // would mislead the user, so the message is replaced with the real cause.
     if let Err(Error::Api { message, .. }) = &mut result
         && !request.activate.is_empty()
         && daemon_text::is_empty_plan(message)

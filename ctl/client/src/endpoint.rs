@@ -16,9 +16,10 @@ use crate::ssh::RootShell;
 pub struct Endpoint {
     pub(crate) host: DaemonAddress,
     pub(crate) dialer: Dialer,
-    /// Set only for a context that verifies the daemon with its own CA.
+    /// The managers to fall back to over TLS. Set only for a context that verifies the daemon with its own CA, such as
+    /// one that `user create` has written.
     pub(crate) managers: Option<Arc<Managers>>,
-    /// Set only for a context that `swarm create` has made.
+    /// The managers to fall back to over SSH. Set only for a context that `swarm create` has made.
     pub(crate) swarm: Option<Arc<SwarmContext>>,
     pub config: ConfigDir,
 }

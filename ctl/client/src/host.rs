@@ -69,16 +69,16 @@ impl SshHost {
             return Err(HostError::SshPart("query or fragment"));
         }
         let (name, port) = split_port(address)?;
-        let is_path = |path: &String| !path.contains(char::is_control);
+        let is_printable = |path: &String| !path.contains(char::is_control);
         let socket = percent_decode(path)
-            .filter(is_path)
+            .filter(is_printable)
             .ok_or(HostError::SshPart("socket path"))?;
+        let is_default_socket = socket.is_empty() || socket == "/";
         Ok(Self {
             user: user.map(|user| ssh_word(user, "user name")).transpose()?,
             name: ssh_word(name, "host name")?,
             port,
-            // An empty path, or only a slash, means the default socket.
-            socket: (socket.len() > 1).then_some(socket),
+            socket: if is_default_socket { None } else { Some(socket) },
         })
     }
 }

@@ -11,8 +11,9 @@ use crate::{Client, registry_auth};
 
 /// Appends `:latest` to a reference that has no tag.
 pub fn with_tag(image: &str) -> String {
-    let last = image.rsplit('/').next().unwrap_or(image);
-    if last.contains(':') {
+    // A colon before the last slash belongs to the registry's port.
+    let last_component = image.rsplit('/').next().unwrap_or(image);
+    if last_component.contains(':') {
         image.to_owned()
     } else {
         format!("{image}:latest")
@@ -53,7 +54,7 @@ pub async fn pull_image(client: &Client, image: &str, platform: Option<&str>, sc
 /// How a service's image is looked up.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Lookup {
-    /// The image only gets the default tag.
+    /// The registry is not asked, so the image gets the default tag but no digest.
     pub skips_registry: bool,
     /// The daemon asks the registry with the user's credentials.
     pub sends_credentials: bool,
@@ -61,9 +62,10 @@ pub struct Lookup {
     pub wants_volumes: bool,
 }
 
-/// Adds the default tag to the image and, if the registry or the manager has it, its digest and platforms, so that every
-/// task runs the same image. Otherwise, prints a warning and continues. Returns the paths of the image's volumes, if they
-/// are wanted and the daemon finds them.
+/// Pins the spec's image, so that every task runs the same one: adds the default tag, the digest and the platforms. If
+/// neither the registry nor the manager has the image, prints a warning and leaves it without a digest.
+///
+/// Returns the paths of the image's volumes, if `lookup` wants them and the daemon finds them.
 pub async fn pin_image(client: &Client, lookup: Lookup, spec: &mut ServiceSpec) -> Result<Option<Vec<String>>, Error> {
     let task = &mut spec.task_template;
     let container = task.container_spec.get_or_insert_default();
@@ -87,6 +89,7 @@ pub async fn pin_image(client: &Client, lookup: Lookup, spec: &mut ServiceSpec) 
         call = call.header(registry_auth::HEADER, registry_auth::for_image(client, &image)?);
     }
     match call.fetch::<DistributionInspect>().await {
+        // An image that already had a digest was looked up only for its volumes, so its reference stays as it is.
         Ok(found) if is_pinned => Ok(found.volumes),
         Err(Error::Api { .. }) if is_pinned => Ok(None),
         Ok(found) if !found.descriptor.digest.is_empty() => {

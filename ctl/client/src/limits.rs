@@ -13,7 +13,8 @@ pub(crate) const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// The maximum line length in a progress or event stream. Messages are under 1 kB; this guards against a server that
 /// sends no newlines.
 pub const STREAM_LINE_BYTES_MAX: usize = 1 << 20;
-/// Size of `config.json`, a context, a PEM file or a credential helper's output. A bundle of all public CAs is about 200 kB.
+/// Size of `config.json`, a context, a PEM file or a credential helper's output. A bundle of all public CAs is about
+/// 200 kB.
 pub const CLIENT_FILE_BYTES_MAX: u64 = 16 << 20;
 /// Time for a TLS handshake, and `ConnectTimeout` for ssh; `docker` passes ssh the same value.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,7 +26,8 @@ pub const MANAGER_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const SSH_STDERR_BYTES_MAX: u64 = 16 << 10;
 /// Time to wait for the end of that output after ssh has exited; a `ProxyCommand` can keep the pipe open.
 pub(crate) const SSH_STDERR_WAIT: Duration = Duration::from_secs(5);
-/// Time for an ssh connection to become idle after a response. It stays busy only if the daemon left the request unread.
+/// Time for an ssh connection to become idle after a response. It stays busy only if the daemon left the request
+/// unread.
 pub(crate) const SSH_IDLE_WAIT: Duration = Duration::from_secs(1);
 
 /// How long a converged service must stay converged if it has no monitor period of its own. Matches Docker.
@@ -45,8 +47,8 @@ pub const FAILURE_LOG_LINES: usize = 10;
 pub(crate) const DRAIN_VOLUMES_LISTED_MAX: usize = 20;
 /// How long an atomic release is watched by default once its services are ready.
 pub const RELEASE_MONITOR: Duration = Duration::from_secs(30);
-/// The maximum size of a secret or config file. Like Docker's, this is twice the maximum config size, so that the daemon
-/// reports its own limit for a file that is slightly too large.
+/// The maximum size of a secret or config file. Like Docker's, this is twice the maximum config size, so that the
+/// daemon reports its own limit for a file that is slightly too large.
 pub const SECRET_OR_CONFIG_BYTES_MAX: u64 = 2 * (1000 << 10);
 
 /// The size of a chunk of an uploaded archive: about one socket buffer, so that small files share a write.

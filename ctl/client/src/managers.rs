@@ -1,7 +1,7 @@
-//! Lets a user's context reach any manager of its swarm.
+//! Lets a user's context, which `shoal user create` writes, reach any manager of its swarm.
 //!
-//! The context begins with the managers that `shoal user create` knew, and each command saves the current ones. All are
-//! verified with the context's own CA, so no other swarm can take their place.
+//! The context begins with the managers that were known at its creation, and each command saves the current ones. All
+//! are verified with the context's own CA, so no other swarm can take their place.
 
 use std::io;
 use std::path::PathBuf;
@@ -100,8 +100,9 @@ enum Probe {
     TimedOut,
 }
 
-/// Returns the first manager that can serve users, or else one that responds. Each is tried when the one before it has
-/// failed or is slow. If none responds, returns the error of `first`.
+/// Returns the first manager that serves users, or else one that at least responds. The `hosts` are probed in order:
+/// the next probe starts when an earlier one has failed, or after [`NEXT_MANAGER_DELAY`]. If no manager responds,
+/// returns the error of `first`, which is the context's own address.
 async fn choose(dialer: &Dialer, first: &DaemonAddress, hosts: Vec<DaemonAddress>) -> Result<DaemonAddress, Error> {
     let mut untried = hosts.into_iter();
     let mut probes = FuturesUnordered::new();

@@ -102,7 +102,8 @@ fn has_outcome(status: &Move) -> bool {
     )
 }
 
-/// Returns whether to stop waiting for a move that has been in its current state for `elapsed`.
+/// Returns whether to stop waiting for a move that has been in its current state for `elapsed`. After an outcome, the
+/// nodes get a short time to clean up. Before an outcome, only an obstacle that persists ends the wait.
 fn is_settled(status: &Move, elapsed: Duration) -> bool {
     if has_outcome(status) {
         status.finished || elapsed >= MOVE_CLEANUP_WAIT
@@ -142,9 +143,11 @@ fn failure(status: Move) -> Option<Error> {
     }
 }
 
+/// Returns a move's progress line. `is_live` means that the screen updates lines in place, so it can show byte counts.
 fn line(status: &Move, is_live: bool) -> Line {
     let source = &status.from.hostname;
     let target = &status.to.hostname;
+    // An `idle` move had no running task, so nothing stops or starts, and only the volumes move.
     let text = match status.phase {
         MovePhase::Copying => format!("copying from {source} to {target}"),
         MovePhase::Stopping if status.idle => "copying the last changes".to_owned(),
@@ -178,7 +181,8 @@ pub fn phase_name(phase: MovePhase) -> &'static str {
     }
 }
 
-/// Formats the progress of the current pass, such as `250MB/1GB`. Returns `None` unless data is being copied.
+/// Formats how much the current copy pass has transferred, such as `250MB/1GB`. Returns `None` unless data is being
+/// copied.
 pub fn copied(status: &Move) -> Option<String> {
     let bytes = |count| size(i64::try_from(count).unwrap_or(i64::MAX), 3);
     let is_copying = matches!(status.phase, MovePhase::Copying | MovePhase::Stopping) && status.progress.total > 0;

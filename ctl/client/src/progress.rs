@@ -14,7 +14,8 @@ pub async fn show_progress(call: Call<'_>, action: &'static str, screen: Screen)
     follow_progress(call, action, screen).await.map(drop)
 }
 
-/// Like [`show_progress`], and returns the last `aux` value, or null.
+/// Like [`show_progress`], and returns the stream's last `aux` value, or null. In that field, the daemon reports a
+/// result, such as the ID of a built image.
 pub async fn follow_progress(call: Call<'_>, action: &'static str, mut screen: Screen) -> Result<Value, Error> {
     let mut aux = Value::Null;
     let mut stream = JsonStream::new(call.response().await?.into_body(), action);

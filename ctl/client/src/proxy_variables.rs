@@ -1,4 +1,4 @@
-//! The `proxies` of `config.json`, which become environment variables of containers and arguments of builds.
+//! Turns the `proxies` setting of `config.json` into environment variables for containers and arguments for builds.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ struct Settings {
 }
 
 impl Endpoint {
-    /// Adds the proxy settings for this daemon, in upper and lower case, except for names that `variables` has already.
+    /// Adds the proxy settings for this daemon to `variables`, which are `NAME=VALUE` entries. For example, `httpProxy`
+    /// becomes `HTTP_PROXY` and `http_proxy`. A name that `variables` already has keeps its value.
     pub fn with_proxy_variables(&self, mut variables: Vec<String>) -> Result<Vec<String>, Error> {
         let proxies = self.config.settings::<Settings>()?.proxies.unwrap_or_default();
         let Some(proxy) = proxies.get(&self.host.to_string()).or(proxies.get("default")) else {

@@ -1,7 +1,9 @@
 //! Finds registry credentials as `docker` does, and encodes them for the `X-Registry-Auth` header.
 //!
-//! `config.json` selects the source: the registry's helper in `credHelpers`, or else the helper in `credsStore`, or else
-//! the entry in `auths`. A helper is a program named `docker-credential-NAME` on the `PATH`.
+//! `config.json` selects the source: the registry's helper in `credHelpers`, or else the helper in `credsStore`, or
+//! else the entry in `auths`. A helper is a program named `docker-credential-NAME` on the `PATH`.
+//!
+//! Credentials are stored under a registry's *key*: its host name, or a fixed URL for Docker Hub.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -46,11 +48,9 @@ pub fn all(client: &Client) -> Result<BTreeMap<String, AuthConfig>, Error> {
 
 /// Looks up a registry's credentials. A failure prints a warning and gives empty credentials.
 fn find(config: &CredentialSettings, registry: &str) -> AuthConfig {
-    let answer = config.helper(registry, is_installed).map(|helper| {
-        let program = format!("{HELPER_PREFIX}{helper}");
-        from_helper(Command::new(&program).arg("get"), registry)
-            .map_err(|error| format!("{program} failed: {}", reason(&error)))
-    });
+    let answer = config
+        .helper(registry, is_installed)
+        .map(|helper| ask_helper(helper, registry));
     let credentials = config.credentials(registry, answer);
     // The image may be public, so this is not an error.
     credentials.unwrap_or_else(|problem| {
@@ -59,6 +59,13 @@ fn find(config: &CredentialSettings, registry: &str) -> AuthConfig {
         ));
         AuthConfig::default()
     })
+}
+
+/// Asks the named helper for a registry's credentials. The error is a text for the warning.
+fn ask_helper(helper: &str, registry: &str) -> Result<AuthConfig, String> {
+    let program = format!("{HELPER_PREFIX}{helper}");
+    from_helper(Command::new(&program).arg("get"), registry)
+        .map_err(|error| format!("{program} failed: {}", reason(&error)))
 }
 
 /// Returns the name under which a login stores the credentials for an image's registry.
@@ -101,13 +108,16 @@ impl CredentialSettings {
         // Without any settings, `docker` uses the platform's default helper if that is installed.
         if store.is_empty() && !has_helpers && !has_entries {
             let default = if is_installed("pass") { "pass" } else { "secretservice" };
-            return is_installed(&format!("{HELPER_PREFIX}{default}")).then_some(default);
+            let is_available = is_installed(&format!("{HELPER_PREFIX}{default}"));
+            return if is_available { Some(default) } else { None };
         }
-        let own = self.cred_helpers.as_ref().and_then(|helpers| helpers.get(registry));
-        Some(own.map_or(store, String::as_str)).filter(|name| !name.is_empty())
+        let registry_helper = self.cred_helpers.as_ref().and_then(|helpers| helpers.get(registry));
+        let name = registry_helper.map_or(store, String::as_str);
+        if name.is_empty() { None } else { Some(name) }
     }
 
-    /// Returns the helper's answer. If it has no credentials but the file does, returns those.
+    /// Chooses between the `answer` of the registry's helper, which is `None` without a helper, and the entry in the
+    /// file. The helper wins, unless only the file has a password or a token.
     fn credentials(&self, registry: &str, answer: Option<Result<AuthConfig, String>>) -> Result<AuthConfig, String> {
         let has_secret = |result: &Result<AuthConfig, String>| {
             result
@@ -123,9 +133,12 @@ impl CredentialSettings {
 
     /// Returns the entry in `auths`. Its key may be a URL, such as `https://HOST/v2/`.
     fn stored(&self, registry: &str) -> Result<AuthConfig, String> {
-        let entries = || self.auths.iter().flatten();
-        let exact = entries().find(|(key, _)| *key == registry);
-        let Some((key, entry)) = exact.or_else(|| entries().find(|(key, _)| key_of(host_of(key)) == registry)) else {
+        let Some(entries) = &self.auths else {
+            return Ok(AuthConfig::default());
+        };
+        let exact = entries.get_key_value(registry);
+        let found = exact.or_else(|| entries.iter().find(|(key, _)| key_of(host_of(key)) == registry));
+        let Some((key, entry)) = found else {
             return Ok(AuthConfig::default());
         };
         let mut credentials = AuthConfig {
@@ -145,6 +158,7 @@ impl CredentialSettings {
     }
 }
 
+/// Removes the scheme and the path from a URL. A plain host name is returned unchanged.
 fn host_of(key: &str) -> &str {
     let rest = key.split_once("://").map_or(key, |(_, rest)| rest);
     rest.split_once('/').map_or(rest, |(host, _)| host)
@@ -156,7 +170,8 @@ pub(crate) fn is_installed(program: &str) -> bool {
         .is_some_and(|path| std::env::split_paths(&path).any(|directory| directory.join(program).is_file()))
 }
 
-/// Runs a helper and returns its output, or `None` if it has no credentials. A helper that fails prints the reason.
+/// Runs a helper with `request` as its input, and returns its output, or `None` if it has no credentials. A helper that
+/// fails writes its reason to standard output, which therefore becomes the error.
 pub(crate) fn run_helper(command: &mut Command, request: &str) -> io::Result<Option<Vec<u8>>> {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     if let Some(mut input) = child.stdin.take() {

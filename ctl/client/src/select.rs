@@ -1,8 +1,10 @@
 //! Selects the daemon and the TLS settings from the global flags, the environment and Docker's contexts.
 //!
 //! The first of these wins: `--host` or `--context`, `SHOAL_HOST`, `DOCKER_HOST`, `DOCKER_CONTEXT`, the current context
-//! in `config.json`, the default socket. A daemon that is down is replaced only by another
-//! manager of the same swarm, for a user's context and for one that `swarm create` has made.
+//! in `config.json`, the default socket.
+//!
+//! If the selected daemon is down, the client never falls back to a later entry of that list. It only tries other
+//! managers of the same swarm, and only if `user create` or `swarm create` has made the context.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -68,6 +70,7 @@ impl SelectedDaemon {
             Some(settings) if matches!(host, DaemonAddress::Tcp(..)) => Some(settings.load()?),
             _ => None,
         };
+        // An unreachable manager is given up sooner if another one can take its place.
         let has_other_managers = self.swarm.as_ref().is_some_and(|swarm| swarm.managers.len() > 1);
         let ssh_timeout = if has_other_managers {
             MANAGER_TIMEOUT
@@ -183,6 +186,7 @@ impl Selection {
 
     fn daemon_without_context(&self) -> Result<SelectedDaemon, Error> {
         let tls = self.tls.settings()?;
+        // TLS flags without an address select Docker's TLS port on this host. The TLS variables alone do not.
         let has_tls_by_flag = tls.is_some() && self.has_tls_flags();
         let (origin, address) = match self.given_address() {
             Some(given) => given,
@@ -242,9 +246,12 @@ impl Selection {
             (AddressOrigin::ShoalHost, variable("SHOAL_HOST")),
             (AddressOrigin::DockerHost, variable("DOCKER_HOST")),
         ];
-        sources
-            .into_iter()
-            .find_map(|(origin, address)| Some((origin, address?)))
+        for (origin, address) in sources {
+            if let Some(address) = address {
+                return Some((origin, address));
+            }
+        }
+        None
     }
 }
 
@@ -291,8 +298,11 @@ impl TlsSelection {
         if !verify && self.ca.is_some() {
             note("WARNING: --tlscacert has no effect without --tlsverify; the daemon's certificate is not verified");
         }
-        // `docker` does not look in the directory given with --config either.
-        let dir = variable("DOCKER_CERT_PATH").map_or_else(default_config_dir, PathBuf::from);
+        // As in `docker`, --config does not change where the TLS files are looked for.
+        let dir = match variable("DOCKER_CERT_PATH") {
+            Some(directory) => PathBuf::from(directory),
+            None => default_config_dir(),
+        };
         let file = |flag: &Option<PathBuf>, name: &str| flag.clone().unwrap_or_else(|| dir.join(name));
         let identity = if has_identity {
             Some((file(&self.certificate, "cert.pem"), file(&self.key, "key.pem")))
@@ -315,15 +325,14 @@ fn variable(name: &str) -> Option<String> {
 }
 
 fn default_config_dir() -> PathBuf {
-    let in_home = || {
-        std::env::home_dir()
-            .as_deref()
-            .unwrap_or(Path::new("/"))
-            .join(".docker")
-    };
-    variable("DOCKER_CONFIG").map_or_else(in_home, PathBuf::from)
+    if let Some(directory) = variable("DOCKER_CONFIG") {
+        return PathBuf::from(directory);
+    }
+    let home = std::env::home_dir().unwrap_or_else(|| PathBuf::from("/"));
+    home.join(".docker")
 }
 
+/// Returns the error for an address that cannot be parsed. It hides a password in the address.
 fn invalid_address(address: &str, origin: &AddressOrigin, source: HostError) -> Error {
     let value = match (&source, address.rsplit_once('@')) {
         (HostError::SshPassword, Some((_, host))) => format!("ssh://***@{host}"),

@@ -1,4 +1,4 @@
-//! Reads a service, changes its spec, and submits that.
+//! Reads a service and submits changes to its spec, for the commands that update, scale or promote services.
 
 use shoal_api::types::{Service, ServiceMode, ServiceSpec, ServiceUpdateResponse};
 use shoal_console::error::{Diagnosis, EXIT_FAILED, Error};

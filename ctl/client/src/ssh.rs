@@ -36,6 +36,7 @@ pub struct SshStream {
 impl SshStream {
     /// Opens an API connection to the host's daemon, as the user who logs in.
     pub(crate) fn open(host: &SshHost, timeout: Duration) -> io::Result<Self> {
+        // The script's argument is the daemon's address, which is empty if the URL names no socket.
         let daemon = match &host.socket {
             Some(path) => format!("unix://{path}"),
             None => String::new(),
@@ -64,7 +65,7 @@ impl SshStream {
     }
 }
 
-/// Returns the `ssh` that has the host's login shell run `remote`.
+/// Returns an `ssh` command that runs `remote` in the host's login shell, without a terminal.
 pub fn command(host: &SshHost, options: &[&str], remote: &str) -> Command {
     let mut command = Command::new("ssh");
     command.args(options).arg("-T");
@@ -78,7 +79,8 @@ pub fn command(host: &SshHost, options: &[&str], remote: &str) -> Command {
     command
 }
 
-/// Runs scripts as root, through a control master that has logged in to the host.
+/// Runs scripts as root, through an OpenSSH control master: a process that has logged in to the host, and shares that
+/// login over a local socket.
 #[derive(Clone, Debug)]
 pub struct RootShell {
     pub host: SshHost,
@@ -210,6 +212,8 @@ impl AsyncRead for SshStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let capacity = buffer.remaining();
         ready!(Pin::new(&mut self.stdout).poll_read(cx, buffer))?;
+        // A read that had room but returned no bytes is the end of the output. The exit status then decides whether it
+        // is a clean end or an error.
         let at_end = capacity > 0 && buffer.remaining() == capacity;
         if !at_end {
             return Poll::Ready(Ok(()));

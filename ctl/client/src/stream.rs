@@ -60,6 +60,7 @@ impl JsonStream {
                 self.buffer.advance(end);
                 Ok(Some(value))
             }
+            // The value is incomplete, so the caller must read more.
             Some(Err(source)) if source.is_eof() && self.buffer.len() < STREAM_LINE_BYTES_MAX => Ok(None),
             Some(Err(source)) => Err(Error::InvalidResponse {
                 action: self.action,
@@ -125,9 +126,11 @@ impl Frames {
         }
     }
 
-    /// Like [`Self::next_frame`], and appends the complete frames of the same output channel that follow, to save writes.
+    /// Like [`Self::next_frame`], and appends the complete frames of the same output channel that follow, to save
+    /// writes.
     pub fn next_joined(&mut self) -> Result<Option<(Channel, Bytes)>, FrameError> {
-        let Some(&first_byte) = self.buffer.first() else {
+        // A frame's first byte is the number of its channel.
+        let Some(&channel_number) = self.buffer.first() else {
             return Ok(None);
         };
         let Some((channel, first)) = self.next_frame()? else {
@@ -136,7 +139,7 @@ impl Frames {
         let mut joined = first.to_vec();
         // An invalid frame stays in the buffer, and the next call reports it.
         while channel != Channel::System
-            && self.buffer.first() == Some(&first_byte)
+            && self.buffer.first() == Some(&channel_number)
             && let Ok(Some((_, more))) = self.next_frame()
         {
             joined.extend_from_slice(&more);
@@ -146,9 +149,10 @@ impl Frames {
 
     /// Returns the next frame, or `None` if it has not arrived completely.
     pub fn next_frame(&mut self) -> Result<Option<(Channel, Bytes)>, FrameError> {
-        let Some(header) = self.buffer.first_chunk::<HEADER>() else {
+        let Some(header) = self.buffer.first_chunk::<HEADER_BYTES>() else {
             return Ok(None);
         };
+        // Channel 0 is standard input, which Docker's clients also write to standard output.
         let channel = match header[0] {
             0 | 1 => Channel::Stdout,
             2 => Channel::Stderr,
@@ -159,16 +163,16 @@ impl Frames {
         if length > FRAME_BYTES_MAX {
             return Err(FrameError::TooLong(length));
         }
-        if self.buffer.len() < HEADER + length {
+        if self.buffer.len() < HEADER_BYTES + length {
             return Ok(None);
         }
-        self.buffer.advance(HEADER);
+        self.buffer.advance(HEADER_BYTES);
         Ok(Some((channel, self.buffer.split_to(length).freeze())))
     }
 }
 
 /// The size of a frame header in bytes.
-const HEADER: usize = 8;
+const HEADER_BYTES: usize = 8;
 /// Precedes each value in a JSON text sequence (RFC 7464).
 const RECORD_SEPARATOR: u8 = 0x1e;
 

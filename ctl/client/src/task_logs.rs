@@ -20,7 +20,7 @@ pub async fn print_tail(client: &Client, service: &str) {
     }
 }
 
-/// Like [`print_tail`], for a task that may have been removed.
+/// Like [`print_tail`], for the task with this ID. It also works if the task has been removed.
 pub async fn print_task_tail(client: &Client, service: &str, task: &str) {
     let lines = fetch_tail(client, task).await.unwrap_or_default();
     if !lines.is_empty() {
@@ -42,6 +42,7 @@ async fn last_failed(client: &Client, service: &str) -> Result<Option<Task>, Err
     Ok(failed.max_by_key(|task| task.created_at))
 }
 
+/// Returns a task's last log lines. The parameter `archived` includes the logs that are kept of removed tasks.
 async fn fetch_tail(client: &Client, task: &str) -> Result<Vec<String>, Error> {
     let path = format!("/tasks/{task}/logs");
     let call = client
@@ -51,12 +52,12 @@ async fn fetch_tail(client: &Client, task: &str) -> Result<Vec<String>, Error> {
         .query("tail", FAILURE_LOG_LINES.to_string());
     let response = call.query("archived", "1").response().await?;
     let mut body = response.into_body();
-    let mut starts_with_frame = None;
+    let mut stream_is_framed = None;
     let mut frames = Frames::default();
     let mut lines = Vec::new();
     while let Some(chunk) = next_chunk(&mut body, ACTION).await? {
         // The output of a TTY has no frames. The first chunk decides for the whole stream.
-        let is_framed = *starts_with_frame.get_or_insert_with(|| could_be_frame(&chunk));
+        let is_framed = *stream_is_framed.get_or_insert_with(|| could_be_frame(&chunk));
         if !is_framed {
             lines.extend(String::from_utf8_lossy(&chunk).lines().map(str::to_owned));
             continue;

@@ -90,10 +90,10 @@ fn key_pair(cert: &Path, key: &Path) -> Result<CertifiedKey, Error> {
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let pem = read_pem(path)?;
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    parsed
-        .ok()
-        .filter(|all| !all.is_empty())
-        .ok_or_else(|| invalid(path, "expected a certificate in PEM format"))
+    match parsed {
+        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
+        Ok(_) | Err(_) => Err(invalid(path, "expected a certificate in PEM format")),
+    }
 }
 
 fn read_pem(path: &Path) -> Result<Vec<u8>, Error> {

@@ -1,4 +1,7 @@
 //! Reads the managers' volume records for the commands that take a node out of service, and warns about a drain.
+//!
+//! A record describes one node's copy of a named local volume. Its `user` is the task that has mounted the copy, as
+//! `SERVICE.SLOT`.
 
 use shoal_api::types::{Move, Node, VolumeRecord};
 use shoal_console::error::Error;
@@ -28,9 +31,11 @@ pub async fn drain_warning(client: &Client, node: &Node, moves: &[Move]) -> Opti
     let host = &node.description.hostname;
     let mut records = match fetch_records(client, "list the volume records").await {
         Ok(records) => records,
-        // The drain itself has been accepted.
+        // The drain itself has been accepted, so this failure is only a warning too.
         Err(error) => return Some(format!("local volumes may still be on node {host}: {error}")),
     };
+    // A move takes along only the copy that its task currently uses, and no volume that is backed by a host's device or
+    // directory.
     let is_moving = |record: &VolumeRecord| {
         record.current && record.device.is_empty() && moves.iter().any(|status| status.name == record.user)
     };
@@ -38,6 +43,7 @@ pub async fn drain_warning(client: &Client, node: &Node, moves: &[Move]) -> Opti
     if records.is_empty() {
         return None;
     }
+    // The list may be cut short, so the volumes that a service still mounts come first.
     records.sort_by_key(|record| !record.in_use);
     let mut names: Vec<String> = records.iter().take(DRAIN_VOLUMES_LISTED_MAX).map(describe).collect();
     if records.len() > names.len() {

@@ -23,8 +23,8 @@ pub struct DeclaredBind {
     pub is_writable: bool,
 }
 
-/// Reads the merged files of the project `stack`. It skips a malformed mount, which [`crate::read`] reports once its
-/// service is active.
+/// Returns the bind mounts in the merged files of the project `stack`. It skips a malformed mount, which
+/// [`crate::read`] reports once its service is active.
 #[must_use]
 pub fn declared_binds(document: &Value, stack: &str, base: Base<'_>) -> Vec<DeclaredBind> {
     let mut binds = Vec::new();

@@ -52,18 +52,19 @@ pub fn built_images(document: &Value, stack: &str) -> BTreeSet<String> {
     let mut images = BTreeSet::new();
     for (key, service) in entries(&document["services"]) {
         if !service["build"].is_null() {
-            images.insert(
-                service["image"]
-                    .as_str()
-                    .map_or_else(|| default_image_name(stack, key), str::to_owned),
-            );
+            let image = match service["image"].as_str() {
+                Some(image) => image.to_owned(),
+                None => default_image_name(stack, key),
+            };
+            images.insert(image);
         }
     }
     images
 }
 
-/// For a command that builds nothing, gives each service without an `image` the one that an earlier build has left on
-/// the manager. Returns the keys of those services.
+/// Removes the `build` keys, for a command that builds nothing. A service that has `build` but no `image` gets the
+/// default image name, under which an earlier build has left its image on the manager. Returns the keys of those
+/// services.
 pub(super) fn name_built_images(document: &mut Value, stack: &str) -> BTreeSet<String> {
     let mut named = BTreeSet::new();
     for (name, service) in services(document) {
@@ -89,10 +90,8 @@ pub(super) fn read(
     }
     let path = format!("services.{name}.build");
     let mut value = long_build(build);
-    scope
-        .ignored
-        .borrow_mut()
-        .extend(shape::normalize_at(&path, &mut value, &BUILD)?);
+    let ignored_keys = shape::normalize_at(&path, &mut value, &BUILD)?;
+    scope.ignored.borrow_mut().extend(ignored_keys);
     let mut build: Build = decode_at(&path, value.clone())?;
     if service["image"].is_null() {
         service["image"] = default_image_name(scope.context.stack, name).into();
@@ -114,6 +113,8 @@ pub(super) fn read(
     }
     resolve_paths(&mut build, scope);
     for reference in elements(&value["secrets"]) {
+        // A reference is the secret's key alone, or a mapping with the key as `source` and the Dockerfile's ID as
+        // `target`.
         let key = reference.as_str().or(reference["source"].as_str()).unwrap_or_default();
         let Some(source) = secret_source(key, scope) else {
             let reason = format!("declare {key} in the top-level secrets, with file or environment");

@@ -40,16 +40,7 @@ impl ContainerFile {
         }
         let secrets = references(self.secrets, service, "secrets", &scope.secrets, scope)?;
         let configs = references(self.configs, service, "configs", &scope.configs, scope)?;
-        let secret = |(secret_name, file)| SecretReference {
-            file: Some(file),
-            secret_name,
-            ..Default::default()
-        };
-        let config = |(config_name, file)| ConfigReference {
-            file: Some(file),
-            config_name,
-            ..Default::default()
-        };
+        // Docker's container spec has no fields for `privileged`, `shm_size` and `devices`, so they become labels.
         let mut labels = scope.with_stack_label(&self.labels);
         set_privileged_and_shm_size(&mut labels, self.privileged, self.shm_size);
         let devices: Result<Vec<_>, _> = self.devices.into_iter().map(DeviceFile::parse).collect();
@@ -77,8 +68,8 @@ impl ContainerFile {
             hosts: hosts(self.extra_hosts).map_err(|source| invalid("extra_hosts", source.into()))?,
             dns_config: dns(self.dns, self.dns_search, self.dns_opt),
             groups: self.group_add,
-            secrets: secrets.into_iter().map(secret).collect(),
-            configs: configs.into_iter().map(config).collect(),
+            secrets: secrets.into_iter().map(secret_reference).collect(),
+            configs: configs.into_iter().map(config_reference).collect(),
             isolation: self.isolation,
             sysctls: self.sysctls.into_map(),
             capability_add,
@@ -94,6 +85,23 @@ impl ContainerFile {
     }
 }
 
+fn secret_reference((secret_name, file): (String, FileTarget)) -> SecretReference {
+    SecretReference {
+        file: Some(file),
+        secret_name,
+        ..Default::default()
+    }
+}
+
+fn config_reference((config_name, file): (String, FileTarget)) -> ConfigReference {
+    ConfigReference {
+        file: Some(file),
+        config_name,
+        ..Default::default()
+    }
+}
+
+/// Returns the words of a command. One that is written as a string is split as a shell would.
 pub(super) fn command_args(command: CommandFile) -> Result<Vec<String>, <ShellWords as std::str::FromStr>::Err> {
     match command {
         CommandFile::Words(words) => Ok(words.into_iter().map(|Scalar(word)| word).collect()),
@@ -113,10 +121,9 @@ fn variables(variables: Pairs) -> Vec<String> {
             .collect(),
     };
     let mut by_name = BTreeMap::new();
-    by_name.extend(
-        list.into_iter()
-            .map(|variable| (variable_name(&variable).to_owned(), variable)),
-    );
+    for variable in list {
+        by_name.insert(variable_name(&variable).to_owned(), variable);
+    }
     let mut list: Vec<String> = by_name.into_values().collect();
     list.sort();
     list
@@ -230,11 +237,11 @@ fn reference(
             name: file.source,
         });
     };
-    let or = |text: String, other: &str| if text.is_empty() { other.to_owned() } else { text };
+    let non_empty_or = |text: String, other: &str| if text.is_empty() { other.to_owned() } else { text };
     let target = FileTarget {
-        name: or(file.target, &file.source),
-        uid: or(file.uid.0, "0"),
-        gid: or(file.gid.0, "0"),
+        name: non_empty_or(file.target, &file.source),
+        uid: non_empty_or(file.uid.0, "0"),
+        gid: non_empty_or(file.gid.0, "0"),
         mode: file.mode.map_or(0o444, |mode| mode.0),
     };
     Ok((scope.name_of(&file.source, declaration), target))

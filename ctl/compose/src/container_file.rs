@@ -1,4 +1,7 @@
 //! The types that the container settings of a checked stack file are decoded into.
+//!
+//! Their fields are named after the file's keys. A type whose name ends in `File`, such as [`HealthFile`], is the form
+//! that a setting has in the file. `container` and `mounts` convert these to the API's types.
 
 use std::collections::BTreeMap;
 
@@ -71,6 +74,7 @@ impl Default for CommandFile {
     }
 }
 
+/// The value of `env_file`: a path, a mapping with a path and its options, or a list of those.
 #[derive(Debug, Default, Deserialize)]
 #[serde(untagged)]
 pub(super) enum EnvFiles {
@@ -172,7 +176,9 @@ impl DeviceFile {
                 target,
                 permissions,
             } => {
-                // `docker compose config` repeats a CDI name as the target, with all permissions.
+                // The fields are joined into the short syntax and parsed as that. `docker compose config` repeats a CDI
+                // (Container Device Interface) name as the target, with all permissions. Those defaults are left out,
+                // so that the name stands alone again.
                 let mut parts = vec![source.as_str()];
                 if target != source {
                     parts.push(&target);

@@ -38,21 +38,21 @@ pub(crate) fn convert(
     }
     let dependencies = order::read(&late_keys, context.dialect, &mut ignored)?;
     ignored.extend(unused_declaration_keys(&document));
-    let mut section = |name: &str| match document[name].take() {
+    let mut take_section = |name: &str| match document[name].take() {
         Value::Object(entries) => entries,
         _ => Map::new(),
     };
-    let services = section("services");
+    let services = take_section("services");
     if services.is_empty() {
         return Err(StackError::NoServices);
     }
     let scope = Scope {
         context,
         ignored: RefCell::new(ignored),
-        networks: decode_section("networks", section("networks"))?,
-        volumes: decode_section("volumes", section("volumes"))?,
-        secrets: decode_section("secrets", section("secrets"))?,
-        configs: decode_section("configs", section("configs"))?,
+        networks: decode_section("networks", take_section("networks"))?,
+        volumes: decode_section("volumes", take_section("volumes"))?,
+        secrets: decode_section("secrets", take_section("secrets"))?,
+        configs: decode_section("configs", take_section("configs"))?,
     };
     let mut stack = Stack {
         name: context.stack.to_owned(),
@@ -102,7 +102,7 @@ impl ServiceConverter<'_> {
             return Err(StackError::EmptyImage(name.to_owned()));
         }
 
-        // These steps rewrite the value.
+        // These steps rewrite `value`, so they must run before it is decoded.
         shorthands::rewrite(&path, &mut value)?;
         let build = build::read(name, &mut value, take(late_keys, "build"), self.scope)?;
         let mut is_implied_job = false;
@@ -110,7 +110,8 @@ impl ServiceConverter<'_> {
             is_implied_job = order::set_defaults(name, &mut value, &self.dependencies);
         }
 
-        // A spec cannot tell these settings from their defaults.
+        // A spec does not show whether the file has set these settings or left them at their defaults, so they are read
+        // before the value is decoded.
         let deploy = &value["deploy"];
         let has_order = !deploy["update_config"]["order"].is_null() || self.exclusive.contains(name);
         let has_rollback_order = !deploy["rollback_config"]["order"].is_null();
@@ -226,6 +227,7 @@ fn unused_declaration_keys(document: &Value) -> Vec<String> {
     unused
 }
 
+/// Returns whether `key` has no effect in this declaration of the top-level `section`.
 fn is_unused_key(section: &str, declaration: &Value, key: &str) -> bool {
     let external = &declaration["external"];
     // In the legacy syntax, `external` is a mapping with the name.
@@ -236,7 +238,10 @@ fn is_unused_key(section: &str, declaration: &Value, key: &str) -> bool {
         "external" => false,
         "name" => has_legacy_name,
         _ if is_external => true,
-        "content" | "environment" => DATA_SOURCES.into_iter().take_while(|source| *source != key).any(is_set),
+        "content" | "environment" => {
+            let mut preferred_sources = DATA_SOURCES.into_iter().take_while(|source| *source != key);
+            preferred_sources.any(is_set)
+        }
         "driver_opts" => section == "secrets" && declaration["driver"].is_null(),
         _ => false,
     }

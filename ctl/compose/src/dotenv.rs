@@ -6,14 +6,17 @@ use std::collections::BTreeMap;
 use super::variables::{Expansion, Lookup};
 use crate::error::{StackError, VariableError};
 
-/// Adds the variables in `text` to `variables`. `outer` has those that take precedence in a value, and the
-/// value of a name that stands alone.
+/// Adds the variables in `text` to `variables`.
+///
+/// `environment` has the variables from outside the file. A `${NAME}` in a value is looked up there first, and then in
+/// `variables`. A line that has only a name copies that variable from `environment`.
 pub fn parse_dotenv(
     text: &str,
     variables: &mut BTreeMap<String, String>,
-    outer: Lookup<'_>,
+    environment: Lookup<'_>,
     expansion: &mut Expansion,
 ) -> Result<(), StackError> {
+    // A line ends with LF, CRLF or CR. Each is paired with its number.
     let mut lines = text
         .lines()
         .map(|line| line.trim_end_matches('\r'))
@@ -31,7 +34,7 @@ pub fn parse_dotenv(
             continue;
         }
         if is_name(text.trim()) {
-            if let Some(value) = expansion.look_up(text.trim(), outer)? {
+            if let Some(value) = expansion.look_up(text.trim(), environment)? {
                 variables.insert(text.trim().to_owned(), value);
             }
             continue;
@@ -39,13 +42,14 @@ pub fn parse_dotenv(
         let pair = text.split_once(['=', ':']).filter(|(name, _)| is_name(name.trim()));
         let (name, value) = pair.ok_or_else(|| invalid("expected NAME=VALUE"))?;
         let template = match value.trim_start().split_at_checked(1) {
-            Some((quote @ ("'" | "\""), first)) => {
-                let lines = std::iter::once(first).chain(lines.by_ref().map(|(text, _)| text));
-                unquote(quote == "'", lines).map_err(invalid)?
+            Some((quote @ ("'" | "\""), after_quote)) => {
+                // A quoted value may continue on the following lines, which it then consumes.
+                let value_lines = std::iter::once(after_quote).chain(lines.by_ref().map(|(text, _)| text));
+                unquote(quote == "'", value_lines).map_err(invalid)?
             }
             _ => without_comment(value.trim_start()).to_owned(),
         };
-        let variable = |name: &str| outer(name).or_else(|| variables.get(name).cloned());
+        let variable = |name: &str| environment(name).or_else(|| variables.get(name).cloned());
         let value = expansion
             .text(&template, &variable, true)
             .map_err(|error| match error {
@@ -71,7 +75,8 @@ fn is_name(text: &str) -> bool {
             .all(|character| character.is_alphanumeric() || "_.-[]".contains(character))
 }
 
-/// Reads up to the closing quote. In the result, a literal dollar sign is doubled.
+/// Reads a quoted value up to its closing quote. `lines` begins just after the opening quote. The result is
+/// interpolated afterwards, so each dollar sign that must stay literal is doubled.
 fn unquote<'a>(is_single: bool, lines: impl Iterator<Item = &'a str>) -> Result<String, &'static str> {
     let quote = if is_single { '\'' } else { '"' };
     let mut value = String::new();
@@ -92,7 +97,8 @@ fn unquote<'a>(is_single: bool, lines: impl Iterator<Item = &'a str>) -> Result<
                     Some(next) if next == quote => value.push(quote),
                     Some('$') => value.push_str(if is_single { "\\$$" } else { "$$" }),
                     Some(next) if !is_single => unescape(next, &mut characters, &mut value),
-                    next => value.extend(std::iter::once('\\').chain(next)),
+                    Some(next) => value.extend(['\\', next]),
+                    None => value.push('\\'),
                 },
                 _ => value.push(character),
             }
@@ -119,6 +125,7 @@ fn unescape(next: char, rest: &mut std::str::Chars<'_>, value: &mut String) {
         ('\\', _) => value.push('\\'),
         ('0', Some(code)) => {
             value.push(code.into());
+            // Skip the three digits.
             rest.nth(2);
         }
         _ => value.extend(['\\', next]),

@@ -1,4 +1,7 @@
 //! The types that a checked stack file is decoded into, except for container settings.
+//!
+//! Their fields are named after the file's keys. A type whose name ends in `File`, such as [`UpdateFile`], is the form
+//! that a setting has in the file, as opposed to its form in the API.
 
 use shoal_values::duration::PositiveNanoseconds;
 use shoal_values::quantity::{Bytes, NanoCpus};
@@ -20,7 +23,7 @@ pub(super) struct ServiceFile {
     pub(super) logging: Logging,
     /// The restart policy to use if `deploy` has none.
     pub(super) restart: String,
-    /// The limit of memory and swap together, or -1.
+    /// The limit of memory and swap together, or -1 for unlimited swap.
     pub(super) memswap_limit: String,
     pub(super) pull_policy: String,
 }

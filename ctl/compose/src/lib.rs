@@ -89,8 +89,9 @@ pub struct Stack {
 }
 
 impl Stack {
-    /// Returns the entries that may name a variable whose value is copied later. The entries of the form `NAME=VALUE`
-    /// are returned too.
+    /// Returns the names of the variables whose values a deploy copies from the caller's environment: those in
+    /// `environment` and build arguments, and the sources of secrets and configs. The result also has the entries of
+    /// the form `NAME=VALUE`, which match no variable.
     pub fn named_variables(&self) -> Vec<&String> {
         let mut names = Vec::new();
         let mut sources: Vec<_> = self
@@ -154,8 +155,10 @@ pub struct StackService {
     pub pull: Pull,
     /// It belongs to a project, and has neither `restart` nor `deploy`.
     pub lacks_restart: bool,
-    /// The file sets the order of updates.
+    /// The order of updates must not get a default: the file sets it, or the old task must stop before a new one
+    /// starts.
     pub has_order: bool,
+    /// The file sets the order of rollbacks.
     pub has_rollback_order: bool,
 }
 
@@ -168,9 +171,10 @@ pub enum Pull {
     Always,
     /// As without a policy, but `up` builds the image in any case.
     Build,
+    /// A registry is asked only if the image is missing.
     Missing,
     Never,
-    /// Its name is that of an earlier build, so no registry has it.
+    /// The service has the default image name of an earlier build, which no registry has.
     Built,
 }
 
@@ -228,6 +232,7 @@ pub fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, Sta
 fn decode_at<T: DeserializeOwned>(location: &str, value: Value) -> Result<T, StackError> {
     let invalid = |location: String, source| StackError::Value { location, source };
     decode_exact(value.to_string().as_bytes()).map_err(|error| match error {
+        // The path "." stands for the value itself.
         DecodeError::Field { path, source } if path != "." => invalid(format!("{location}.{path}"), source.into()),
         DecodeError::Field { source, .. } | DecodeError::Syntax(source) => invalid(location.to_owned(), source.into()),
     })

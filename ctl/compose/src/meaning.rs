@@ -1,7 +1,8 @@
-//! Rewrites the values of a project's services that mean something else to Compose than in a stack.
+//! Rewrites the values of a project's services that Compose and `docker stack deploy` interpret differently.
 //!
-//! Afterwards, the rules for stacks give each value the meaning that it has in Compose. This concerns commands that are
-//! written as one string, repeated mounts, empty values, file modes and `volumes_from`.
+//! The rest of this crate follows the rules for stacks, so each such value is replaced with one that has Compose's
+//! meaning under those rules. This concerns commands that are written as one string, repeated mounts, empty values,
+//! file modes and `volumes_from`.
 
 use std::collections::BTreeSet;
 
@@ -112,8 +113,10 @@ fn warn_of_port_ranges(path: &str, service: &Value, warnings: &mut Vec<String>) 
     }
 }
 
-/// Replaces `volumes_from` with the mounts of those services. They start first, so that their images fill the volumes.
-/// `depth` counts the services through which this one was reached, which ends a cycle.
+/// Replaces the `volumes_from` of the service `name` with the mounts of the services that it lists, the *donors*. The
+/// service also gets a dependency on each donor, so that the donor starts first and its image fills the volumes.
+///
+/// `depth` is the depth of the recursion through donors that have donors of their own.
 fn inherit_volumes(
     services: &mut Value,
     name: &str,
@@ -122,7 +125,8 @@ fn inherit_volumes(
     warnings: &mut Vec<String>,
 ) -> Result<(), StackError> {
     let path = format!("services.{name}.volumes_from");
-    // The service's own mounts take precedence, and then those of a later entry.
+    // Each donor's mounts are merged beneath those that the service already has. Going backwards therefore gives
+    // precedence to the service's own mounts, and then to those of later entries.
     for entry in texts(&take(&mut services[name], "volumes_from")).iter().rev() {
         let (donor, mode) = entry.split_once(':').unwrap_or((entry, "rw"));
         let refuse = |reason: &str| Err(StackError::at(&path, format!("{entry:?} {reason}")));

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::DECLARATIONS;
-use super::document::texts;
+use super::document::{entries, texts};
 
 /// Returns `base` with `overlay` merged over it. As in Docker, a network, volume, secret or config that is declared
 /// again replaces the earlier declaration as a whole.
@@ -16,7 +16,7 @@ pub(super) fn merge_documents(mut base: Value, overlay: Value) -> Value {
             earlier.retain(|name, _| !later.contains_key(name));
         }
     }
-    merge_value("", base, overlay, Rules::Stack)
+    merge_value(NO_RULE, base, overlay, Rules::Stack)
 }
 
 /// Returns the keys of declarations that are lost because a later document declares the object again without them.
@@ -24,17 +24,17 @@ pub fn replaced_keys(documents: &[Value]) -> Vec<String> {
     let mut lost = Vec::new();
     for section in DECLARATIONS {
         let mut declared = BTreeMap::new();
-        for (name, later) in documents
-            .iter()
-            .filter_map(|document| document[section].as_object())
-            .flatten()
-        {
-            let earlier = declared.insert(name, later).and_then(Value::as_object);
-            let keys = earlier
-                .into_iter()
-                .flat_map(Map::keys)
-                .filter(|key| later.get(key).is_none());
-            lost.extend(keys.map(|key| format!("{section}.{name}.{key}")));
+        for document in documents {
+            for (name, later) in entries(&document[section]) {
+                let Some(earlier) = declared.insert(name, later) else {
+                    continue;
+                };
+                for (key, _) in entries(earlier) {
+                    if later.get(key).is_none() {
+                        lost.push(format!("{section}.{name}.{key}"));
+                    }
+                }
+            }
         }
     }
     lost
@@ -43,7 +43,7 @@ pub fn replaced_keys(documents: &[Value]) -> Vec<String> {
 /// Like [`merge_documents`], but by the rules of Compose, in which declarations are merged too. It also merges two
 /// services.
 pub fn merge_projects(base: Value, overlay: Value) -> Value {
-    merge_value("", base, overlay, Rules::Project)
+    merge_value(NO_RULE, base, overlay, Rules::Project)
 }
 
 /// Keeps only the last of the entries in a service's lists that have the same target, as Compose does.
@@ -52,9 +52,13 @@ pub(super) fn remove_repeats(service: &mut Value) {
         let Some(entries) = service.get_mut(key).and_then(Value::as_array_mut) else {
             continue;
         };
-        let mut later = BTreeSet::new();
+        // In the reversed list, the first entry for each target is the one to keep.
+        let mut seen_targets = BTreeSet::new();
         entries.reverse();
-        entries.retain(|entry| target(key, entry).is_none_or(|target| later.insert(target)));
+        entries.retain(|entry| match target(key, entry) {
+            Some(target) => seen_targets.insert(target),
+            None => true,
+        });
         entries.reverse();
     }
 }
@@ -69,6 +73,8 @@ fn target(key: &str, entry: &Value) -> Option<String> {
             .filter(|target| !target.is_empty())
             .or(entry["source"].as_str())?,
     };
+    // A secret's or config's target can be relative to its default directory. Removing that directory makes both
+    // spellings equal.
     let directory = if key == "secrets" { "/run/secrets/" } else { "/" };
     Some(
         target
@@ -113,16 +119,23 @@ enum Rules {
     Project,
 }
 
-/// Merges the two values that the files have for `key`. The key selects the rule, and an empty one has no special rule.
+/// Stands in for the key of a value that has no special rule for merging.
+const NO_RULE: &str = "";
+
+/// Merges the two values that the files have for `key`, which selects the rule. The first arms handle null, and bring
+/// values that have two syntaxes into one. The last arms merge mappings and lists, and override single values.
 fn merge_value(key: &str, base: Value, overlay: Value, rules: Rules) -> Value {
     let is_project = rules == Rules::Project;
     match (base, overlay) {
+        // In Compose, null resets a command to the image's. For any other key, it changes nothing.
         (_, Value::Null) if is_project && matches!(key, "command" | "entrypoint" | "test") => Value::Null,
         (base, Value::Null) => base,
+        // A host name can have several addresses, so only an equal entry is replaced. `=` and `:` mean the same.
         (base, overlay) if is_project && key == "extra_hosts" => {
             let [base, overlay] = [base, overlay].map(|hosts| elements(map_to_list(hosts)));
             merge_strings(base, overlay, |host| Some(host.replace('=', ":")))
         }
+        // A list of names stands for the default condition, which replaces an earlier file's condition.
         (base, Value::Array(names)) if is_project && key == "depends_on" => {
             let started = |name| (name, serde_json::json!({"condition": "service_started"}));
             merge_value(key, base, names.iter().flat_map(texts).map(started).collect(), rules)
@@ -130,6 +143,7 @@ fn merge_value(key: &str, base: Value, overlay: Value, rules: Rules) -> Value {
         (base, overlay) if key == "build" && base.is_string() != overlay.is_string() => {
             merge_value(key, long_build(base), long_build(overlay), rules)
         }
+        // Build arguments that are a list in one file and a mapping in the other are merged like variables.
         (base, overlay) if key == "args" && base.is_array() != overlay.is_array() => {
             merge_value("environment", base, overlay, rules)
         }
@@ -164,7 +178,7 @@ fn merge_mappings(key: &str, mut base: Map<String, Value>, overlay: Map<String, 
     let has_names = NAMED.contains(&key) || key == "depends_on";
     for (inner_key, value) in overlay {
         if let Some(earlier) = base.get_mut(&inner_key) {
-            let rule = if has_names { "" } else { &inner_key };
+            let rule = if has_names { NO_RULE } else { &inner_key };
             *earlier = merge_value(rule, earlier.take(), value, rules);
         } else {
             base.insert(inner_key, value);
@@ -194,27 +208,28 @@ fn merge_project_lists(key: &str, mut base: Vec<Value>, overlay: Vec<Value>) -> 
             base.extend(overlay);
             Value::Array(base)
         }
-        // The subnets of a network.
-        "config" => {
-            let earlier = |later: &Value| {
-                base.iter()
-                    .find(|earlier| earlier["subnet"] == later["subnet"])
-                    .cloned()
-            };
-            overlay
-                .into_iter()
-                .map(|later| merge_projects(earlier(&later).unwrap_or_default(), later))
-                .collect()
-        }
+        "config" => merge_subnets(&base, overlay),
         _ => merge_strings(base, overlay, |text| Some(text.to_owned())),
     }
 }
 
+/// Merges a network's `ipam.config`. Only the subnets of `overlay` remain, each merged over its entry in `base`.
+fn merge_subnets(base: &[Value], overlay: Vec<Value>) -> Value {
+    let mut subnets = Vec::new();
+    for later in overlay {
+        let earlier = base.iter().find(|earlier| earlier["subnet"] == later["subnet"]);
+        subnets.push(merge_projects(earlier.cloned().unwrap_or_default(), later));
+    }
+    Value::Array(subnets)
+}
+
 /// Returns the address that a port is published on. It is empty for all addresses.
 fn address(port: &Value) -> &str {
-    let address = port
-        .as_str()
-        .map_or(port["host_ip"].as_str(), |text| text.rsplitn(3, ':').nth(2));
+    let address = match port.as_str() {
+        // The short syntax is `ADDRESS:PUBLISHED:TARGET`.
+        Some(text) => text.rsplitn(3, ':').nth(2),
+        None => port["host_ip"].as_str(),
+    };
     address
         .filter(|address| *address != "0.0.0.0")
         .unwrap_or_default()
@@ -258,7 +273,8 @@ fn elements(value: Value) -> Vec<Value> {
     }
 }
 
-/// Returns the identity of a port: `PUBLISHED/PROTOCOL`.
+/// Returns the identity of a port: `PUBLISHED/PROTOCOL`. Returns `None` if the file leaves the published port to the
+/// swarm.
 fn published_port(entry: &Value) -> Option<String> {
     let (published, protocol) = match entry {
         Value::String(text) => {
@@ -296,7 +312,8 @@ fn merge_strings(base: Vec<Value>, overlay: Vec<Value>, identity: fn(&str) -> Op
 /// Appends `overlay` to the entries of `base` that it does not replace. An entry without an identity is compared as a
 /// whole.
 fn merge_lists(mut base: Vec<Value>, overlay: Vec<Value>, identity: impl Fn(&Value) -> Option<String>) -> Value {
-    // An entry replaces only entries of earlier files, never one beside it.
+    // The key is `Ok` with an identity, or `Err` with the whole entry, so that the two kinds never match each other.
+    // Only `base` is filtered, so entries of the same file never replace each other.
     let key = |entry: &Value| identity(entry).ok_or_else(|| entry.to_string());
     let replaced: BTreeSet<_> = overlay.iter().map(key).collect();
     base.retain(|known| !replaced.contains(&key(known)));

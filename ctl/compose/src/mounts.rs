@@ -32,13 +32,13 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
             if let Some(bind) = file.bind {
                 options.propagation = bind.propagation;
                 if scope.context.dialect == Dialect::Project {
-                    // Only a request: the planner decides whether and where the path is created.
+                    // This only records the wish. `ctl/plan` decides later whether and where the path is created.
                     options.create_mountpoint = bind.create_host_path.unwrap_or(true);
                 } else if bind.create_host_path.is_some() {
                     ignore("create_host_path");
                 }
             }
-            mount.bind_options = (options != BindOptions::default()).then_some(options);
+            mount.bind_options = unless_default(options);
         }
         MountType::Volume => {
             let options = VolumeOptions {
@@ -47,7 +47,7 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
                 ..Default::default()
             };
             if file.source.is_empty() {
-                mount.volume_options = (options != VolumeOptions::default()).then_some(options);
+                mount.volume_options = unless_default(options);
             } else {
                 (mount.source, mount.volume_options) = volume(&file.source, options, service, scope)?;
             }
@@ -78,6 +78,11 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
     Ok(mount)
 }
 
+/// Returns `None` for options in which nothing is set, so that the spec omits them.
+fn unless_default<T: Default + PartialEq>(options: T) -> Option<T> {
+    if options == T::default() { None } else { Some(options) }
+}
+
 /// Returns the type of a mount, if its source suits that type. Options of other types are passed to `ignore`.
 fn mount_type(file: &LongMount, ignore: impl Fn(&str)) -> Result<MountType, String> {
     let name = file.kind.as_str();
@@ -94,19 +99,20 @@ fn mount_type(file: &LongMount, ignore: impl Fn(&str)) -> Result<MountType, Stri
             ));
         }
     };
-    let groups = [
-        (
-            "bind",
-            file.bind
-                .as_ref()
-                .is_some_and(|bind| !bind.propagation.is_empty() || bind.create_host_path.is_some()),
-        ),
+    let has_bind_options = file
+        .bind
+        .as_ref()
+        .is_some_and(|bind| !bind.propagation.is_empty() || bind.create_host_path.is_some());
+    let option_groups = [
+        ("bind", has_bind_options),
         ("volume", file.volume.nocopy || !file.volume.subpath.is_empty()),
         ("image", !file.image.subpath.is_empty()),
         ("tmpfs", file.tmpfs.size.is_some()),
     ];
-    for (group, _) in groups.into_iter().filter(|(group, is_set)| *is_set && *group != name) {
-        ignore(&format!("{group} options of the {name} mount at {target}"));
+    for (group, is_set) in option_groups {
+        if is_set && group != name {
+            ignore(&format!("{group} options of the {name} mount at {target}"));
+        }
     }
     let has_source = !file.source.is_empty();
     let needs_source = !matches!(kind, MountType::Volume | MountType::Tmpfs);
@@ -135,14 +141,14 @@ fn volume(
     };
     let name = scope.name_of(key, volume);
     if volume.is_external() {
-        return Ok((name, (options != VolumeOptions::default()).then_some(options)));
+        return Ok((name, unless_default(options)));
     }
     let driver_options = volume.driver_opts.clone().into_map();
     let driver = Driver {
         name: volume.driver.clone(),
         options: driver_options,
     };
-    let driver_config = (driver != Driver::default()).then_some(driver);
+    let driver_config = unless_default(driver);
     Ok((
         name,
         Some(VolumeOptions {
@@ -158,7 +164,11 @@ pub(super) fn parse_short_syntax(text: &str, dialect: Dialect, ignore: impl Fn(&
     let mut parts = text.splitn(3, ':');
     let first = parts.next().unwrap_or_default();
     let second = parts.next();
-    let (source, target) = second.map_or(("", first), |target| (first, target));
+    let (source, target) = match second {
+        Some(target) => (first, target),
+        // A target alone is an anonymous volume, which has no source.
+        None => ("", first),
+    };
     let has_empty_source = second.is_some() && source.is_empty();
     if target.is_empty() || has_empty_source {
         return Err(format!(
@@ -236,7 +246,7 @@ pub(super) fn tmpfs(text: &str, service: &str, scope: &Scope<'_>) -> Result<Moun
             options.options.push(vec![name.to_owned(), id.to_string()]);
         }
     }
-    mount.tmpfs_options = (options != TmpfsOptions::default()).then_some(options);
+    mount.tmpfs_options = unless_default(options);
     Ok(mount)
 }
 

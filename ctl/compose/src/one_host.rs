@@ -42,6 +42,7 @@ pub(super) fn adapt(
             take(network, "driver");
         }
     }
+    // These are the services that cannot run an old and a new task at the same time.
     let mut exclusive = BTreeSet::new();
     for name in late_keys.keys().cloned().collect::<Vec<_>>() {
         let service = &mut document["services"][&name];
@@ -89,6 +90,7 @@ fn set_networks(document: &mut Value, late_keys: &Map<String, Value>, name: &str
             ));
         }
     };
+    // Every node already has these networks, so declaring one as external keeps the deploy from creating it.
     document["networks"][network] = json!({"external": "true"});
     document["services"][name]["networks"] = json!([network]);
     Ok(())

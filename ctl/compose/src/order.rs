@@ -1,4 +1,7 @@
 //! Reads the keys that order a release, `depends_on` and `pre_start`, and sets the defaults of an atomic one.
+//!
+//! A service's `depends_on` and `links` arrive as *late keys*, which `convert` has taken out of the service before
+//! normalizing it. An *atomic* release is one of `stack deploy --atomic` or `shoal up`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +19,12 @@ use super::scope::{Dialect, service_name};
 use super::{StackService, decode_at, shape};
 use crate::error::StackError;
 
-/// For each service, those that it waits for, each with the suffix that names its condition in the label.
+/// Maps each service's key to the keys of the services that it waits for. Each of those has its condition, as the
+/// suffix that the dependency gets in the service's label: [`STARTED`], [`HEALTHY`] or [`COMPLETED`].
 pub(super) type Dependencies = BTreeMap<String, BTreeMap<String, &'static str>>;
 
+const STARTED: &str = "";
+const HEALTHY: &str = ":healthy";
 const COMPLETED: &str = ":completed";
 
 /// Reads `depends_on` and `links` from the late keys of all `services`. Earlier releases of Shoal ignored `depends_on`,
@@ -34,7 +40,8 @@ pub(super) fn read(
         let path = format!("services.{name}.depends_on");
         let mut value = keys["depends_on"].clone();
         match shape::normalize_at(&path, &mut value, &DEPENDS_ON) {
-            // A project's `restart` is applied or reported by the planner.
+            // The schema marks `restart` as ignored. In a project, `ctl/plan` applies or reports it, so it is not
+            // listed here.
             Ok(unused) => {
                 let is_planned = |key: &String| dialect == Dialect::Project && key.ends_with(".restart");
                 ignored.extend(unused.into_iter().filter(|key| !is_planned(key)));
@@ -80,15 +87,15 @@ fn add_dependency(
             "{needed} is not among the active services: add it or its --profile, or set required: false"
         ));
     }
-    if let Some(back) = route(all, needed, name) {
+    if let Some(chain) = dependency_chain(all, needed, name) {
         return Err(format!(
-            "the services depend on each other in a cycle: {name} -> {back}; remove one of these dependencies"
+            "the services depend on each other in a cycle: {name} -> {chain}; remove one of these dependencies"
         ));
     }
     let condition = match options["condition"].as_str() {
-        Some("service_healthy") => ":healthy",
+        Some("service_healthy") => HEALTHY,
         Some("service_completed_successfully") => COMPLETED,
-        _ => "",
+        _ => STARTED,
     };
     all.entry(name.to_owned())
         .or_default()
@@ -102,9 +109,9 @@ fn add_links(all: &mut Dependencies, services: &Map<String, Value>) {
     for (name, keys) in services {
         for link in texts(&keys["links"]) {
             let needed = link.split(':').next().unwrap_or_default();
-            if services.contains_key(needed) && route(all, needed, name).is_none() {
+            if services.contains_key(needed) && dependency_chain(all, needed, name).is_none() {
                 let dependencies = all.entry(name.clone()).or_default();
-                dependencies.entry(needed.to_owned()).or_default();
+                dependencies.entry(needed.to_owned()).or_insert(STARTED);
             }
         }
     }
@@ -119,18 +126,18 @@ pub(super) fn with_option(depends_on: &Value, stack: &str, option: &str, value: 
         .collect()
 }
 
-/// Returns a chain of dependencies from one service to another.
-fn route(all: &Dependencies, from: &str, to: &str) -> Option<String> {
-    let mut open = vec![(from, from.to_owned())];
+/// Returns a chain of dependencies from one service to another, such as `web -> api -> db`, if there is one.
+fn dependency_chain(all: &Dependencies, from: &str, to: &str) -> Option<String> {
+    let mut to_visit = vec![(from, from.to_owned())];
     let mut seen = BTreeSet::new();
-    while let Some((name, route)) = open.pop() {
+    while let Some((name, route)) = to_visit.pop() {
         if name == to {
             return Some(route);
         }
         for next in all.get(name).into_iter().flat_map(BTreeMap::keys) {
             let is_new = seen.insert(next);
             if is_new {
-                open.push((next, format!("{route} -> {next}")));
+                to_visit.push((next, format!("{route} -> {next}")));
             }
         }
     }
@@ -144,12 +151,14 @@ fn flag(value: &Value) -> Option<bool> {
 /// Lists the service's dependencies in the label by which the managers order a release.
 pub(super) fn set_label(name: &str, spec: &mut ServiceSpec, all: &Dependencies, stack: &str) {
     let prefix = format!("{stack}_");
-    for (other, condition) in all.get(name).into_iter().flatten() {
+    let Some(dependencies) = all.get(name) else { return };
+    for (other, condition) in dependencies {
         let label = spec.labels.entry(label::DEPENDS_ON.to_owned()).or_default();
         if !label.is_empty() {
             label.push(',');
         }
-        // The managers add the prefix only to a name that does not begin with it.
+        // The label normally omits the stack's prefix, which the managers add again. They do not add it to a name that
+        // already begins with it, so such a name must be written in full.
         let full = service_name(stack, other);
         let short = &full[prefix.len()..];
         label.push_str(if short.starts_with(&prefix) { &full } else { short });
@@ -157,7 +166,8 @@ pub(super) fn set_label(name: &str, spec: &mut ServiceSpec, all: &Dependencies, 
     }
 }
 
-/// A service whose completion is awaited is not restarted, as in Compose. Returns whether it was also made a job.
+/// Sets the defaults of a service that another one waits for with `service_completed_successfully`. Unless the file
+/// says otherwise, it is not restarted, as in Compose, and it becomes a job. Returns whether this made it a job.
 pub(super) fn set_defaults(name: &str, service: &mut Value, all: &Dependencies) -> bool {
     if !all.values().any(|needed| needed.get(name) == Some(&COMPLETED)) {
         return false;
@@ -173,8 +183,8 @@ pub(super) fn set_defaults(name: &str, service: &mut Value, all: &Dependencies) 
     is_implied
 }
 
-/// Sets the orders that the file does not. A new task starts before the old one stops, if the two can run together. A
-/// rollback has the order of an update.
+/// Sets the order of updates and of rollbacks, unless the file does. An update starts the new task before it stops the
+/// old one, if the two can run together. A rollback has the same order as an update.
 pub(super) fn set_update_order(service: &mut StackService) {
     let spec = &mut service.spec;
     let default = || UpdateConfig {
@@ -194,16 +204,20 @@ pub(super) fn set_update_order(service: &mut StackService) {
 /// Returns whether an old and a new task can run at once: they share no data, device or port, and will fit on a node.
 fn can_run_together(spec: &ServiceSpec) -> bool {
     let task = &spec.task_template;
-    let mut mounts = task.container_spec.iter().flat_map(|container| &container.mounts);
-    let shares_data =
-        mounts.any(|mount| !mount.read_only && !mount.source.is_empty() && mount.kind != Some(MountType::Image));
-    let has_devices = task
-        .container_spec
+    let container = task.container_spec.as_ref();
+    let mounts = container
+        .map(|container| container.mounts.as_slice())
+        .unwrap_or_default();
+    let shares_data = mounts
         .iter()
-        .any(|container| container.labels.contains_key(DEVICES));
+        .any(|mount| !mount.read_only && !mount.source.is_empty() && mount.kind != Some(MountType::Image));
+    let has_devices = container.is_some_and(|container| container.labels.contains_key(DEVICES));
     let uses_host_network = task.networks.iter().any(|network| network.target == "host");
-    let mut reservations = task.resources.iter().flat_map(|resources| &resources.reservations);
-    let reserves_resources = reservations.any(|reserved| *reserved != Resources::default());
+    let reservations = task
+        .resources
+        .as_ref()
+        .and_then(|resources| resources.reservations.as_ref());
+    let reserves_resources = reservations.is_some_and(|reserved| *reserved != Resources::default());
     let is_at_most_one = spec.labels.contains_key(AT_MOST_ONE);
     !(shares_data || has_devices || uses_host_network || reserves_resources || is_at_most_one)
 }

@@ -39,11 +39,11 @@ pub fn is_url(location: &str) -> bool {
 pub fn make_absolute(document: &mut Value, base: Base<'_>) {
     make_devices_absolute(document, base);
     for section in ["secrets", "configs"] {
-        each(document.get_mut(section), |declaration| {
-            rewrite(declaration.get_mut("file"), base)
+        for_each_value(document.get_mut(section), |declaration| {
+            resolve_in_place(declaration.get_mut("file"), base)
         });
     }
-    each(document.get_mut("services"), |service| {
+    for_each_value(document.get_mut("services"), |service| {
         make_service_absolute(service, base)
     });
 }
@@ -63,13 +63,13 @@ fn make_service_absolute(service: &mut Value, base: Base<'_>) {
                     } else {
                         Some(file)
                     };
-                    rewrite(path, base);
+                    resolve_in_place(path, base);
                 }
             }
-            file => rewrite(file, base),
+            file => resolve_in_place(file, base),
         }
     }
-    each(service.get_mut("volumes"), |mount| rewrite_bind_source(mount, base));
+    for_each_value(service.get_mut("volumes"), |mount| rewrite_bind_source(mount, base));
 }
 
 fn rewrite_bind_source(mount: &mut Value, base: Base<'_>) {
@@ -80,7 +80,7 @@ fn rewrite_bind_source(mount: &mut Value, base: Base<'_>) {
             }
         }
         Value::Object(fields) if fields.get("type").is_some_and(|kind| kind == "bind") => {
-            rewrite(fields.get_mut("source"), base);
+            resolve_in_place(fields.get_mut("source"), base);
         }
         _ => {}
     }
@@ -88,15 +88,15 @@ fn rewrite_bind_source(mount: &mut Value, base: Base<'_>) {
 
 /// Resolves the `device` of the local volumes that bind a directory.
 pub(super) fn make_devices_absolute(document: &mut Value, base: Base<'_>) {
-    each(document.get_mut("volumes"), |volume| {
+    for_each_value(document.get_mut("volumes"), |volume| {
         if volume["driver"].as_str().unwrap_or("local") == "local" && volume["driver_opts"]["o"] == "bind" {
-            rewrite(volume["driver_opts"].get_mut("device"), base);
+            resolve_in_place(volume["driver_opts"].get_mut("device"), base);
         }
     });
 }
 
 /// Calls `change` on each value of a map or list.
-fn each(value: Option<&mut Value>, change: impl FnMut(&mut Value)) {
+fn for_each_value(value: Option<&mut Value>, change: impl FnMut(&mut Value)) {
     match value {
         Some(Value::Object(members)) => members.values_mut().for_each(change),
         Some(Value::Array(elements)) => elements.iter_mut().for_each(change),
@@ -106,12 +106,12 @@ fn each(value: Option<&mut Value>, change: impl FnMut(&mut Value)) {
 
 fn rewrite_context(context: &mut Value, base: Base<'_>) {
     if !context.as_str().is_some_and(is_url) {
-        rewrite(Some(context), base);
+        resolve_in_place(Some(context), base);
     }
 }
 
 /// Makes the value absolute, if it is a path.
-fn rewrite(value: Option<&mut Value>, base: Base<'_>) {
+fn resolve_in_place(value: Option<&mut Value>, base: Base<'_>) {
     // A path that starts with an uninterpolated variable cannot be resolved yet.
     if let Some(Value::String(text)) = value
         && !text.is_empty()

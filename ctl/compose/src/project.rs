@@ -8,8 +8,10 @@ use super::merge::merge_projects;
 use super::scope::Dialect;
 use crate::error::StackError;
 
-/// Adds the objects of an included project. The same file may be included along several paths. In a project, an
-/// object that `document` already has is merged over the included one.
+/// Adds the services and declarations of an `included` file to `document`.
+///
+/// An object that both define identically is accepted, because the same file may be included along several paths. If
+/// the definitions differ, a project merges that of `document` over the included one, and a stack fails.
 pub fn include(document: &mut Value, included: &Value, dialect: Dialect) -> Result<(), StackError> {
     for section in DECLARATIONS.into_iter().chain(["services"]) {
         for (name, object) in entries(&included[section]) {
@@ -21,6 +23,7 @@ pub fn include(document: &mut Value, included: &Value, dialect: Dialect) -> Resu
                 let reason = "an included file defines it differently: rename one, or change it in an override file";
                 return Err(StackError::at(format!("{section}.{name}"), reason));
             }
+            // Assigning by key turns null into a mapping, but would panic on a list or a single value.
             if !document[section].is_object() {
                 document[section] = Value::Null;
             }

@@ -16,14 +16,18 @@ pub(super) enum Shape {
     Text,
     /// A single value that the function accepts.
     Checked(fn(&str) -> Result<(), String>),
+    /// One of these words, in upper or lower case.
     Choice(&'static [&'static str]),
     List(&'static Shape),
     /// A mapping whose keys the user chooses. An entry without a value is empty.
     Named(&'static Shape),
     /// A mapping of environment variables. An entry without a value takes it from the caller's environment.
     Variables,
+    /// A mapping with fixed keys.
     Fields(&'static [Field]),
+    /// One of two forms, chosen by whether the value is a single value, a list or a mapping.
     Either(&'static Shape, &'static Shape),
+    /// A field that its mapping must have.
     Required(&'static Shape),
     /// Accepted with a warning, because it has no effect in a swarm.
     Ignored,
@@ -121,6 +125,7 @@ const HOOK: Shape = Fields(&[
     ("environment", Either(&Variables, &TEXTS)),
 ]);
 
+/// An entry of `pre_start`.
 const STEP: Shape = Fields(&[
     ("command", ONE_OR_MORE),
     ("image", Text),
@@ -171,6 +176,7 @@ pub(super) const BUILD: Shape = Fields(&[
     ("ulimits", Ignored),
 ]);
 
+/// The advice for a setting that only a standalone container can have.
 pub(super) const STANDALONE: &str = "remove it, or run this container on one host with `shoal run`";
 
 const INCLUDE: Shape = Fields(&[
@@ -202,7 +208,8 @@ pub(super) const IGNORED_KEYS: &[&str] = &[
     "ipc", "links", "mac_address", "network_mode", "pid", "security_opt", "userns_mode",
 ];
 
-/// Service keys that only `shoal up` accepts. Those that it ignores only tune a container.
+/// Service keys that only `shoal up` accepts. The `Ignored` ones merely tune a container, so a service works without
+/// them.
 pub(super) const PROJECT_KEYS: &[Field] = &[
     ("label_file", ONE_OR_MORE),
     ("volumes_from", TEXTS),
@@ -325,6 +332,7 @@ const HEALTHCHECK: Shape = Fields(&[
     ("disable", BOOL),
 ]);
 
+/// A service's reference to a secret or a config, in the long syntax.
 const REFERENCE: Shape = Fields(&[
     ("source", Required(&Text)),
     ("target", Text),

@@ -84,6 +84,8 @@ impl Scope<'_> {
         self.ignored.borrow_mut().insert(option);
     }
 
+    /// Returns the name that a declared object has in the swarm. An explicit name is used as it is. Otherwise, an
+    /// external object is named by its `key`, and the stack's own object by its key with the stack's prefix.
     pub(super) fn name_of(&self, key: &str, declaration: &impl Named) -> String {
         match declaration.external() {
             External::Named { name } => name.clone(),
@@ -115,45 +117,60 @@ impl Scope<'_> {
         section: &'static str,
         all: &BTreeMap<String, SecretOrConfigFile>,
     ) -> Result<Vec<StackSecretOrConfig>, StackError> {
-        let own = all.iter().filter(|(_, declaration)| !declaration.is_external());
-        own.map(|(key, declaration)| {
-            let source = match declaration {
-                SecretOrConfigFile { file, .. } if !file.is_empty() => DataSource::File(self.path(file)),
-                SecretOrConfigFile { driver, .. } if !driver.is_empty() => DataSource::Driver,
-                SecretOrConfigFile { content, .. } if !content.is_empty() => DataSource::Content(content.clone()),
-                SecretOrConfigFile { environment, .. } if !environment.is_empty() => {
-                    DataSource::Variable(environment.clone())
-                }
-                _ => {
-                    return Err(StackError::NoFile {
-                        section,
-                        name: key.clone(),
-                    });
-                }
-            };
-            let driver = |name: &String| {
-                (!name.is_empty()).then(|| Driver {
-                    name: name.clone(),
-                    ..Driver::default()
-                })
+        let mut created = Vec::new();
+        for (key, declaration) in all {
+            if declaration.is_external() {
+                continue;
+            }
+            let Some(source) = self.data_source(declaration) else {
+                return Err(StackError::NoFile {
+                    section,
+                    name: key.clone(),
+                });
             };
             let options = declaration.driver_opts.clone().into_map();
             let spec = SecretSpec {
                 name: self.name_of(key, declaration),
                 labels: self.with_stack_label(&declaration.labels),
-                driver: driver(&declaration.driver).map(|driver| Driver { options, ..driver }),
-                templating: driver(&declaration.template_driver),
+                driver: named_driver(&declaration.driver).map(|driver| Driver { options, ..driver }),
+                templating: named_driver(&declaration.template_driver),
                 ..SecretSpec::default()
             };
-            Ok(StackSecretOrConfig { spec, source })
-        })
-        .collect()
+            created.push(StackSecretOrConfig { spec, source });
+        }
+        Ok(created)
+    }
+
+    /// Returns where a secret or config gets its data. If it sets several sources, the first of these wins.
+    fn data_source(&self, declaration: &SecretOrConfigFile) -> Option<DataSource> {
+        if !declaration.file.is_empty() {
+            Some(DataSource::File(self.path(&declaration.file)))
+        } else if !declaration.driver.is_empty() {
+            Some(DataSource::Driver)
+        } else if !declaration.content.is_empty() {
+            Some(DataSource::Content(declaration.content.clone()))
+        } else if !declaration.environment.is_empty() {
+            Some(DataSource::Variable(declaration.environment.clone()))
+        } else {
+            None
+        }
     }
 
     /// Resolves a path from the stack file.
     pub(super) fn path(&self, text: &str) -> PathBuf {
         self.context.base.resolve(text)
     }
+}
+
+/// Returns a driver without options, or `None` if the file names none.
+fn named_driver(name: &str) -> Option<Driver> {
+    if name.is_empty() {
+        return None;
+    }
+    Some(Driver {
+        name: name.to_owned(),
+        ..Driver::default()
+    })
 }
 
 /// Returns the name that a project's service has in the swarm. Compose allows keys that a swarm does not, such as

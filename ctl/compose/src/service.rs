@@ -51,20 +51,16 @@ impl ServiceFile {
         if container.image.is_empty() {
             return Err(StackError::NoImage(name.to_owned()));
         }
-        let networks = self
-            .networks
-            .names()
-            .into_iter()
-            .map(|key| self.attachment(name, key, scope));
-        let mut networks = networks.collect::<Result<Vec<_>, _>>()?;
-        let ports = self.ports.into_iter().map(ports);
-        let ports = ports
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|source| StackError::Value {
-                location: format!("services.{name}.ports"),
-                source: source.into(),
-            })?;
-        let mut ports: Vec<PortConfig> = ports.into_iter().flatten().collect();
+        let mut networks = Vec::new();
+        for key in self.networks.names() {
+            networks.push(self.attachment(name, key, scope)?);
+        }
+        let mut ports: Vec<PortConfig> = Vec::new();
+        for port in self.ports {
+            let configs =
+                port_configs(port).map_err(|source| StackError::at(format!("services.{name}.ports"), source))?;
+            ports.extend(configs);
+        }
         // Sort as Docker does. Otherwise, deploying an unchanged file with the other client would replace every task.
         networks.sort_by(|left, right| left.target.cmp(&right.target));
         ports.sort_by_key(|port| port.published_port);
@@ -132,13 +128,18 @@ impl ServiceFile {
 
     /// Builds a network attachment, with the service's name in the file as an alias.
     fn attachment(&self, service: &str, key: String, scope: &Scope<'_>) -> Result<NetworkAttachmentConfig, StackError> {
-        let unnamed = NetworkFile::default();
-        let Some(network) = scope.networks.get(&key).or((key == DEFAULT).then_some(&unnamed)) else {
-            return Err(StackError::Undeclared {
-                service: service.to_owned(),
-                section: "networks",
-                name: key,
-            });
+        let undeclared = NetworkFile::default();
+        let network = match scope.networks.get(&key) {
+            Some(network) => network,
+            // Only the default network needs no declaration.
+            None if key == DEFAULT => &undeclared,
+            None => {
+                return Err(StackError::Undeclared {
+                    service: service.to_owned(),
+                    section: "networks",
+                    name: key,
+                });
+            }
         };
         let details = self.networks.details(&key);
         let mut aliases = details.aliases;
@@ -161,12 +162,14 @@ fn pull(policy: &str, service: &str, scope: &Scope<'_>) -> Pull {
         "always" => return Pull::Always,
         "build" => return Pull::Build,
         "" => {}
-        // A period, such as `daily`.
+        // A period, such as `daily`, is not supported.
         _ => scope.ignore(format!("services.{service}.pull_policy")),
     }
     Pull::Unset
 }
 
+/// Lists the entries of `env_file`. A plain path is read literally in a stack, and with the syntax of `.env` in a
+/// project. The long syntax chooses with `format`, whose only valid value is `raw`.
 fn env_files(files: EnvFiles, scope: &Scope<'_>) -> Vec<EnvFile> {
     match files {
         EnvFiles::None => Vec::new(),
@@ -236,17 +239,6 @@ fn update(file: UpdateFile) -> UpdateConfig {
 fn resources(file: ResourcesFile) -> ResourceRequirements {
     let nano_cpus = |amounts: &ResourceAmounts| amounts.cpus.map_or(0, |cpus| cpus.0);
     let memory_bytes = |amounts: &ResourceAmounts| amounts.memory.map_or(0, |Bytes(bytes)| bytes);
-    let generic = |resource: GenericFile| {
-        let amount = resource.discrete_resource_spec;
-        let amount = DiscreteGenericResource {
-            kind: amount.kind,
-            value: amount.value.unwrap_or_default(),
-        };
-        GenericResource {
-            discrete_resource_spec: Some(amount),
-            ..GenericResource::default()
-        }
-    };
     ResourceRequirements {
         limits: Some(Limit {
             nano_cpus: nano_cpus(&file.limits),
@@ -256,19 +248,41 @@ fn resources(file: ResourcesFile) -> ResourceRequirements {
         reservations: Some(Resources {
             nano_cpus: nano_cpus(&file.reservations),
             memory_bytes: memory_bytes(&file.reservations),
-            generic_resources: file.reservations.generic_resources.into_iter().map(generic).collect(),
+            generic_resources: file
+                .reservations
+                .generic_resources
+                .into_iter()
+                .map(generic_resource)
+                .collect(),
         }),
         ..ResourceRequirements::default()
     }
 }
 
-/// Converts the limit of memory and swap together to a limit of swap.
+fn generic_resource(file: GenericFile) -> GenericResource {
+    let amount = file.discrete_resource_spec;
+    let discrete = DiscreteGenericResource {
+        kind: amount.kind,
+        value: amount.value.unwrap_or_default(),
+    };
+    GenericResource {
+        discrete_resource_spec: Some(discrete),
+        ..GenericResource::default()
+    }
+}
+
+/// The API's value for swap without a limit.
+const UNLIMITED_SWAP: i64 = -1;
+
+/// Converts `memswap_limit`, which limits memory and swap together, to a limit of swap alone. Returns `None` if there
+/// is nothing to set. A size requires a memory limit that is no larger.
 fn swap(total: &str, resources: &ResourceRequirements) -> Result<Option<i64>, String> {
     let memory = resources.limits.as_ref().map_or(0, |limits| limits.memory_bytes);
     match (total, total.parse::<Bytes>()) {
         ("" | "0", _) => Ok(None),
-        ("-1", _) => Ok((memory > 0).then_some(-1)),
-        (_, Ok(Bytes(total))) if (1..=total).contains(&memory) => Ok(Some(total - memory)),
+        ("-1", _) if memory > 0 => Ok(Some(UNLIMITED_SWAP)),
+        ("-1", _) => Ok(None),
+        (_, Ok(Bytes(total))) if memory > 0 && memory <= total => Ok(Some(total - memory)),
         _ => Err(format!(
             "invalid value {total:?}: set mem_limit, and use a size that is at least as large, or -1"
         )),
@@ -320,7 +334,8 @@ fn placement(file: PlacementFile) -> Placement {
     }
 }
 
-fn ports(file: PortFile) -> Result<Vec<PortConfig>, PublishError> {
+/// Converts one entry of `ports`. A range of ports gives several configs.
+fn port_configs(file: PortFile) -> Result<Vec<PortConfig>, PublishError> {
     match file {
         PortFile::Short(Scalar(text)) => {
             let ports = text
@@ -330,26 +345,21 @@ fn ports(file: PortFile) -> Result<Vec<PortConfig>, PublishError> {
             ports.parse::<PublishedPorts>().map(|ports| ports.0)
         }
         PortFile::Long(port) => {
-            // The flag's parser validates the fields, so they are written in its long syntax.
-            let text = |name: &str, Scalar(value): &Scalar| {
-                if value.is_empty() {
-                    String::new()
-                } else {
-                    format!(",{name}={value}")
-                }
-            };
-            let mode = if port.mode == PublishMode::Host {
-                ",mode=host"
-            } else {
-                ""
-            };
+            // The parser of --publish validates the fields, so they are written in that flag's long syntax.
+            let mode = if port.mode == PublishMode::Host { "host" } else { "" };
             let fields = [
-                text("target", &port.target),
-                text("published", &port.published),
-                mode.to_owned(),
-                text("host_ip", &port.host_ip),
+                ("target", port.target.0.as_str()),
+                ("published", port.published.0.as_str()),
+                ("mode", mode),
+                ("host_ip", port.host_ip.0.as_str()),
             ];
-            let mut ports = fields.concat().trim_start_matches(',').parse::<PublishedPorts>()?.0;
+            let mut pairs = Vec::new();
+            for (name, value) in fields {
+                if !value.is_empty() {
+                    pairs.push(format!("{name}={value}"));
+                }
+            }
+            let mut ports = pairs.join(",").parse::<PublishedPorts>()?.0;
             for config in &mut ports {
                 config.protocol = port.protocol;
             }

@@ -55,7 +55,7 @@ fn run(document: &mut Value, mut checker: Checker) -> Result<BTreeSet<String>, S
     Ok(checker.ignored)
 }
 
-/// Accepts the versions that the Compose specification combines.
+/// Accepts versions 2 and 3, which the Compose specification combines, and a file without a version.
 fn check_version(version: &Value) -> Result<(), StackError> {
     let version = scalar(version).unwrap_or_default();
     let is_known = version.is_empty() || matches!(version.split('.').next(), Some("2" | "3"));
@@ -76,6 +76,7 @@ struct Checker {
 }
 
 impl Checker {
+    /// Checks the value at `path` against `shape`, and normalizes it in place.
     fn value(&mut self, path: &str, value: &mut Value, shape: &Shape) -> Result<(), StackError> {
         let Some(form) = shape.form_of(value) else {
             return Err(StackError::at(
@@ -89,32 +90,7 @@ impl Checker {
                     self.value(&format!("{path}[{index}]"), element, shape)?;
                 }
             }
-            (Shape::Named(shape), Value::Object(entries)) => {
-                if matches!(path, "networks" | "volumes") {
-                    // An `x-` entry that is not a declaration only holds an anchor. A service that uses it is an error.
-                    let is_valid = |entry: &Value| Self::default().value("", &mut entry.clone(), shape).is_ok();
-                    entries.retain(|name, entry| !name.starts_with("x-") || entry.is_null() || is_valid(entry));
-                }
-                if [".options", ".sysctls", ".ulimits", ".extra_hosts"]
-                    .iter()
-                    .any(|key| path.ends_with(key))
-                {
-                    // Unlike a label or a driver option, these mean nothing without a value.
-                    let unset = entries.iter().filter(|(_, entry)| entry.is_null());
-                    self.ignored.extend(unset.map(|(name, _)| child(path, name)));
-                    entries.retain(|_, entry| !entry.is_null());
-                }
-                for (name, entry) in entries {
-                    if entry.is_null() {
-                        *entry = if matches!(shape, Shape::Text) {
-                            "".into()
-                        } else {
-                            Map::new().into()
-                        };
-                    }
-                    self.value(&child(path, name), entry, shape)?;
-                }
-            }
+            (Shape::Named(shape), Value::Object(entries)) => self.named_entries(path, entries, shape)?,
             (Shape::Variables, Value::Object(entries)) => {
                 for (name, entry) in entries.iter_mut().filter(|(_, entry)| !entry.is_null()) {
                     self.value(&child(path, name), entry, &Shape::Text)?;
@@ -139,17 +115,49 @@ impl Checker {
         Ok(())
     }
 
+    /// Checks a mapping whose keys the user chooses, and whose values all have this `shape`.
+    fn named_entries(&mut self, path: &str, entries: &mut Map<String, Value>, shape: &Shape) -> Result<(), StackError> {
+        if matches!(path, "networks" | "volumes") {
+            // Here, a name that starts with `x-` can be a real declaration, or an extension that only holds a YAML
+            // anchor. An entry that is not a valid declaration is taken for an extension, and removed.
+            let is_valid = |entry: &Value| Self::default().value("", &mut entry.clone(), shape).is_ok();
+            entries.retain(|name, entry| !name.starts_with("x-") || entry.is_null() || is_valid(entry));
+        }
+        // Unlike a label or a driver option, an entry of these mappings means nothing without a value.
+        let needs_values = [".options", ".sysctls", ".ulimits", ".extra_hosts"]
+            .iter()
+            .any(|key| path.ends_with(key));
+        if needs_values {
+            let unset = entries.iter().filter(|(_, entry)| entry.is_null());
+            self.ignored.extend(unset.map(|(name, _)| child(path, name)));
+            entries.retain(|_, entry| !entry.is_null());
+        }
+        for (name, entry) in entries {
+            if entry.is_null() {
+                *entry = if matches!(shape, Shape::Text) {
+                    "".into()
+                } else {
+                    Map::new().into()
+                };
+            }
+            self.value(&child(path, name), entry, shape)?;
+        }
+        Ok(())
+    }
+
+    /// Checks a mapping with fixed keys. It empties the mapping, and puts back only the keys that have an effect.
     fn fields(&mut self, path: &str, entries: &mut Map<String, Value>, fields: &[Field]) -> Result<(), StackError> {
         let is_project = self.dialect == Dialect::Project;
-        let further = if is_project && is_service(fields) {
+        let project_fields = if is_project && is_service(fields) {
             PROJECT_KEYS
         } else {
             &[]
         };
         for (key, mut value) in std::mem::take(entries) {
-            match fields.iter().chain(further).find(|(name, _)| *name == key) {
+            match fields.iter().chain(project_fields).find(|(name, _)| *name == key) {
                 Some((_, Shape::InProject(_))) if !is_project => self.ignored.extend([child(path, &key)]),
                 Some((_, Shape::Ignored)) => self.ignored.extend([child(path, &key)]),
+                // Null and an empty list mean the same as an absent key.
                 Some(_) if value.is_null() || value.as_array().is_some_and(Vec::is_empty) => {}
                 Some((_, shape)) => {
                     self.value(&child(path, &key), &mut value, shape)?;
@@ -184,6 +192,7 @@ impl Checker {
     }
 }
 
+/// Returns whether these are the fields of a service, which alone have the key `deploy`.
 fn is_service(fields: &[Field]) -> bool {
     fields.iter().any(|(name, _)| *name == "deploy")
 }

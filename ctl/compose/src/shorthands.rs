@@ -25,6 +25,7 @@ pub(super) fn rewrite(path: &str, service: &mut Value) -> Result<(), StackError>
 
 /// Copies the limits, the reservation and the scale to their places under `deploy`.
 fn copy_resources(path: &str, service: &mut Value) -> Result<(), StackError> {
+    // These turn each kind of value into a number, by which `copy_to_deploy` compares two spellings.
     let bytes = |Bytes(bytes)| bytes;
     let nano_cpus = |NanoCpus(cpus)| cpus;
     let count = |count: i64| count;
@@ -84,7 +85,8 @@ fn check_runtime(path: &str, service: &Value) -> Result<(), StackError> {
     ))
 }
 
-/// Copies the value of `key` to the path `target` under `deploy`. Fails if another `amount` is already there.
+/// Copies the value of the service's `key` to the dotted path `target` under `deploy`. Fails if a different value is
+/// already there. `amount` converts both values to numbers, so that `1g` equals `1024m`.
 fn copy_to_deploy<T: FromStr>(
     path: &str,
     service: &mut Value,
@@ -95,9 +97,11 @@ fn copy_to_deploy<T: FromStr>(
     let Some(value) = service.get(key).cloned() else {
         return Ok(());
     };
-    let in_deploy = target
-        .split('.')
-        .fold(&mut service["deploy"], |parent, key| &mut parent[key]);
+    // Indexing creates the mappings on the way that do not exist yet.
+    let mut in_deploy = &mut service["deploy"];
+    for component in target.split('.') {
+        in_deploy = &mut in_deploy[component];
+    }
     let parse = |value: &Value| value.as_str()?.parse().ok().map(amount);
     if !in_deploy.is_null() && parse(in_deploy) != parse(&value) {
         let reason = format!("{value} differs from {in_deploy} in deploy.{target}: remove one of them");
@@ -113,7 +117,8 @@ pub(super) fn append(list: &mut Value, texts: Vec<String>) {
     *list = earlier.into_iter().chain(texts.into_iter().map(Value::from)).collect();
 }
 
-/// A node runs only images of its own platform, and names its architecture as `uname` does.
+/// Converts a service's `platform` to a placement constraint, because a node runs only images of its own platform.
+/// Nodes name their architectures as `uname` does.
 fn platform_constraints(platform: &str) -> Result<Vec<String>, String> {
     let architecture = match platform.strip_prefix("linux/").unwrap_or(platform) {
         "linux" => return Ok(Vec::new()),
@@ -128,7 +133,7 @@ fn platform_constraints(platform: &str) -> Result<Vec<String>, String> {
     Ok(vec![format!("node.platform.arch=={architecture}")])
 }
 
-/// Returns the CDI names of the requested GPUs.
+/// Returns the CDI (Container Device Interface) names of the requested GPUs. `gpus` is a list of requests, or `all`.
 fn gpu_devices(gpus: &Value) -> Result<Vec<String>, &'static str> {
     let Value::Array(requests) = gpus else {
         return Ok(vec!["nvidia.com/gpu=all".to_owned()]);

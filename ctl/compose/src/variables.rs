@@ -1,8 +1,8 @@
 //! Variable interpolation in stack files: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME:?message}` and
 //! `${NAME:+other}`. `$$` is a literal dollar sign. Without the colon, an empty variable counts as set.
 //!
-//! The parameter `nests` selects Compose's rules instead of those of `docker stack deploy`: a default can itself have
-//! variables, and a dollar sign that starts no name is literal.
+//! The parameter `is_compose` selects Compose's rules instead of those of `docker stack deploy`: a default can itself
+//! have variables, and a dollar sign that starts no name is literal.
 
 use std::collections::BTreeSet;
 
@@ -23,10 +23,10 @@ pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 pub fn expand(
     value: &mut Value,
     variable: impl Fn(&str) -> Option<String>,
-    nests: bool,
+    is_compose: bool,
 ) -> Result<Vec<String>, VariableError> {
     let mut expansion = Expansion::default();
-    expansion.value(value, &variable, nests)?;
+    expansion.value(value, &variable, is_compose)?;
     Ok(expansion.unset.into_iter().collect())
 }
 
@@ -63,7 +63,7 @@ impl Expansion {
         Ok(())
     }
 
-    /// Returns a variable's value, and counts it.
+    /// Returns a variable's value, and counts its length towards the limit.
     pub fn look_up(&mut self, name: &str, variable: Lookup<'_>) -> Result<Option<String>, VariableError> {
         let value = variable(name);
         self.count(value.as_ref().map_or(0, String::len))?;
@@ -71,17 +71,17 @@ impl Expansion {
     }
 
     /// Interpolates variables in every string of a value.
-    pub fn value(&mut self, value: &mut Value, variable: Lookup<'_>, nests: bool) -> Result<(), VariableError> {
+    pub fn value(&mut self, value: &mut Value, variable: Lookup<'_>, is_compose: bool) -> Result<(), VariableError> {
         match value {
-            Value::String(text) if text.contains('$') => *text = self.text(text, variable, nests)?,
+            Value::String(text) if text.contains('$') => *text = self.text(text, variable, is_compose)?,
             Value::Array(elements) => {
                 for element in elements {
-                    self.value(element, variable, nests)?;
+                    self.value(element, variable, is_compose)?;
                 }
             }
             Value::Object(members) => {
                 for member in members.values_mut() {
-                    self.value(member, variable, nests)?;
+                    self.value(member, variable, is_compose)?;
                 }
             }
             _ => {}
@@ -90,7 +90,7 @@ impl Expansion {
     }
 
     /// Interpolates the variables in one string.
-    pub(super) fn text(&mut self, text: &str, variable: Lookup<'_>, nests: bool) -> Result<String, VariableError> {
+    pub(super) fn text(&mut self, text: &str, variable: Lookup<'_>, is_compose: bool) -> Result<String, VariableError> {
         let mut expanded = String::new();
         let mut rest = text;
         while let Some((before, after)) = rest.split_once('$') {
@@ -101,22 +101,22 @@ impl Expansion {
                 continue;
             }
             let starts_variable = after.starts_with('{') || name_length(after) > 0;
-            if nests && !starts_variable {
+            if is_compose && !starts_variable {
                 expanded.push('$');
                 rest = after;
                 continue;
             }
             let invalid = || VariableError::Syntax(text.to_owned());
-            let (inside, after) = match after.strip_prefix('{') {
-                Some(inside) if nests => split_at_closing_brace(inside).ok_or_else(invalid)?,
-                Some(inside) => inside.split_once('}').ok_or_else(invalid)?,
+            let (expression, after) = match after.strip_prefix('{') {
+                Some(expression) if is_compose => split_at_closing_brace(expression).ok_or_else(invalid)?,
+                Some(expression) => expression.split_once('}').ok_or_else(invalid)?,
                 None => after.split_at(name_length(after)),
             };
-            let (name, modifier) = inside.split_at(name_length(inside));
+            let (name, modifier) = expression.split_at(name_length(expression));
             if name.is_empty() {
                 return Err(invalid());
             }
-            let Some(value) = self.value_of(name, modifier, variable, nests)? else {
+            let Some(value) = self.value_of(name, modifier, variable, is_compose)? else {
                 return Err(invalid());
             };
             expanded.push_str(&value);
@@ -132,9 +132,10 @@ impl Expansion {
         name: &str,
         modifier: &str,
         variable: Lookup<'_>,
-        nests: bool,
+        is_compose: bool,
     ) -> Result<Option<String>, VariableError> {
         let value = self.look_up(name, variable)?;
+        // With a colon, as in `${NAME:-default}`, an empty variable counts as unset.
         let (value, modifier) = match modifier.strip_prefix(':') {
             Some(modifier) => (value.filter(|value| !value.is_empty()), modifier),
             None => (value, modifier),
@@ -145,10 +146,11 @@ impl Expansion {
             }
             return Ok(Some(value.unwrap_or_default()));
         }
+        // The modifier is now an operator, followed by its operand.
         let result = match (modifier.split_at_checked(1), value) {
             (Some(("-" | "?", _)), Some(value)) => value,
-            (Some(("-", default)), None) => self.operand(default, variable, nests)?,
-            (Some(("+", replacement)), Some(_)) => self.operand(replacement, variable, nests)?,
+            (Some(("-", default)), None) => self.operand(default, variable, is_compose)?,
+            (Some(("+", replacement)), Some(_)) => self.operand(replacement, variable, is_compose)?,
             (Some(("+", _)), None) => String::new(),
             (Some(("?", message)), None) => {
                 return Err(VariableError::Required {
@@ -162,9 +164,9 @@ impl Expansion {
     }
 
     /// Returns the text after `-` or `+`. Only Compose interpolates it.
-    fn operand(&mut self, text: &str, variable: Lookup<'_>, nests: bool) -> Result<String, VariableError> {
-        if nests {
-            self.text(text, variable, nests)
+    fn operand(&mut self, text: &str, variable: Lookup<'_>, is_compose: bool) -> Result<String, VariableError> {
+        if is_compose {
+            self.text(text, variable, is_compose)
         } else {
             Ok(text.to_owned())
         }

@@ -45,15 +45,19 @@ pub(super) fn split(text: &str) -> Result<Command, &'static str> {
                 word.get_or_insert_default();
             }
             (Inside::SingleQuotes, '\'') | (Inside::DoubleQuotes, '"') => inside = Inside::Nothing,
-            (Inside::Nothing, ' ' | '\t' | '\r' | '\n') if !in_backticks => words.extend(word.take()),
+            (Inside::Nothing, ' ' | '\t' | '\r' | '\n') if !in_backticks => {
+                if let Some(finished) = word.take() {
+                    words.push(finished);
+                }
+            }
             (Inside::Nothing, ';' | '&' | '|' | '<' | '>') if !in_backticks => {
                 // The digit in `2>` belongs to the operator.
                 let starts_with_digit = word
                     .as_ref()
                     .is_some_and(|word| word.starts_with(|first: char| first.is_ascii_digit()));
                 let is_descriptor = character == '>' && starts_with_digit;
-                if !is_descriptor {
-                    words.extend(word);
+                if !is_descriptor && let Some(last_word) = word {
+                    words.push(last_word);
                 }
                 return Ok(Command { words, is_cut: true });
             }
@@ -73,7 +77,9 @@ pub(super) fn split(text: &str) -> Result<Command, &'static str> {
     if inside != Inside::Nothing {
         return Err("a quote or a $( is never closed: close it, or write the command as a list");
     }
-    words.extend(word);
+    if let Some(last_word) = word {
+        words.push(last_word);
+    }
     Ok(Command { words, is_cut: false })
 }
 

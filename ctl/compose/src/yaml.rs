@@ -13,7 +13,8 @@ pub(super) fn parse(text: &str) -> Result<Value, YamlError> {
     let mut documents = serde_saphyr::from_multiple_with_options::<Value>(text, options()).map_err(failed)?;
     let mut document = match documents.len() {
         0 | 1 => documents.pop().unwrap_or_default(),
-        // This fails with the position of the second document.
+        // Several documents are an error. Parsing the text as one document produces that error, with the position of
+        // the second.
         _ => serde_saphyr::from_str_with_options(text, options()).map_err(failed)?,
     };
     normalize_numbers(&mut document);
@@ -55,22 +56,24 @@ pub fn with_line(error: StackError, text: &str) -> StackError {
     }
 }
 
-/// Returns the line of the key or list element at a path such as `services.web.ports[0]`. A key that comes from an
-/// anchor is written at another path, so it is found only if no other key has its name.
+/// Returns the line of the key or list element at a path such as `services.web.ports[0]`.
+///
+/// A key that comes from an anchor is written at another path. So if nothing has this exact path, the result is the
+/// line of the only key with the same name, or `None` if there are several.
 pub(super) fn line_of(text: &str, path: &str) -> Option<usize> {
     let mut exact = None;
     let mut same_name = Vec::new();
     let last_key = path.rsplit('.').next().unwrap_or_default();
-    visit(text, |_, line, here, open| {
-        // After a key, its mapping expects the value.
-        if let Some(parent) = open.last()
+    visit(text, |_, line, node_path, parents| {
+        // The parent has already counted this node. So the node is a key if its mapping now expects a value.
+        if let Some(parent) = parents.last()
             && parent.is_mapping
             && !parent.expects_key()
             && parent.key == last_key
         {
             same_name.push(line);
         }
-        if here == path {
+        if node_path == path {
             exact.get_or_insert(line);
         }
     });
@@ -86,13 +89,15 @@ pub type TagPath = Vec<String>;
 /// Removes the values that have `!reset` from `document`. Returns their paths and those of the values with `!override`.
 pub fn apply_tags(text: &str, document: &mut Value) -> Result<Vec<TagPath>, YamlError> {
     let mut paths = Vec::new();
-    visit(text, |event, line, _, open| {
+    visit(text, |event, line, _, parents| {
+        // The visitor cannot stop early, so errors are collected with the paths, and the first one is returned.
         let Some(tag) = event.tag().filter(|tag| tag.is_custom()).map(|tag| tag.original()) else {
             return;
         };
-        let path: TagPath = open.iter().map(|parent| parent.key.clone()).collect();
+        let path: TagPath = parents.iter().map(|parent| parent.key.clone()).collect();
+        // A tag works only on a value that is reached through mappings alone, and not within an extension (`x-`).
         let is_direct =
-            open.iter().all(|parent| parent.is_mapping) && path.first().is_some_and(|key| !key.starts_with("x-"));
+            parents.iter().all(|parent| parent.is_mapping) && path.first().is_some_and(|key| !key.starts_with("x-"));
         if !is_direct || !matches!(tag.as_str(), "!reset" | "!override") {
             let message = format!(
                 "line {line}: {tag} has no effect here: put !reset or !override directly on the key that it replaces"
@@ -110,26 +115,26 @@ pub fn apply_tags(text: &str, document: &mut Value) -> Result<Vec<TagPath>, Yaml
 
 /// Calls `each` for every key, value and element, with its line, its path and the collections around it.
 fn visit(text: &str, mut each: impl FnMut(&Event<'_>, usize, &str, &[Collection])) {
-    let mut open: Vec<Collection> = Vec::new();
+    let mut parents: Vec<Collection> = Vec::new();
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
         let scalar: &str = match &event {
             Event::Scalar(scalar, ..) => scalar,
             Event::Alias(_) | Event::MappingStart(..) | Event::SequenceStart(..) => "",
             Event::MappingEnd | Event::SequenceEnd => {
-                open.pop();
+                parents.pop();
                 continue;
             }
             _ => continue,
         };
-        let here = open
+        let node_path = parents
             .last_mut()
             .map(|parent| parent.next_path(scalar))
             .unwrap_or_default();
-        each(&event, span.start.line(), &here, &open);
+        each(&event, span.start.line(), &node_path, &parents);
         if matches!(event, Event::MappingStart(..) | Event::SequenceStart(..)) {
             let is_mapping = matches!(event, Event::MappingStart(..));
-            open.push(Collection {
-                path: here,
+            parents.push(Collection {
+                path: node_path,
                 is_mapping,
                 nodes: 0,
                 key: String::new(),
@@ -183,6 +188,7 @@ fn options() -> Options {
     }
 }
 
+/// Returns the underlying error of one that occurred while an alias was expanded.
 fn cause(error: &Error) -> &Error {
     if let Error::AliasError { error, .. } = error {
         cause(error)

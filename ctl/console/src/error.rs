@@ -1,7 +1,10 @@
 //! The client's errors and exit codes. A report shows what failed, the chain of causes, and a `hint:` with the next
 //! command to run.
 //!
-//! Every part of the client returns [`Error`]. One that only a single command has travels as a [`Diagnosis`].
+//! Every part of the client returns [`Error`]. An error that is specific to one command has its own type, and is
+//! wrapped in a [`Diagnosis`].
+//!
+//! The field `action` of a variant completes the words "failed to", as in "inspect the node".
 
 pub mod daemon_text;
 mod transport;
@@ -127,8 +130,10 @@ pub enum Error {
     Signals { source: io::Error },
     #[error("no such {kind}: {name}")]
     NotFound { kind: &'static str, name: String },
+    /// Like `NotFound`, with the wording for an object that is referred to.
     #[error("{kind} not found: {name}")]
     Reference { kind: &'static str, name: String },
+    /// An operation has failed for a reason other than the command's arguments. It is not specific to a swarm's tasks.
     #[error("{message}")]
     Task { message: String, hint: String },
     #[error("node {node} cannot be drained: {reason}")]
@@ -221,7 +226,10 @@ impl From<Refusal> for Error {
 impl From<Vec<Refusal>> for Error {
     fn from(refusals: Vec<Refusal>) -> Self {
         let errors = refusals.into_iter().map(Self::from).collect();
-        Self::all(errors).err().unwrap_or(Self::Several(Vec::new()))
+        match Self::all(errors) {
+            Err(error) => error,
+            Ok(()) => Self::Several(Vec::new()),
+        }
     }
 }
 
@@ -433,13 +441,15 @@ fn api_hint(action: &str, status: u16, code: Option<ErrorCode>, message: &str) -
         return Some(hint.to_owned());
     }
     if status == 404 {
-        // No local listing can show what a registry is missing.
+        // A failed pull is about a registry's images, so a hint to list the local ones would not help.
         if action.contains("pull") {
             return image_hint(message);
         }
+        // Unless the container is missing, a copy's 404 is about a path, which no command lists.
         if action.contains("copy") && code != Some(ErrorCode::NoSuchContainer) {
             return None;
         }
+        // The action names the kind of object that was not found, as in "inspect the node".
         let kind = ["service", "node", "task", "network", "image", "container"]
             .into_iter()
             .find(|kind| action.contains(kind));

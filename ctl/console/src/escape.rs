@@ -1,8 +1,8 @@
 //! Makes control characters visible, so that text from a daemon, a registry or a stack file cannot drive the terminal.
 //!
-//! C0, C1 and bidirectional controls and DEL are written as JSON writes them (`\n`, `\t`, `\r`, `\u001b`). Escaping a JSON document
-//! with [`text`] therefore leaves it valid, with the same values. Backslashes are left alone, so escaping twice is
-//! harmless.
+//! C0, C1 and bidirectional controls and DEL are written as JSON writes them (`\n`, `\t`, `\r`, `\u001b`). Escaping a
+//! JSON document with [`text`] therefore leaves it valid, with the same values. Backslashes are left alone, so escaping
+//! twice is harmless.
 
 use std::fmt::Write;
 

@@ -14,7 +14,8 @@ use crate::error::{Error, Operation};
 use crate::limits::{POLL_INTERVAL, RELEASE_ERROR_TIMEOUT, TRANSIENT_ERROR_TIMEOUT};
 use crate::screen::Screen;
 
-/// The wait for one operation. Dropping it leaves the progress lines on screen, so that later output appears below them.
+/// The wait for one operation. Dropping it leaves the progress lines on screen, so that later output appears below
+/// them.
 #[derive(Debug)]
 pub struct Follow {
     pub screen: Screen,
@@ -43,7 +44,8 @@ impl Follow {
     {
         let started = Instant::now();
         loop {
-            // The response is passed through this variable, so that `attempt` does not depend on its type.
+            // The response is passed through this variable, so that `attempt` does not depend on its type. It stays
+            // `None` after a transient error, and the loop then tries again.
             let mut response = None;
             let step = async {
                 response = Some(request().await?);
@@ -86,6 +88,7 @@ impl Follow {
         }
     }
 
+    /// Returns how long a request is retried after transient errors.
     fn error_timeout(&self) -> Duration {
         if matches!(self.operation, Operation::Release { .. }) {
             RELEASE_ERROR_TIMEOUT

@@ -10,7 +10,8 @@ pub fn age_unix(instant: i64, now: OffsetDateTime) -> String {
 /// Formats a time as Go does.
 pub fn timestamp(instant: OffsetDateTime) -> String {
     let instant = instant.to_offset(UtcOffset::UTC);
-    let (date, time) = (instant.date(), instant.time());
+    let date = instant.date();
+    let time = instant.time();
     let fraction = match instant.nanosecond() {
         0 => String::new(),
         nanoseconds => format!(".{nanoseconds:09}").trim_end_matches('0').to_owned(),
@@ -98,9 +99,9 @@ fn significant(value: f64, digits: usize) -> String {
     if value == 0.0 {
         return "0".into();
     }
-    let whole = value.abs().log10().floor() as i32 + 1;
-    let places = (digits as i32 - whole).max(0) as usize;
-    let text = format!("{value:.places$}");
+    let integer_digits = value.abs().log10().floor() as i32 + 1;
+    let decimal_places = (digits as i32 - integer_digits).max(0) as usize;
+    let text = format!("{value:.decimal_places$}");
     if text.contains('.') {
         text.trim_end_matches('0').trim_end_matches('.').to_owned()
     } else {

@@ -27,6 +27,7 @@ pub fn read_hidden(prompt: &str) -> Result<String, Error> {
         }
         return Ok(line);
     }
+    // Echo stays off until this guard is dropped.
     let hidden = TerminalMode::hidden()?;
     note(prompt);
     // A terminal delivers one line per read.
@@ -53,23 +54,27 @@ pub fn read_text(path: &Path, limit: u64) -> Result<String, Error> {
     text::decode(&read(path, limit)?).map_err(|source| encoding_error(path, source))
 }
 
-/// Like [`read_text`], for a format with `#` comments, in which bytes of another encoding are harmless. If there are
-/// any, also returns the error to report in case one of them, now U+FFFD, turns out to be in a value.
+/// Like [`read_text`], for a format with `#` comments. It tolerates bytes of another encoding after a `#`, and replaces
+/// them with U+FFFD.
+///
+/// A `#` can also be part of a value, which only the caller's parser can tell. So if any byte was replaced, this also
+/// returns the encoding error, for the caller to report if it finds U+FFFD in a value.
 pub fn read_commented_text(path: &Path, limit: u64) -> Result<(String, Option<Error>), Error> {
     let bytes = read(path, limit)?;
     let error = match text::decode(&bytes) {
         Ok(text) => return Ok((text, None)),
         Err(source) => encoding_error(path, source),
     };
+    // A NUL byte means that the file is binary or in a wide encoding, and not text with a few foreign bytes.
     if bytes.contains(&0) {
         return Err(error);
     }
     let text = text::decode_lossy(&bytes);
-    let is_in_value = |line: &str| {
+    let has_invalid_byte_before_comment = |line: &str| {
         line.split_once('\u{fffd}')
             .is_some_and(|(before, _)| !before.contains('#'))
     };
-    match text.lines().position(is_in_value) {
+    match text.lines().position(has_invalid_byte_before_comment) {
         Some(index) => Err(encoding_error(path, EncodingError { line: index + 1 })),
         None => Ok((text, Some(error))),
     }

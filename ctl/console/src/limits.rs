@@ -16,5 +16,6 @@ pub(crate) const CONFIRMATION_BYTES_MAX: u64 = 64;
 pub const KEY_BYTES_MAX: u64 = 1 << 20;
 /// How long the watch of a release outlasts errors. It covers an election and a restart of the daemon.
 pub(crate) const RELEASE_ERROR_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often the counts of a canary are printed if the output is not a terminal.
+/// How often a progress line that changes at every poll, such as a canary's request counts, is printed if the output is
+/// not a terminal.
 pub(crate) const EVIDENCE_INTERVAL: Duration = Duration::from_secs(2);

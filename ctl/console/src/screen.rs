@@ -56,13 +56,14 @@ pub enum Screen {
 /// What a plain screen remembers of a line, to avoid repeating it.
 #[derive(Debug)]
 pub struct PrintedLine {
-    /// The line's text, or only its prefix for a countdown.
+    /// The text by which a repeat is recognized: the whole line, or only the prefix [`COUNTDOWN`] for a countdown.
     key: String,
     /// Until then, a line that changes often is not printed again.
     quiet_until: Option<Instant>,
 }
 
 impl PrintedLine {
+    /// Returns whether `line` is not worth printing, because it repeats this one or follows it too soon.
     fn suppresses(&self, line: &Line, key: &str) -> bool {
         let is_too_soon = line.changes_often && self.quiet_until.is_some_and(|until| Instant::now() < until);
         self.key == key || is_too_soon
@@ -78,6 +79,7 @@ pub enum Restriction {
     Quiet = 2,
 }
 
+/// The strictest [`Restriction`] so far, as its number, or 0 if there is none.
 static RESTRICTION: AtomicU8 = AtomicU8::new(0);
 
 /// Applies to the screens that are created afterwards. Of several restrictions, the strictest holds.
@@ -220,5 +222,5 @@ fn draw(bar: &ProgressBar, line: &Line) {
     bar.tick();
 }
 
-/// The prefix of the convergence verification countdown.
+/// The start of the line that counts down the seconds for which a converged service must stay stable.
 pub const COUNTDOWN: &str = "Waiting ";

@@ -14,7 +14,7 @@ pub const INTERRUPT: u8 = 3;
 /// A guard that holds the standard input terminal in a changed mode.
 #[derive(Debug)]
 pub struct TerminalMode {
-    before: Termios,
+    original: Termios,
 }
 
 impl TerminalMode {
@@ -34,18 +34,18 @@ impl TerminalMode {
 
     fn enter(change: impl FnOnce(&mut Termios)) -> Result<Self, Error> {
         let failed = |source: rustix::io::Errno| Error::Terminal { source: source.into() };
-        let before = tcgetattr(io::stdin()).map_err(failed)?;
-        let mut mode = before.clone();
+        let original = tcgetattr(io::stdin()).map_err(failed)?;
+        let mut mode = original.clone();
         change(&mut mode);
         tcsetattr(io::stdin(), OptionalActions::Now, &mode).map_err(failed)?;
-        Ok(Self { before })
+        Ok(Self { original })
     }
 }
 
 impl Drop for TerminalMode {
     fn drop(&mut self) {
         // If the terminal has been closed, there is nothing to restore.
-        let _ignored = tcsetattr(io::stdin(), OptionalActions::Now, &self.before);
+        let _ignored = tcsetattr(io::stdin(), OptionalActions::Now, &self.original);
     }
 }
 

@@ -29,7 +29,8 @@ const SHARED_RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 
 /// Two addresses are taken to be in the same private range if they have this many leading bits in common.
 const SAME_RANGE_BITS: u32 = 8;
 
-/// Returns the largest pool that overlaps no route: the last free part of 10.0.0.0/8, or else another range.
+/// Returns the largest pool that overlaps no route. It tries 10.0.0.0/8, then its halves, its quarters and so on, and
+/// takes the highest free part of the first size that has one. If none is free, it tries [`OTHER_POOLS`].
 pub(crate) fn free_pool(routes: &[Ipv4Net]) -> Option<Ipv4Net> {
     let is_free = |pool: &Ipv4Net| routes.iter().all(|route| !subnets::collide(*route, *pool));
     let last_free_part = |length: u8| DEFAULT_POOL.subnets(length).ok()?.filter(is_free).last();
@@ -64,14 +65,14 @@ pub(crate) struct Site<'a> {
 }
 
 impl Site<'_> {
-    /// Counts the ports that this host does not reach at an address of the named one.
+    /// Counts the ports that this site has failed to reach at `address`, which belongs to the host named `host`.
     fn failed_probes(&self, host: &str, address: IpAddr) -> usize {
         let is_there = |target: &&ProbeTarget| target.host == host && target.address == address;
         self.unreachable.iter().filter(is_there).count()
     }
 
-    /// Returns the longest prefix that another host's address shares with one of this host's. The very same address
-    /// does not count, because two hosts that both have it are on separate networks.
+    /// Returns the most leading bits that another host's `address` has in common with any address of this site. An
+    /// identical address does not count, because two hosts that both have it must be on separate networks.
     fn nearness(&self, address: IpAddr) -> u32 {
         let different = self.addresses.iter().filter(|own| **own != address);
         different.map(|own| common_bits(*own, address)).max().unwrap_or(0)
@@ -97,6 +98,7 @@ struct Choice {
 struct FamilyFaults {
     nodes_without_address: usize,
     new_hosts_without_address: usize,
+    /// The new hosts whose best address some other host cannot reach at all.
     unreached_hosts: usize,
 }
 
@@ -110,7 +112,8 @@ struct Rank {
     is_isolated: bool,
     is_public: bool,
     failed_probes: usize,
-    /// The leading bits that the address has in common with the most distant host.
+    /// The leading bits that the address has in common with the most distant host. More is better, so the order is
+    /// reversed.
     nearness: Reverse<u32>,
 }
 
@@ -147,6 +150,7 @@ impl Sites<'_> {
         Choice { addresses, faults }
     }
 
+    /// Ranks one of the addresses of `site`, from the view of all other hosts.
     fn rank(&self, site: &Site<'_>, address: IpAddr) -> Rank {
         let all = self.new_hosts.iter().chain(&self.nodes);
         let peers: Vec<&Site<'_>> = all.filter(|peer| peer.name != site.name).collect();

@@ -70,8 +70,9 @@ impl Connection {
         }
     }
 
-    /// Makes the user's next login see a new group. If the user has a control master of their own, its sessions would
-    /// keep the old groups, so it is told to accept no more.
+    /// Makes the user's next login see a group that they were just added to. The user's SSH configuration may keep a
+    /// control master of its own, whose new sessions would still have the old groups. So this tells that master to
+    /// accept no more sessions. The command fails harmlessly if there is none.
     pub(crate) async fn forget_groups(&self) {
         let mut command = ssh::command(&self.destination.host, &["-O", "stop"], "true");
         let _no_master = command.stdin(Stdio::null()).output().await;
@@ -80,6 +81,7 @@ impl Connection {
     /// Uses this password for sudo from now on. Fails if sudo does not accept it.
     pub(crate) async fn try_password(&mut self, password: &str) -> io::Result<()> {
         self.shell.sudo = Sudo::Password(password.to_owned());
+        // `:` does nothing, so the script fails only if sudo does.
         self.start(":").await?.finish().await?;
         Ok(())
     }
@@ -104,8 +106,8 @@ impl Session {
         self.stream.write_all(format!("{text}\n").as_bytes()).await
     }
 
-    /// Returns the output up to and including the next newline. It has none at the end of the output, or if it is too
-    /// long.
+    /// Returns the output up to and including the next newline. The result lacks the newline if the output has ended,
+    /// or if the line is too long.
     pub(crate) async fn read_to_newline(&mut self) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
         let mut limited = (&mut self.stream).take(HOST_OUTPUT_BYTES_MAX);

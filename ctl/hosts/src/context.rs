@@ -33,12 +33,12 @@ pub(crate) fn check_free(config: &ConfigDir, name: &str, swarm_id: &str, hosts: 
 
 /// Changes the managers of the context that `client` uses. Does nothing unless `swarm create` made that context.
 pub(crate) fn change_managers(client: &Client, change: impl FnOnce(&mut Vec<DaemonAddress>)) -> Result<(), Error> {
-    let Some(before) = client.endpoint().swarm_context() else {
+    let Some(saved) = client.endpoint().swarm_context() else {
         return Ok(());
     };
-    let mut context = SwarmContext::clone(before);
+    let mut context = SwarmContext::clone(saved);
     change(&mut context.managers);
-    if context.managers != before.managers {
+    if context.managers != saved.managers {
         client.endpoint().config.save_swarm_context(&context)?;
     }
     Ok(())

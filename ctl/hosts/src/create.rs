@@ -28,7 +28,7 @@ pub struct NewSwarm {
     pub floating_addresses: Vec<IpAddr>,
 }
 
-/// The creation of a swarm, or the rest of an interrupted one.
+/// Creates a swarm, or completes a creation that was interrupted.
 #[derive(Debug)]
 pub struct Creation<'a> {
     pub setup: Setup<'a>,
@@ -60,6 +60,7 @@ impl<'a> Creation<'a> {
         };
         let mut setup = Setup::survey(ssh, &destinations, options, request).await?;
         setup.resume().await?;
+        // A swarm that does not exist yet has no ID, so the empty string matches no context.
         let swarm_id = setup.existing.as_ref().map_or("", |existing| &existing.cluster.id);
         if let Err(problem) = context::check_free(&selection.config_dir(), &context, swarm_id, &destinations) {
             setup.problems.push(problem);
@@ -80,7 +81,9 @@ impl<'a> Creation<'a> {
         let steps = async {
             let manager = self.setup.apply(&Locator::default()).await?;
             self.save_context(&manager).await?;
-            // An address never moves back, so its first holder is chosen only when all nodes are there.
+            // A floating address stays with its holder even if a better node joins later. So the addresses are added
+            // only now that all nodes have joined. `wait_until` retries the update after a transient error or a
+            // conflict.
             let add_addresses = async || {
                 add_floating_addresses(&manager, &self.setup.request.floating_addresses).await?;
                 Ok(true)

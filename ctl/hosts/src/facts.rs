@@ -17,13 +17,15 @@ pub struct Facts {
     pub(crate) destination: String,
     /// The host name, which becomes the name of its node.
     pub(crate) name: String,
-    /// The addresses that other hosts might reach, starting with the one that `ssh` did.
+    /// The addresses that other hosts might reach. The first is the one at which the SSH login arrived, if that is
+    /// usable.
     pub(crate) addresses: Vec<IpAddr>,
     pub routes: Vec<Ipv4Net>,
     /// Seconds by which the host's clock differs from this machine's.
     pub(crate) clock_skew: u64,
     pub(crate) firewall: Option<Firewall>,
-    /// The user who logs in, if that one cannot use the API's socket yet.
+    /// The user who logs in, if that user is neither root nor in the group `docker`, and so cannot use the API's
+    /// socket.
     pub(crate) user_without_access: Option<String>,
     /// Empty if Shoal is not installed.
     pub(crate) installed_version: String,
@@ -74,11 +76,17 @@ impl Facts {
                 }
                 ["version", _program, version, ..] => facts.installed_version = (*version).to_owned(),
                 ["address", _index, interface, _family, address, flags @ ..] => {
-                    facts.addresses.extend(usable_address(interface, address, flags));
+                    if let Some(address) = usable_address(interface, address, flags) {
+                        facts.addresses.push(address);
+                    }
                 }
-                ["route", subnet, ..] => facts.routes.extend(subnets::parse(subnet)),
+                ["route", subnet, ..] => {
+                    let Some(route) = subnets::parse(subnet) else { continue };
+                    facts.routes.push(route);
+                }
                 ["firewall", name] => facts.firewall = Firewall::named(name),
-                // The caller then asks the daemon for the real state.
+                // The script only sees that the daemon runs. The caller replaces this placeholder with the daemon's own
+                // report.
                 ["running"] => facts.swarm = Some(SwarmInfo::default()),
                 ["shoal-swarm"] => facts.has_swarm_data = true,
                 ["docker-swarm"] => facts.is_in_docker_swarm = true,

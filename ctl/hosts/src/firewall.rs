@@ -16,7 +16,7 @@ use crate::script;
 pub(crate) const NODE_PORT: u16 = 2377;
 /// The default data path port.
 pub(crate) const DATA_PORT: u16 = 4789;
-/// The source of VXLAN inside WireGuard.
+/// The subnet of the nodes' addresses inside the WireGuard tunnels. Encrypted VXLAN packets come from it.
 const TUNNEL_SUBNET: &str = "fd53:9b1c:74e2::/48";
 
 pub(crate) const DETECT_FIREWALL: &str = include_str!("../scripts/detect-firewall.sh");
@@ -61,18 +61,19 @@ impl SwarmPorts {
         self.data - 1
     }
 
-    /// The probes for faulty offloading use this port inside the tunnels.
+    /// Nodes test their overlay paths for faulty offloading in network devices. Those probes use this port, inside the
+    /// overlay.
     fn offload_probe(self) -> u16 {
         self.data - 2
     }
 
-    /// VXLAN uses this port on networks that drop the data path port.
+    /// VXLAN switches to this port if the network between the hosts drops packets for the data path port.
     fn fallback_vxlan(self) -> u16 {
         self.data - 3
     }
 
-    /// Returns the ports on which the nodes of an encrypted swarm must reach each other. It does without plain VXLAN,
-    /// which has no authentication.
+    /// Returns the ports on which the nodes of an encrypted swarm must reach each other. The ports of plain VXLAN are
+    /// left out: such a swarm does not need them, and they have no authentication.
     fn when_encrypted(self) -> Vec<Port> {
         vec![Port::Tcp(self.node), Port::Udp(self.wireguard())]
     }
@@ -155,7 +156,8 @@ impl Rule {
         format!("ufw allow from {source} to any port {list} proto {protocol}{optional}")
     }
 
-    /// Adds the rule both now and permanently, because a reload would drop the rules that others have added at runtime.
+    /// Returns one command for the running firewall, and one for its permanent configuration. Reloading the permanent
+    /// one instead would drop the rules that other programs have added at runtime.
     fn firewalld_commands(&self) -> [String; 2] {
         let Self { source, protocol, .. } = self;
         let family = if source.contains(':') { "ipv6" } else { "ipv4" };

@@ -6,7 +6,8 @@ use std::time::Duration;
 pub const HOSTS_AT_ONCE_MAX: usize = 50;
 /// Logins in progress. By default, a jump host's sshd starts to refuse them at 10.
 pub(crate) const CONCURRENT_LOGINS_MAX: usize = 8;
-/// The limit of open files that the client asks for, for those processes and tests. It is the most that macOS grants.
+/// The limit of open files that the client asks for, for its `ssh` processes and the sockets of its port tests. It is
+/// the most that macOS grants.
 pub(crate) const HOST_FILES_MAX: u64 = 10_240;
 /// The output of a script on a host. The longest is a list of routes, or of ports to test.
 pub(crate) const HOST_OUTPUT_BYTES_MAX: u64 = 4 << 20;
@@ -14,7 +15,8 @@ pub(crate) const HOST_OUTPUT_BYTES_MAX: u64 = 4 << 20;
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the test of a UDP port waits before it sends its packet again.
 pub(crate) const PROBE_RESEND_INTERVAL: Duration = Duration::from_millis(200);
-/// The difference between a host's clock and this machine's that gets a warning. The managers report the same.
+/// The difference between a host's clock and this machine's above which the plan warns. The managers use the same
+/// threshold.
 pub(crate) const CLOCK_SKEW_WARNED_SECONDS: u64 = 5;
 /// How long a node may take to become ready or change its role. A new manager first receives the swarm's state.
 pub(crate) const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);

@@ -44,8 +44,11 @@ impl Locator {
         Ok(())
     }
 
-    /// Returns the destination of a node's host, without a request. If neither a flag nor the node's label names the
-    /// user, it is the one with which `client` logs in.
+    /// Returns the SSH destination of a node's host. It comes from `--ssh`, or else from the node's label `shoal.ssh`,
+    /// or else from the node's address.
+    ///
+    /// For the last two, `--ssh-user` sets the user. Without that flag, a plain address gets the user with which
+    /// `client` logs in.
     pub fn destination(&self, client: &Client, node: &Node) -> Result<Destination, Error> {
         if let Some((_, destination)) = self.destinations.iter().find(|(name, _)| is_named(node, name)) {
             return Ok(destination.clone());

@@ -62,13 +62,13 @@ pub(crate) struct Packages {
 }
 
 impl Packages {
-    /// Finds and verifies the files of the newest version. `named` has the user's files and directories; without any,
-    /// the default places are searched. If two places have the same file, the first one is used.
-    pub(crate) fn find(named: &[PathBuf]) -> Result<Self, Error> {
-        let places = if named.is_empty() {
+    /// Finds and verifies the files of the newest version. `requested` has the files and directories of `--package`;
+    /// without any, the default places are searched. If two places have the same file, the first one is used.
+    pub(crate) fn find(requested: &[PathBuf]) -> Result<Self, Error> {
+        let places = if requested.is_empty() {
             default_places()
         } else {
-            named.to_vec()
+            requested.to_vec()
         };
         let mut files = Vec::new();
         for place in &places {
@@ -78,7 +78,7 @@ impl Packages {
         let newest = versions.max().unwrap_or_default();
         let is_newest = |package: &Package| version_numbers(&package.version) == newest;
         for package in &files {
-            if named.contains(&package.path) && !is_newest(package) {
+            if requested.contains(&package.path) && !is_newest(package) {
                 let message = format!("{} is older than another of the release files", package.path.display());
                 return Err(Error::usage(message, "name only the files of one version"));
             }
@@ -90,7 +90,8 @@ impl Packages {
         Ok(Self { files })
     }
 
-    /// Returns the best file for a host. `platform` is the output of `scripts/platform.sh` there.
+    /// Returns the best file for a host. `platform` is the output of `scripts/platform.sh` there: a line with the
+    /// architecture, and then a line for each format that the host can install, the best first.
     ///
     /// The error says what the host needs, to complete the words "which needs".
     pub(crate) fn fitting(&self, platform: &str) -> Result<&Package, String> {
@@ -109,6 +110,7 @@ impl Packages {
             }
             wanted.push(format!("shoal_VERSION_{architecture}.{format}"));
         }
+        // An upgrade keeps the format of the installation, so the script offers no format if a host has both kinds.
         if wanted.is_empty() {
             return Err("Shoal in only one of /usr/bin and /usr/local/bin".to_owned());
         }

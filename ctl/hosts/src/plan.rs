@@ -71,7 +71,8 @@ impl HostPlan {
         self.node.is_none()
     }
 
-    /// Returns whether no run has given the node its role yet.
+    /// Returns whether the host has not joined yet, or has joined but lacks the label `shoal.ssh` that comes with its
+    /// role.
     fn is_unfinished(&self) -> bool {
         self.node
             .as_ref()
@@ -84,7 +85,8 @@ impl HostPlan {
     }
 }
 
-/// Returns whether the host manages a swarm that an earlier `swarm create` made of these hosts, or of more.
+/// Returns whether `host` manages a swarm that an earlier run has created, so that this run must continue it. The
+/// swarm's label lists the hosts that it was created with, and all `hosts` of this run must be among them.
 pub(crate) fn is_resumed_on(host: &Facts, hosts: &[&Facts]) -> bool {
     let cluster = host.swarm.as_ref().and_then(|swarm| swarm.cluster.as_ref());
     let Some(label) = cluster.and_then(|cluster| cluster.spec.labels.get(CREATED_WITH)) else {
@@ -103,6 +105,7 @@ pub(crate) fn plan(request: &SetupRequest, existing: Option<&ExistingSwarm>, hos
     for host in hosts {
         let host_plan = HostPlan::current(host, nodes);
         plan.check_membership(host, &host_plan);
+        // A host that has already joined would find its own name among the nodes.
         let other_nodes = if host_plan.is_new() { nodes } else { &[] };
         plan.check_name(host, hosts, other_nodes);
         plan.hosts.push(host_plan);
@@ -136,12 +139,12 @@ impl Plan {
         self.hosts.iter().filter_map(|host| host.address)
     }
 
-    /// Returns the addresses that the firewall of the host at `own` must admit, which are those of all other nodes.
-    pub(crate) fn firewall_sources(&self, own: Option<IpAddr>) -> Vec<IpAddr> {
+    /// Returns the addresses that the firewall of the host at `own_address` must admit: those of all other nodes.
+    pub(crate) fn firewall_sources(&self, own_address: Option<IpAddr>) -> Vec<IpAddr> {
         let mut sources: BTreeSet<IpAddr> = self.host_addresses().collect();
         sources.extend(&self.peers);
-        if let Some(own) = own {
-            sources.remove(&own);
+        if let Some(own_address) = own_address {
+            sources.remove(&own_address);
         }
         sources.into_iter().collect()
     }
@@ -159,6 +162,7 @@ impl Plan {
             nodes: nodes.iter().filter_map(site_of_node).collect(),
             probed_ports: SwarmPorts::default().all().len(),
         };
+        // There is one choice for each host that is in no swarm, in the order of `hosts`.
         let mut chosen = sites.choose_addresses().into_iter();
         for (host, host_plan) in hosts.iter().zip(&mut self.hosts) {
             if host.is_in_a_swarm() {

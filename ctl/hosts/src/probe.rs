@@ -1,8 +1,12 @@
 //! Tests which addresses and ports of new hosts reach each other, before anything is installed.
 //!
-//! Each host runs the uploaded client as `shoal probe`. It reads a line that says where to listen and answers with the
-//! ports that are in use. It then answers each line of targets with those that it cannot reach, until its input ends.
-//! A listener proves with a token that it is the host that was meant, and not another with the same private address.
+//! Each host runs the uploaded client as `shoal probe`, and exchanges lines of JSON with a [`Prober`]:
+//!
+//! 1. The first request has a token and the ports to listen on. The response lists the ports that are already in use.
+//! 2. Each later request lists targets on other hosts. The response lists those that this host cannot reach.
+//!
+//! A listener answers with its token, which proves that it is the host that was meant, and not another one with the
+//! same private address.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -169,8 +173,8 @@ async fn fetch_reply(target: &ProbeTarget) -> io::Result<Vec<u8>> {
             let socket = UdpSocket::bind(any_address).await?;
             loop {
                 socket.send_to(token, (target.address, port)).await?;
-                let in_time = timeout(PROBE_RESEND_INTERVAL, socket.recv_from(&mut reply)).await;
-                if in_time.is_ok() {
+                let reply_or_timeout = timeout(PROBE_RESEND_INTERVAL, socket.recv_from(&mut reply)).await;
+                if reply_or_timeout.is_ok() {
                     break;
                 }
             }

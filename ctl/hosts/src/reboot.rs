@@ -56,6 +56,7 @@ impl Reboot {
     ) -> Result<Self, Error> {
         check_managers(&list_nodes(client).await?)?;
         let mut rollout = Rollout::open(options, client, names, Restart::Host).await?;
+        // A host with the same boot ID as this machine is this machine. Without the file, as on macOS, no host matches.
         let own_boot = std::fs::read_to_string(BOOT_ID).unwrap_or_default();
         let boots = join_all(rollout.hosts.iter().map(|host| boot_id(&host.connection))).await;
         let mut rebooted = BTreeSet::new();
@@ -124,7 +125,8 @@ fn remaining_work(node: &Node, boot: &str, command: Option<&str>) -> Option<Stri
     None
 }
 
-/// Fails if a manager is too old to know the label for maintenance, which it would store and ignore.
+/// Fails if a manager's format version is too old for the maintenance label. Such a manager would store the label, but
+/// ignore it.
 fn check_managers(nodes: &[Node]) -> Result<(), Error> {
     let required = label::find(MAINTENANCE).map_or(u32::MAX, |row| row.manager_format);
     let is_old = |node: &&Node| node.manager_status.is_some() && node.description.engine.format_version < required;
@@ -162,7 +164,8 @@ async fn remove_label(rollout: &Rollout, host: &RolloutHost, key: &str) -> Resul
     .await
 }
 
-/// Reboots the host, and logs in again. A host that does not return stays in maintenance, so that its data is awaited.
+/// Reboots the host, and logs in again. A host that does not return stays in maintenance, so that the tasks with data
+/// on it keep waiting for it.
 async fn reboot_host(turn: &mut Turn<'_>, command: Option<&str>) -> Result<(), Error> {
     let earlier_boot = boot_id(&turn.host().connection).await?;
     set_label(turn, MAINTENANCE, "true").await?;
@@ -186,7 +189,8 @@ async fn take_down(turn: &Turn<'_>, command: Option<&str>, earlier_boot: &str) -
     shut_down(turn).await
 }
 
-/// Fails with `error`, after it has ended the maintenance of a host that is still up.
+/// Gives up a reboot that has failed with `error`, and always returns an error. If the host is still up, this first
+/// ends its maintenance.
 async fn abandon(turn: &Turn<'_>, earlier_boot: &str, error: Error) -> Result<(), Error> {
     if !is_still_up(turn, earlier_boot).await {
         note(&format!("{} is away, so it stays in maintenance.", turn.host().name()));
@@ -249,6 +253,7 @@ async fn shut_down(turn: &Turn<'_>) -> Result<(), Error> {
     print_line(&format!("{}: rebooting", host.name()))?;
     let failed = host.connection.failure("run `systemctl reboot`");
     let mut session = host.connection.start(&one_line(REBOOT)).await.map_err(failed)?;
+    // The script prints a line only if the reboot is refused. Otherwise, the shutdown ends the connection.
     let Ok(output) = timeout(turn.rollout.timeout, session.read_line()).await else {
         return Ok(());
     };
@@ -310,6 +315,7 @@ fn is_migrating(tasks: &[Task], nodes: &[Node]) -> bool {
     let mut occupied_slots = BTreeSet::new();
     for task in tasks {
         let is_active = task.status.state <= TaskState::Running && ready.contains(&task.node_id);
+        // The tasks of global services have slot 0. Neither they nor the tasks of jobs are rebalanced.
         let is_replica = task.slot > 0 && task.job_iteration.is_none();
         if is_active && is_replica {
             let is_first = occupied_slots.insert((&task.service_id, task.slot));

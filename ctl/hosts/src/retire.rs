@@ -61,7 +61,10 @@ impl<'a> Retirement<'a> {
             LocalVolumes::Stay
         };
         let records = fetch_records(client, ACTION).await?;
-        let mut problems = Vec::from_iter(losses::quorum_problem(&node, &nodes));
+        let mut problems = Vec::new();
+        if let Some(problem) = losses::quorum_problem(&node, &nodes) {
+            problems.push(problem);
+        }
         problems.extend(losses::data_problems(&node, &records, volumes));
         problems.extend(losses::bind_problems(&node, &list_tasks(client, &node).await?));
         let login = match locator.connect(ssh, client, &node).await {
@@ -116,9 +119,11 @@ impl<'a> Retirement<'a> {
     /// # Errors
     /// Fails at the first step that fails. The same command then continues.
     pub async fn apply(&self) -> Result<(), Error> {
-        // The drain and the moves continue after Ctrl-C, and say so themselves. So they do not run under the runner.
+        // The drain and the moves continue after Ctrl-C, and their waits have their own message for that. So they run
+        // outside `runner::apply`, which would replace that message.
         self.drain().await?;
         let steps = async {
+            // If the client is connected to the retiring node, the remaining requests must go to another manager.
             let successor = self.leave_context().await?;
             let manager = successor.as_ref().map_or(self.client, |login| &login.daemon);
             self.demote(manager).await?;
@@ -207,6 +212,7 @@ impl<'a> Retirement<'a> {
         wait_until(&format!("{} is no longer a manager", self.name()), is_demoted).await
     }
 
+    /// Tells the host to leave the swarm, if it can be reached, and then deletes the node.
     async fn remove(&self, manager: &Client) -> Result<(), Error> {
         if let Some(login) = &self.login {
             login.daemon.post("/swarm/leave", "leave the swarm").done().await?;

@@ -95,7 +95,8 @@ impl Progress {
 }
 
 impl Rollout {
-    /// Logs in to the hosts of the named nodes. No names stand for all nodes.
+    /// Logs in to the hosts of the named nodes, or of all nodes if `names` is empty. A node that is absent or cannot be
+    /// logged in to becomes one of the rollout's `problems`.
     pub(crate) async fn open(
         options: RolloutOptions,
         client: &Client,
@@ -157,7 +158,9 @@ impl Rollout {
         let survival = survival(&self.client).await?;
         let count = self.hosts.iter().filter(|host| host.work.is_some()).count();
         let mut lines = vec![format!("Plan for {}, one at a time:", counted(count, "host"))];
-        lines.extend(preamble.map(|text| format!("  {text}")));
+        if let Some(text) = preamble {
+            lines.push(format!("  {text}"));
+        }
         for host in &self.hosts {
             let role = match &host.node.manager_status {
                 Some(status) if status.leader => "leader",
@@ -196,11 +199,11 @@ impl Rollout {
             let started = Instant::now();
             print_line(&format!("{name}: {work}"))?;
             let steps = async {
-                let before = self.check(&self.hosts[position]).await?;
+                let baseline = self.check(&self.hosts[position]).await?;
                 let mut turn = Turn {
                     rollout: self,
                     position,
-                    before,
+                    baseline,
                 };
                 act(&mut turn).await?;
                 turn.await_services().await
@@ -219,11 +222,13 @@ impl Rollout {
     /// Returns a manager for the requests about a host: another one if possible, since the host is about to restart.
     /// The user's own client is the last resort, because its context may lead to that very host.
     pub(crate) fn manager_for<'a>(&'a self, host: &'a RolloutHost) -> &'a Client {
-        let others = self.hosts.iter().filter(|other| other.node.id != host.node.id);
-        let manager = others
-            .chain([host])
-            .find(|candidate| candidate.node.manager_status.is_some());
-        manager.map_or(&self.client, |manager| &manager.daemon)
+        let is_manager = |candidate: &RolloutHost| candidate.node.manager_status.is_some();
+        let mut others = self.hosts.iter().filter(|other| other.node.id != host.node.id);
+        match others.find(|other| is_manager(other)) {
+            Some(manager) => &manager.daemon,
+            None if is_manager(host) => &host.daemon,
+            None => &self.client,
+        }
     }
 
     /// Fails unless the swarm can spare the host now. Returns the state of the swarm.
@@ -310,7 +315,7 @@ pub(crate) struct Turn<'a> {
     /// The host's index in the rollout.
     position: usize,
     /// The swarm just before the turn. It must become as healthy again.
-    before: Snapshot,
+    baseline: Snapshot,
 }
 
 impl Turn<'_> {
@@ -330,8 +335,9 @@ impl Turn<'_> {
         host.connection = login.connection;
     }
 
-    /// Unlocks the host's daemon if need be, and waits until it and every node that was healthy are so again. That must
-    /// last, because the managers notice a missing daemon only after its heartbeats have timed out.
+    /// Unlocks the host's daemon if it is locked, and waits until it has rejoined the swarm and every node that was
+    /// healthy before the turn is healthy again. This state must hold for [`STABLE_FOR`], because the managers notice a
+    /// missing daemon only after its heartbeats have timed out.
     pub(crate) async fn await_node(&self) -> Result<(), Error> {
         let host = self.host();
         let poll = async || {
@@ -351,16 +357,17 @@ impl Turn<'_> {
                 return Ok(Progress::Waiting(obstacle));
             }
             let nodes = list_nodes(self.manager()).await?;
-            Ok(Progress::unless(self.before.missing_node(&nodes)))
+            Ok(Progress::unless(self.baseline.missing_node(&nodes)))
         };
         let goal = format!("{} is back in the swarm", host.name());
         self.rollout.wait_until_stable(&goal, STABLE_FOR, poll).await
     }
 
+    /// Waits until every service has as many running tasks as before the turn, or as it now wants.
     async fn await_services(&self) -> Result<(), Error> {
         let poll = async || {
             let services = list_services(self.manager()).await?;
-            Ok(Progress::unless(self.before.short_service(&services)))
+            Ok(Progress::unless(self.baseline.short_service(&services)))
         };
         self.rollout.wait("the services are as healthy as before", poll).await
     }

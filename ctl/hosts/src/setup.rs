@@ -1,6 +1,9 @@
 //! Installs Shoal on hosts and makes them nodes, for `swarm create`, `node add` and `migrate start`.
 //!
 //! This module gathers the facts and has `plan` decide. `apply` then carries the plan out.
+//!
+//! The *trial* of a host uploads the package and runs its programs without installing them. The *probes* then test
+//! which ports of the other hosts it reaches.
 
 mod apply;
 
@@ -101,10 +104,8 @@ impl<'a> Setup<'a> {
         }
     }
 
-    /// Starts a setup of hosts that Docker keeps using. The first one must become a manager.
-    ///
-    /// # Errors
-    /// Fails if the swarm of an earlier run cannot be read.
+    /// Starts the setup for a migration, on hosts where Docker keeps running. The first host creates the swarm, so it
+    /// must be one that becomes a manager.
     pub async fn beside_docker(
         ssh: &'a Ssh,
         options: &SetupOptions,
@@ -243,6 +244,7 @@ fn daemon_targets(nodes: &[Node]) -> Vec<ProbeTarget> {
                 host: node.description.hostname.clone(),
                 address,
                 port: Port::Tcp(plan::listening_port(node).unwrap_or(NODE_PORT)),
+                // A daemon sends no token. It only has to accept the connection.
                 token: String::new(),
             });
         }

@@ -44,7 +44,8 @@ pub(crate) fn is_in_maintenance(node: &Node) -> bool {
     node.spec.labels.get(MAINTENANCE).is_some_and(|value| value == "true")
 }
 
-/// The roles in the order of their restarts, so that there is one election and no worker is newer than its leader.
+/// The roles in the order of their restarts. The leader restarts after the other managers, so that only one election is
+/// needed. Workers come last, so that an upgrade never makes a worker newer than its leader.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum RestartOrder {
     Follower,
@@ -73,7 +74,9 @@ pub(crate) fn absence(node: &Node) -> Option<String> {
     if node.status.state != NodeState::Ready {
         return Some(format!("node {name} is not ready"));
     }
-    if node.manager_status.as_ref()?.reachability != Reachability::Reachable {
+    if let Some(manager) = &node.manager_status
+        && manager.reachability != Reachability::Reachable
+    {
         return Some(format!("manager {name} is unreachable"));
     }
     None
@@ -84,6 +87,7 @@ impl Snapshot {
     pub(crate) fn assess(&self, survival: &Survival, node: &Node, tasks: &[Task], restart: Restart) -> Verdict {
         let name = &node.description.hostname;
         let mut verdict = Verdict::default();
+        // The analysis has one result for each failure domain, which is a set of hosts that fail together.
         let has_node = |domain: &&DomainSurvival| domain.hosts.iter().any(|host| host.node_id == node.id);
         let Some(domain) = survival.domains.iter().find(has_node) else {
             verdict.problems.push(Error::NotFound {
@@ -92,6 +96,8 @@ impl Snapshot {
             });
             return verdict;
         };
+        // With one or two managers, any manager's restart interrupts the quorum. That cannot be avoided, so it is only
+        // announced. With more managers, it means that others are unreachable.
         let needs_every_manager = survival.managers <= 2;
         if domain.loses_quorum && needs_every_manager {
             verdict.announce(format!(
@@ -102,7 +108,8 @@ impl Snapshot {
             let message = format!("without {name}, the managers would lose their quorum");
             verdict.refuse(message, "first bring back the unreachable managers, or demote them");
         }
-        if !domain.whole || domain.left_out > 0 {
+        let is_analysis_incomplete = !domain.whole || domain.left_out > 0;
+        if is_analysis_incomplete {
             verdict.announce("not all services were checked, because the analysis reached its limit".to_owned());
         }
         let services_here: BTreeSet<&str> = tasks.iter().map(|task| task.service_id.as_str()).collect();
@@ -139,6 +146,7 @@ impl Snapshot {
             );
             return;
         }
+        // Containers outlive a restart of the daemon, so the remaining checks concern only a reboot.
         if restart == Restart::Daemon {
             return;
         }
@@ -155,7 +163,9 @@ impl Snapshot {
             return;
         }
         let Some(loss) = loss else { return };
-        if loss.after == 0 && !self.is_confined(service, node) {
+        // `before` and `after` count the service's tasks with and without this host.
+        let would_stop = loss.after == 0;
+        if would_stop && !self.is_confined(service, node) {
             let message = format!("without {host}, service {name} would stop: {}", loss.reason);
             verdict.refuse(message, &loss.remedy);
         } else {
@@ -167,7 +177,8 @@ impl Snapshot {
         }
     }
 
-    /// Returns whether it may be the user's choice that no other node runs the service.
+    /// Returns whether the service has placement constraints, or the swarm has no other active node. The user has then
+    /// presumably accepted that it runs only here, so its downtime is announced instead of refused.
     fn is_confined(&self, service: &Service, node: &Node) -> bool {
         let placement = service.spec.task_template.placement.as_ref();
         let has_constraints = placement.is_some_and(|placement| !placement.constraints.is_empty());
@@ -206,7 +217,8 @@ impl Snapshot {
         descriptions
     }
 
-    /// Describes one of `services` that has fewer running tasks than it had in this snapshot, and than it now wants.
+    /// Describes one of `services` that has not recovered. A service has recovered once it runs as many tasks as it did
+    /// in this snapshot, or as it now wants.
     pub(crate) fn short_service(&self, services: &[Service]) -> Option<String> {
         let running_before: BTreeMap<&str, u64> = self
             .services
@@ -267,12 +279,8 @@ fn has_local_data(service: &Service) -> bool {
         return false;
     }
     let has_home = spec.labels.get(HOME).is_some_and(|value| value == "true");
-    let mut mounts = spec
-        .task_template
-        .container_spec
-        .iter()
-        .flat_map(|container| &container.mounts);
-    has_home || mounts.any(writes_local_data)
+    let container = spec.task_template.container_spec.as_ref();
+    has_home || container.is_some_and(|container| container.mounts.iter().any(writes_local_data))
 }
 
 /// Returns whether a task can write through the mount to something that only its own host has.

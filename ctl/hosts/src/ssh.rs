@@ -58,7 +58,8 @@ struct Master {
 
 /// The line that [`GREETING`] prints.
 struct Greeting<'a> {
-    /// How the user becomes root: `root`, `sudo`, `password` or `none`.
+    /// How the user becomes root: `root` if they already are, `sudo` without a password, `password` for sudo with one,
+    /// or `none` if sudo is not installed.
     way: &'a str,
     user: &'a str,
     /// The host's own address at which the login arrived.
@@ -140,6 +141,7 @@ impl Ssh {
         let mut outcome = start_master(destination, control, Prompts::Forbidden).await;
         drop(permit);
         let can_prompt = File::open("/dev/tty").is_ok() || std::env::var_os("SSH_ASKPASS").is_some();
+        // After a timeout, the host is unreachable, so a prompt would not help.
         let has_timed_out = started.elapsed() >= MANAGER_TIMEOUT;
         if outcome.is_err() && can_prompt && !has_timed_out {
             let _prompting = self.passwords.lock().await;
@@ -164,7 +166,8 @@ impl Ssh {
             }
         }
         let mut passwords = self.passwords.lock().await;
-        // The user may have entered more for other hosts meanwhile.
+        // While this waited for the lock, the user may have entered passwords for other hosts. New ones are at the
+        // front of the list.
         let added = passwords.len() - known.len();
         for password in &passwords[..added] {
             if connection.try_password(password).await.is_ok() {
@@ -242,7 +245,8 @@ async fn start_master(destination: &Destination, control: &str, prompts: Prompts
     let remote = format!("sh -c {}", ssh::quote(&ssh::one_line(GREETING)));
     let mut command = ssh::command(&destination.host, &options, &remote);
     if prompts == Prompts::Forbidden {
-        // The ssh that connects to a jump host inherits the environment, but no options.
+        // The `ssh` that connects to a jump host does not inherit BatchMode, but it does inherit the environment.
+        // Forcing `false` as its password program makes its prompts fail too.
         command.env("SSH_ASKPASS", "false").env("SSH_ASKPASS_REQUIRE", "force");
     }
     let mut session = Session::new(SshStream::spawn(command, "ssh")?);

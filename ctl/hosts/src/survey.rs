@@ -32,7 +32,7 @@ pub struct SurveyedHost {
     pub(crate) daemon: Option<Client>,
     /// Set only by `migrate`, if dockerd runs.
     pub docker: Option<Client>,
-    /// Set from the trial of the package until its installation, as is the upload.
+    /// The host's running `shoal probe`. Like `upload`, it is set from the trial of the package until its installation.
     pub(crate) prober: Option<Prober>,
     pub(crate) upload: Option<Upload>,
     pub connection: Connection,
@@ -163,12 +163,14 @@ async fn read_facts(connection: &Connection) -> Result<Facts, Error> {
     let mut facts = Facts::parse(&output, &connection.user, start, now());
     facts.destination = connection.destination.to_string();
 
-    // The address at which the login has arrived becomes the first, which wins among equals.
+    // The address at which the login has arrived moves to the front, because the plan prefers the first of equally good
+    // addresses.
     let mut addresses = facts.addresses.iter();
     if let Some(index) = addresses.position(|address| Some(*address) == connection.address) {
         facts.addresses.swap(0, index);
     }
-    // A cloud host behind NAT does not have its public address on an interface.
+    // A cloud host behind NAT does not have its public address on an interface. So if the user has named the host by a
+    // public address, that is a candidate too.
     if let Ok(address) = connection.destination.host.name.parse()
         && is_public(address)
         && !facts.addresses.contains(&address)

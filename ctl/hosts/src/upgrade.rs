@@ -162,9 +162,10 @@ async fn prepare(host: &RolloutHost, packages: &Packages) -> Result<Preparation,
     Ok(Preparation::Uploaded(Box::new(upload)))
 }
 
-/// Returns whether the `offered` version may be older than the `installed` one. Different builds of earlier releases
-/// have shared a number. So a package with the installed number is trusted only if it is at least as new as this
-/// `client`.
+/// Returns whether the `offered` version may be older than the `installed` one.
+///
+/// Different builds of earlier releases have shared a version number, so equal numbers do not rule out a downgrade. A
+/// package with the installed number is therefore trusted only if it is at least as new as this `client`.
 fn may_downgrade(installed: &str, offered: &str, client: &str) -> bool {
     let offered = version_numbers(offered);
     match offered.cmp(&version_numbers(installed)) {

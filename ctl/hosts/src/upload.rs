@@ -50,6 +50,7 @@ impl Upload {
         if sent != package.size {
             return Err(failed(io::Error::other("the file has changed")));
         }
+        // The script prints its directory once it has verified and unpacked the file.
         let directory = session.read_line().await.map_err(failed)?;
         Ok(Self {
             package: package.clone(),
@@ -71,6 +72,7 @@ impl Upload {
         ];
         let hash = script::render(HASH_PROGRAMS, &inputs);
         let output = connection.run("compare the programs", &hash).await?;
+        // The script prints two lines: the digest of the installed programs, and that of the uploaded ones.
         let digests = output.trim_end().split_once('\n');
         Ok(digests.is_some_and(|(installed, new)| installed == new))
     }

@@ -2,6 +2,8 @@
 //!
 //! `shoald admit` on the first host creates the objects in a simulated swarm. It reads one `KIND JSON` from each line,
 //! and answers with the new object's ID or with the reason for refusing it.
+//!
+//! A *group* is a set of services and standalone containers, its *members*, that must move to Shoal together.
 
 use std::io;
 
@@ -58,7 +60,8 @@ impl Admission<'_> {
         Ok(())
     }
 
-    /// Also gives the translator their IDs in the simulated swarm, which the services must refer to.
+    /// Checks the secrets and configs. It also gives `translator` the IDs that they get in the simulated swarm, because
+    /// the services that are checked next must refer to those.
     async fn check_secrets_and_configs(
         &mut self,
         inventory: &Inventory,

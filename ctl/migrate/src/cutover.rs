@@ -3,6 +3,10 @@
 //! `step` decides, and `driver` repeats its steps until a group has arrived. `members` reads what a system shows of a
 //! group, and `readiness` judges that. `services`, `containers` and `volumes` act. `records` brings the stored groups
 //! up to date.
+//!
+//! A *group* is a set of services and standalone containers, its *members*, that must move together. Its stored
+//! [`Record`] has its phase. A group is *settled* while it serves in one of the two systems, and *interrupted* if an
+//! earlier run has left it between them.
 
 mod containers;
 mod driver;
@@ -100,7 +104,8 @@ async fn store_changes(fleet: &Fleet, stored: &[Record], current: &[Record]) -> 
     Ok(())
 }
 
-/// Returns where `start` takes a group that an earlier run has left between the systems.
+/// Returns the system to which `start` takes an interrupted group. One that has failed, or that was already restarting
+/// in Docker, completes its way back. Any other goes to Shoal.
 fn interrupted_goal(record: &Record) -> System {
     let is_reverted_while_stopping = record.phase == Phase::Stopping && record.is_reverted;
     let is_restarting_in_docker = record.phase == Phase::Restoring || is_reverted_while_stopping;
@@ -149,7 +154,8 @@ async fn revert_groups(fleet: &Fleet, only: Option<&str>, timeout: Duration) -> 
     Error::all(failures)
 }
 
-/// Fails unless every one of these groups serves in Shoal, which has all its data.
+/// Fails unless each of the `begun` groups serves in Shoal, and Docker has neither started a member nor had a volume
+/// written since. Only then does Shoal have all their data.
 pub(crate) async fn check_moved(fleet: &Fleet, begun: &[Record]) -> Result<(), Error> {
     for record in begun {
         if record.phase != Phase::Shoal {
@@ -173,7 +179,7 @@ pub(crate) async fn check_moved(fleet: &Fleet, begun: &[Record]) -> Result<(), E
     Ok(())
 }
 
-/// Fails once `finish` has begun.
+/// Fails once `shoal migrate finish` has begun, after which no group can move.
 fn check_unfinished(records: &[Record]) -> Result<(), Error> {
     if records.iter().any(|record| record.is_finished) {
         return Err(Error::Task {

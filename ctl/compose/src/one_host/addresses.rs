@@ -26,8 +26,8 @@ pub(crate) fn take_static_addresses(document: &mut Value, late_keys: &mut Map<St
     }
 }
 
-/// Publishes each port that has an address in host mode, because the routing mesh serves all addresses. Returns whether
-/// the service has such a port.
+/// Switches each port that names a specific host address to host mode, because the routing mesh can only listen on all
+/// addresses. Returns whether the service has such a *bound* port.
 pub(super) fn bind_ports(service: &mut Value, name: &str) -> Result<bool, StackError> {
     let path = format!("services.{name}.ports");
     let mut ports = Vec::new();
@@ -41,6 +41,7 @@ pub(super) fn bind_ports(service: &mut Value, name: &str) -> Result<bool, StackE
         };
         let address = parse_address(address).map_err(|reason| StackError::at(&path, reason))?;
         if address.is_unspecified() {
+            // `0.0.0.0` and `::` mean all addresses, so the port stays on the routing mesh, without its address.
             add_once(&mut ports, rest.into());
         } else {
             has_bound_port = true;
@@ -71,7 +72,9 @@ fn host_ports(path: &str, service: &Value, address: IpAddr, short_syntax: &str) 
     let mut ports = Vec::new();
     for config in configs {
         let published = config.published_port;
-        if published != 0 && has_replicas_on_one_node(service) {
+        // For port 0, each replica gets a free port of its own.
+        let is_fixed_port = published != 0;
+        if is_fixed_port && has_replicas_on_one_node(service) {
             let reason = format!(
                 "only one replica can bind {address} port {published}: use one replica, or omit the address or the published port"
             );

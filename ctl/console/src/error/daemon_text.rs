@@ -1,7 +1,7 @@
 //! The only place where the client matches the text of a daemon's messages. Everything else decides by types.
 //!
-//! Each phrase is one that cannot change. Either it is Docker's, which shoald repeats because Docker's clients match it
-//! too, or it is that of a released shoald, which sends no codes or reasons.
+//! Matching is safe only because none of these phrases can change. Some are Docker's, which shoald repeats because
+//! Docker's clients match them too. The others come from earlier releases of shoald, which send no codes or reasons.
 
 use shoal_api::types::{DoctorCheck, DoctorKind, TaskStatus, UpdateStatus};
 use shoal_syntax::reason::{ErrorCode, TaskReason, UpdateReason};
@@ -16,6 +16,7 @@ pub fn error_code(status: u16, message: &str) -> Option<ErrorCode> {
         _ if has("does not have a leader") => Some(ErrorCode::NoLeader),
         404 if has("No such container") => Some(ErrorCode::NoSuchContainer),
         404 if has("No such image") || has("does not match the specified platform") => Some(ErrorCode::NoSuchImage),
+        // The daemon names the format version that the managers need in order to store releases.
         400 if has("requires format version 7") => Some(ErrorCode::ReleasesUnsupported),
         400 if has("the release is too large") || has("the request body is") => Some(ErrorCode::TooLarge),
         _ => None,

@@ -15,6 +15,7 @@ use crate::subnets;
 impl Plan {
     /// Refuses a host unless it is in no swarm, or is a working node of this one.
     pub(super) fn check_membership(&mut self, host: &Facts, host_plan: &HostPlan) {
+        // The state is `None` if the host's daemon does not run.
         let (message, fix) = match host.swarm.as_ref().map(|swarm| swarm.local_node_state) {
             Some(LocalNodeState::Active) if !host_plan.is_new() => return,
             Some(LocalNodeState::Active) => (
@@ -115,12 +116,12 @@ impl Plan {
     fn severity_of(&self, check: &DoctorCheck, host: &Facts) -> Option<Severity> {
         let is_encrypted = self.network.is_encrypted;
         match doctor_kind(check) {
-            // The probes have tried the ports that this swarm uses.
+            // The trial has tested the ports that this swarm really uses, and `check_system` reports those.
             Some(DoctorKind::FreePorts) => None,
             Some(DoctorKind::LogLimit) if self.limits_logs => None,
             // An encrypted swarm does without plain VXLAN.
             Some(DoctorKind::DataPortOpen) if is_encrypted => None,
-            // The check of the paths gives the rules for a known firewall.
+            // For ufw and firewalld, `check_paths` reports the problem, with the rules that solve it.
             Some(DoctorKind::NodePortOpen | DoctorKind::DataPortOpen | DoctorKind::TunnelPortOpen)
                 if host.firewall.is_some() =>
             {

@@ -32,9 +32,10 @@ impl Plan {
         let mut rows = vec![header.map(str::to_owned).to_vec()];
         for (index, (host, host_plan)) in hosts.iter().zip(&self.hosts).enumerate() {
             let is_founder = self.creates_swarm() && index == 0;
-            let entry = if is_founder { "init" } else { "join" };
-            let changes = self.changes(request, host, host_plan, entry);
-            // A new host has no trial if it is in another swarm, or could not run the package.
+            let swarm_step = if is_founder { "init" } else { "join" };
+            let changes = self.changes(request, host, host_plan, swarm_step);
+            // A new host has no trial run of the package if it is in another swarm, or could not run the package. The
+            // command then refuses that host, so nothing on it changes.
             let is_refused = host_plan.is_new() && host.trial.is_none();
             let changes = if changes.is_empty() || is_refused {
                 "none".to_owned()
@@ -79,8 +80,8 @@ impl Plan {
         text
     }
 
-    /// Lists what the command does to one host. `entry` is how a new host enters the swarm: "init" or "join".
-    fn changes(&self, request: &SetupRequest, host: &Facts, host_plan: &HostPlan, entry: &str) -> Vec<String> {
+    /// Lists what the command does to one host. `swarm_step` is how a new host enters the swarm: "init" or "join".
+    fn changes(&self, request: &SetupRequest, host: &Facts, host_plan: &HostPlan, swarm_step: &str) -> Vec<String> {
         let mut changes = Vec::new();
         if self.opens_firewalls(request) && host.firewall.is_some() {
             changes.push("open the firewall".to_owned());
@@ -89,7 +90,7 @@ impl Plan {
             if !trial.is_current {
                 changes.push(format!("install {}", trial.package));
             }
-            changes.push(entry.to_owned());
+            changes.push(swarm_step.to_owned());
         }
         if let Some(node) = &host_plan.node {
             if host_plan.is_unfinished() {

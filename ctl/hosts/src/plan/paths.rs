@@ -37,6 +37,7 @@ impl Plan {
                 Some(firewall) if firewalls == Firewalls::Stay => {
                     self.check_firewall(hosts, host, trial, address, firewall);
                 }
+                // The paths to this host are checked again once its firewall has been opened.
                 Some(_) => {}
             }
         }
@@ -61,10 +62,11 @@ impl Plan {
             return;
         }
         let blockage = self.blockage(hosts, &host.name, address);
-        // A single new host has no other to test it, so its doctor decides.
+        // Only new hosts send probes, so nothing has probed a single new host. The firewall check of its own `shoald
+        // doctor` decides instead.
         let is_only_new_host = hosts.iter().filter(|host| host.trial.is_some()).count() == 1;
-        let doctor_objects = is_only_new_host && denies_node_port(trial);
-        let is_blocked = blockage.is_some() || doctor_objects;
+        let doctor_finds_port_closed = is_only_new_host && denies_node_port(trial);
+        let is_blocked = blockage.is_some() || doctor_finds_port_closed;
         let severity = if is_blocked {
             Severity::Obstacle
         } else {
@@ -96,14 +98,17 @@ impl Plan {
         self.findings.add(severity, name, problem, fix);
     }
 
-    /// Says which of the hosts cannot reach the named one at its address, and on which ports.
+    /// Describes which of `hosts` cannot reach the host `name` at `address`, and on which ports. Returns `None` if no
+    /// probe of a needed port has failed, or if the host has no address.
     fn blockage(&self, hosts: &[&Facts], name: &str, address: Option<IpAddr>) -> Option<String> {
         let address = address?;
         let needed_ports = self.network.needed_ports();
         let mut senders = BTreeSet::new();
         let mut closed_ports = BTreeSet::new();
         for sender in hosts {
-            for target in sender.trial.iter().flat_map(|trial| &trial.unreachable) {
+            let Some(trial) = &sender.trial else { continue };
+            for target in &trial.unreachable {
+                // A target without a token is the port of an existing node's daemon, which must always be reachable.
                 let is_of_daemon = target.token.is_empty();
                 let is_needed = is_of_daemon || needed_ports.contains(&target.port);
                 if target.host == name && target.address == address && is_needed {

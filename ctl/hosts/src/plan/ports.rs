@@ -11,8 +11,9 @@ use crate::firewall::{DATA_PORT, NODE_PORT, SwarmPorts};
 /// The data path ports that are believed if a swarm reports them. Any other value stands for the default.
 const PLAUSIBLE_DATA_PORTS: Range<u16> = 1024..u16::MAX;
 
-/// The data path port of a swarm beside Docker's, and the one to use if Docker's own is too close to that.
+/// The data path port of a swarm that runs beside Docker's swarm during a migration.
 const DATA_PORT_BESIDE_DOCKER: u16 = DATA_PORT + 10;
+/// Replaces [`DATA_PORT_BESIDE_DOCKER`] if Docker's own data path port is too close to that.
 const SECOND_DATA_PORT_BESIDE_DOCKER: u16 = DATA_PORT + 20;
 /// How many adjacent ports Shoal uses around its data path port.
 const DATA_PORT_SPAN: u16 = 5;

@@ -35,6 +35,8 @@ impl Plan {
         }
 
         let future_managers = counts.managers + promotions;
+        // Two managers always get the warning, because they need each other for a quorum. A single manager gets it only
+        // if the swarm has enough nodes for three, and the user has not chosen the roles.
         let could_have_more = future_managers == 1 && counts.future_nodes >= TOLERANT_MANAGERS && !is_explicit;
         if future_managers == 2 || could_have_more {
             let fix = "make three nodes managers with `shoal node promote`";
@@ -82,7 +84,8 @@ impl Counts {
         }
     }
 
-    /// Without a flag, hosts become managers only if that completes the usual number for a swarm of this size.
+    /// Returns how many hosts to promote without a flag. A swarm usually has one manager, or three once it has three
+    /// nodes. An existing swarm gets more managers only if there are enough candidates to reach that number.
     fn default_promotions(&self) -> usize {
         let usual = if self.future_nodes < TOLERANT_MANAGERS {
             1

@@ -16,12 +16,13 @@ impl Plan {
     pub(super) fn choose_settings(&mut self, request: &SetupRequest, hosts: &[&Facts]) {
         let has_public_address = self.host_addresses().any(is_public);
         self.network.is_encrypted = has_public_address;
-        let mut trials = hosts.iter().flat_map(|host| &host.trial);
+        let mut trials = hosts.iter().filter_map(|host| host.trial.as_ref());
         self.limits_logs = trials.any(|trial| !has_own_log_limit(trial));
         let mut taken = used_subnets(hosts);
         if let Some(takeover) = &request.takeover {
             self.network.is_encrypted |= takeover.is_encrypted;
-            // A default of the swarm would override the log driver in the settings that come from Docker.
+            // Each host takes over its log settings from Docker. A default log driver of the swarm would override
+            // those, so the swarm gets none.
             self.limits_logs = false;
             taken.extend(&takeover.subnets);
         }
@@ -72,7 +73,9 @@ fn used_subnets(hosts: &[&Facts]) -> Vec<Ipv4Net> {
     for host in hosts {
         used.extend(&host.routes);
         for address in &host.addresses {
-            used.extend(subnets::parse(&address.to_string()));
+            if let Some(subnet) = subnets::parse(&address.to_string()) {
+                used.push(subnet);
+            }
         }
     }
     used

@@ -16,6 +16,9 @@ use crate::spare::writes_to_host;
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
+/// The slot number of a global service's tasks, which never move to another node.
+const GLOBAL_SLOT: u64 = 0;
+
 /// The types of local volumes whose data is not on the host's disk.
 const TYPES_NOT_ON_DISK: [&str; 4] = ["nfs", "nfs4", "cifs", "tmpfs"];
 
@@ -65,8 +68,11 @@ pub(super) fn data_problems(node: &Node, records: &[VolumeRecord], volumes: Loca
         }
         let name = &record.name;
         let is_copy = |other: &VolumeRecord| other.name == *name && other.node_id != node.id && !other.node_removed;
+        // If no task has written to this copy, another node's copy makes it dispensable.
         let has_equal_copy = !record.written && records.iter().any(is_copy);
-        let can_move = record.current && record.written && record.slot > 0 && record.device.is_empty();
+        // A move takes along the data that a replica currently uses, unless it is on a host's device or directory.
+        let is_of_replica = record.slot != GLOBAL_SLOT;
+        let can_move = record.current && record.written && is_of_replica && record.device.is_empty();
         let will_move = can_move && volumes == LocalVolumes::Move;
         if has_equal_copy || will_move {
             continue;
@@ -88,7 +94,7 @@ pub(super) fn data_problems(node: &Node, records: &[VolumeRecord], volumes: Loca
 pub(super) fn bind_problems(node: &Node, tasks: &[Task]) -> Vec<Error> {
     let host = &node.description.hostname;
     let mut paths = BTreeSet::new();
-    for task in tasks.iter().filter(|task| task.slot > 0) {
+    for task in tasks.iter().filter(|task| task.slot != GLOBAL_SLOT) {
         let Some(container) = &task.spec.container_spec else {
             continue;
         };

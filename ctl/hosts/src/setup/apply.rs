@@ -81,7 +81,7 @@ impl Setup<'_> {
                 note(&format!("WARNING: the firewall of {name} was not opened: {error}"));
             }
         };
-        let named_nodes = self.plan.hosts.iter().flat_map(|host_plan| &host_plan.node);
+        let named_nodes = self.plan.hosts.iter().filter_map(|host_plan| host_plan.node.as_ref());
         let named_ids: Vec<&String> = named_nodes.map(|node| &node.id).collect();
         let others: Vec<&Node> = self
             .nodes()
@@ -95,7 +95,8 @@ impl Setup<'_> {
 
     /// Probes the ports that the firewalls hid, and fails if some are still blocked.
     async fn check_paths_again(&mut self) -> Result<(), Error> {
-        // What is blocked now is no longer the fault of these firewalls.
+        // The hosts' own firewalls are open now. Forgetting them makes the check blame the network for what is still
+        // blocked, instead of suggesting --open-firewall again.
         for host in &mut self.hosts {
             host.facts.firewall = None;
         }
@@ -125,6 +126,7 @@ impl Setup<'_> {
             .json(&request)
             .fetch()
             .await?;
+        // This marks the founder as a member, so that `join_hosts` skips it. Only the ID is needed there.
         self.plan.hosts[0].node = Some(Node { id, ..Node::default() });
         Ok(client)
     }

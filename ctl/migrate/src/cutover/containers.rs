@@ -1,5 +1,5 @@
-//! Creates, stops and starts a group's standalone containers, in the order of their Compose dependencies. Every
-//! function can be repeated.
+//! Creates, stops and starts the standalone containers of a group that moves between Docker and Shoal, in the order of
+//! their Compose dependencies. Every function can be repeated.
 
 use std::time::{Duration, Instant};
 
@@ -51,7 +51,8 @@ pub(super) async fn stop(fleet: &Fleet, members: &Members) -> Result<(), Error> 
         .await
 }
 
-/// Also removes the restart policy, because `always` starts a stopped container at a reboot.
+/// Stops one container. It first removes the restart policy, because `always` would start the stopped container again
+/// at a reboot.
 async fn stop_one(fleet: &Fleet, system: System, member: &ContainerMember) -> Result<(), Error> {
     let daemon = daemon(fleet.host(&member.host)?, system)?;
     if member.has_restart_policy() {
@@ -96,7 +97,10 @@ pub(super) async fn start(fleet: &Fleet, system: System, record: &Record, timeou
     let deadline = Instant::now() + timeout;
     let mut all = Vec::new();
     for recorded in &record.group.containers {
-        all.extend(ContainerMember::read(fleet.host(&recorded.host)?, system, &recorded.name).await?);
+        let host = fleet.host(&recorded.host)?;
+        if let Some(member) = ContainerMember::read(host, system, &recorded.name).await? {
+            all.push(member);
+        }
     }
     for member in start_order(all.iter().collect()) {
         let Some(recorded) = recorded_as(member, system, &record.group) else {
@@ -111,7 +115,8 @@ pub(super) async fn start(fleet: &Fleet, system: System, record: &Record, timeou
                     await_health_check(host, system, dependency.name(), deadline).await?;
                 }
             }
-            // An interrupted run may have begun to stop the container, and then a start would have no effect.
+            // `stop_one` removes the restart policy first. So a running container without one may be in the middle of
+            // an interrupted run's stop. A start would then have no effect, but a restart does.
             let may_be_stopping =
                 system == System::Docker && member.container.state.running && !member.has_restart_policy();
             let verb = if may_be_stopping { "restart" } else { "start" };
@@ -126,8 +131,8 @@ pub(super) async fn start(fleet: &Fleet, system: System, record: &Record, timeou
     Ok(())
 }
 
-/// Returns the group's entry for a container. One that someone has created again in Docker, with the same name, has
-/// none.
+/// Returns the group's entry for a container. Returns `None` if someone has replaced the container in Docker with
+/// another of the same name, which the migration must leave alone.
 fn recorded_as<'a>(member: &ContainerMember, system: System, group: &'a Group) -> Option<&'a GroupContainer> {
     let mut entries = group.containers.iter();
     let recorded = entries.find(|entry| entry.host == member.host && entry.name == member.name())?;

@@ -2,6 +2,9 @@
 //!
 //! Each round reads what both systems show of the group, has `step` choose the next step, and performs it. If a step
 //! fails, the group turns around, once, and goes back to the system that it came from.
+//!
+//! A *group* is a set of services and standalone containers, its *members*, that must move together. The *goal* is the
+//! system, Docker or Shoal, in which it is to serve.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -57,7 +60,7 @@ struct View {
 
 struct SystemView {
     members: Members,
-    /// Why the members are not ready, unless they are.
+    /// Why the members are not ready, or `None` if they are.
     unready: Option<String>,
 }
 
@@ -125,7 +128,8 @@ impl<'a> Driver<'a> {
             ));
         }
         outcome?;
-        // This run has only completed the way back that an earlier one began.
+        // The group has arrived, but a recorded failure means that this run has only completed the way back to Docker
+        // that an earlier run began. The user still has to learn of that failure.
         if !failure.is_empty() {
             return Err(Error::Task {
                 message: format!("group {name} went back to Docker: {failure}"),
@@ -155,7 +159,8 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Takes steps until the group serves in `goal`. It outlasts an election or the restart of a daemon.
+    /// Takes steps until the group serves in `goal`. It retries after transient errors, as during an election or the
+    /// restart of a daemon.
     async fn reach(&mut self, goal: System) -> Result<(), Error> {
         self.completed = None;
         let mut failing_since = None;
@@ -246,9 +251,11 @@ impl<'a> Driver<'a> {
             phase,
             ..self.record.clone()
         };
+        // The time of the final copy is stored, so that later writes to Docker's volumes can be detected.
         if self.record.phase == Phase::Stopping && phase == Phase::Starting {
             record.copied_at = self.copier.copied_at();
         }
+        // A move to Shoal has begun or succeeded, so an earlier failure or revert no longer applies.
         if phase == Phase::Shoal || phase == Phase::Stopping {
             record.failure.clear();
             record.is_reverted = false;
@@ -257,7 +264,8 @@ impl<'a> Driver<'a> {
         record.store(self.fleet).await?;
         self.is_unsaved = false;
         self.record = record;
-        // The other system is about to write, so what the copier remembers is out of date.
+        // Only these two phases end with a final copy that continues the live ones. In any other, what the copier
+        // remembers becomes out of date, so it is discarded.
         if !matches!(phase, Phase::Stopping | Phase::Returning) {
             self.copier = Copier::default();
         }
@@ -272,12 +280,15 @@ impl<'a> Driver<'a> {
         self.copy(source.system, Pass::Live).await
     }
 
+    /// Makes one pass of copying the group's volumes out of the system `from`. A copy back to Docker overwrites
+    /// Docker's volumes, so it first checks that nothing else has written to them.
     async fn copy(&mut self, from: System, pass: Pass) -> Result<(), Error> {
         if from == System::Docker {
             return self.copier.copy(self.fleet, from, &self.record.group, pass).await;
         }
         volumes::check_unwritten(self.fleet, &self.record).await?;
-        // The copy changes the times of Docker's files, so writes by other programs cannot be detected until it ends.
+        // That check compares the times of Docker's files with `copied_at`, and the copy itself changes those times. So
+        // `copied_at` is cleared until the copy ends, or a retry would mistake the copy for another writer.
         self.record.copied_at.clear();
         self.record.store(self.fleet).await?;
         self.copier.copy(self.fleet, from, &self.record.group, pass).await?;
@@ -286,7 +297,8 @@ impl<'a> Driver<'a> {
     }
 
     async fn stop(&mut self, members: &Members) -> Result<(), Error> {
-        // Only the tasks show where the data is, and Docker deletes them. So that is stored first.
+        // Only the tasks show on which hosts the data is, and Docker deletes them when a service stops. So their hosts
+        // are stored first.
         placement::locate(self.fleet, members, &mut self.record.group).await?;
         self.record.store(self.fleet).await?;
         services::stop(self.fleet, members).await?;

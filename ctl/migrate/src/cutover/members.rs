@@ -1,4 +1,5 @@
-//! Reads what one system has of a group. Members have the same names in both systems.
+//! Reads the state of a group's *members*, which are its services and standalone containers, in Docker or in Shoal.
+//! Members have the same names in both systems.
 //!
 //! A member is *enabled* if its system may start it, now or after a reboot. It is *busy* while it may still write. The
 //! methods named `first_...` return a member as the user is told of it, such as "service web".
@@ -24,8 +25,8 @@ const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
 pub(super) struct ServiceMember {
     pub(super) service: Service,
     pub(super) tasks: Vec<Task>,
-    /// The system may start tasks. A completed service in Docker is not enabled, so it gets no update that would run it
-    /// again.
+    /// The system may start tasks. A service that has run to completion in Docker does not count as enabled. The
+    /// migration therefore never updates it there, which would run it again.
     pub(super) is_enabled: bool,
 }
 
@@ -41,7 +42,8 @@ impl ServiceMember {
         })
     }
 
-    /// Returns whether this is Docker's service as it was recorded, with no update but the migration's own stop.
+    /// Returns whether this is Docker's service as it was recorded. The only update allowed since is the migration's
+    /// own stop, which adds a placement constraint that no node meets.
     fn is_unchanged(&self, recorded: &GroupService) -> bool {
         let service = &self.service;
         let previous = service.previous_spec.as_ref();
@@ -72,7 +74,7 @@ impl ContainerMember {
             host: host.name().to_owned(),
             container,
         });
-        // A name can also be the start of another container's ID.
+        // The daemon also matches the name as a prefix of IDs, so it may have returned another container.
         Ok(found.filter(|found| found.name() == name))
     }
 
@@ -133,7 +135,8 @@ impl Members {
         Ok(members)
     }
 
-    /// Takes note of a container that mounts one of the group's volumes.
+    /// Classifies a container that mounts one of the group's volumes. It becomes the `stranger` if it belongs to no
+    /// member and may have written, and the `volume_user` if it runs.
     fn add_volume_user(&mut self, host: &str, container: &ContainerSummary, group: &Group) {
         let name = own_name(container);
         let service = container.labels.get(SERVICE_LABEL);
@@ -322,7 +325,9 @@ async fn read_host<'a>(host: &'a SurveyedHost, system: System, group: &Group) ->
     let name = host.name();
     let mut members = Vec::new();
     for recorded in group.containers.iter().filter(|recorded| recorded.host == name) {
-        members.extend(ContainerMember::read(host, system, &recorded.name).await?);
+        if let Some(member) = ContainerMember::read(host, system, &recorded.name).await? {
+            members.push(member);
+        }
     }
     let volumes: Vec<&String> = group.volumes_on(name).map(|volume| &volume.name).collect();
     let mut volume_users = Vec::new();

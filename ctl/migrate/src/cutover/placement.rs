@@ -24,6 +24,9 @@ use crate::step::System;
 /// Marks a node in Docker that the migration has paused, so that any later run makes it active again.
 const PAUSED_LABEL: &str = "shoal-migration.paused";
 
+/// The slot number of a global service's tasks, which belong to nodes instead of slots.
+const GLOBAL_SLOT: u64 = 0;
+
 /// Updates the group's slots and volumes from the tasks of the services that have not been stopped.
 pub(super) async fn locate(fleet: &Fleet, members: &Members, group: &mut Group) -> Result<(), Error> {
     if members.services.is_empty() {
@@ -37,15 +40,15 @@ pub(super) async fn locate(fleet: &Fleet, members: &Members, group: &mut Group) 
         if !member.is_enabled || !is_bound_to_hosts(&member.service.spec) {
             continue;
         }
-        for last in last_tasks(&member.tasks) {
-            let Some(node) = nodes.iter().find(|node| node.id == last.task.node_id) else {
+        for last_task in last_tasks(&member.tasks) {
+            let Some(node) = nodes.iter().find(|node| node.id == last_task.task.node_id) else {
                 continue;
             };
             let host = fleet.host(&node.description.hostname)?;
-            if last.slot > 0 {
-                recorded.slots.insert(last.slot, host.name().to_owned());
+            if last_task.slot != GLOBAL_SLOT {
+                recorded.slots.insert(last_task.slot, host.name().to_owned());
             }
-            add_volumes(host, members.system, last.container_id, &mut group.volumes).await?;
+            add_volumes(host, members.system, last_task.container_id, &mut group.volumes).await?;
         }
     }
     Ok(())
@@ -55,8 +58,12 @@ pub(super) async fn locate(fleet: &Fleet, members: &Members, group: &mut Group) 
 fn is_bound_to_hosts(spec: &ServiceSpec) -> bool {
     let container = spec.task_template.container_spec.as_ref();
     let has_mounts = container.is_some_and(|container| !container.mounts.is_empty());
-    let mut ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
-    has_mounts || ports.any(|port| port.publish_mode == PublishMode::Host)
+    let ports = spec
+        .endpoint_spec
+        .as_ref()
+        .map(|endpoint| endpoint.ports.as_slice())
+        .unwrap_or_default();
+    has_mounts || ports.iter().any(|port| port.publish_mode == PublishMode::Host)
 }
 
 /// Adds the named volumes of a task's container, unless they are known.
@@ -85,13 +92,14 @@ async fn add_volumes(
 
 /// The task that shows where a slot's data is.
 struct LastTask<'a> {
-    /// The slot's number in the other system, which numbers them from 1 without gaps. It is 0 in a global service.
+    /// The number that the slot gets in the other system, which numbers slots from 1 without gaps, or [`GLOBAL_SLOT`].
     slot: u64,
     task: &'a Task,
     container_id: &'a str,
 }
 
-/// Returns each slot's running task, or else its last one that had a container. A slot without one keeps its number.
+/// Returns each slot's running task, or else its newest task that had a container. A slot without such a task is left
+/// out, but still uses up a number.
 fn last_tasks(tasks: &[Task]) -> Vec<LastTask<'_>> {
     let rank = |task: &Task| {
         let has_container = container_id(task).is_some();
@@ -108,7 +116,7 @@ fn last_tasks(tasks: &[Task]) -> Vec<LastTask<'_>> {
     let mut last = Vec::new();
     for (number, task) in (1..).zip(best.into_values()) {
         if let Some(container_id) = container_id(task) {
-            let slot = if task.slot == 0 { 0 } else { number };
+            let slot = if task.slot == GLOBAL_SLOT { GLOBAL_SLOT } else { number };
             last.push(LastTask {
                 slot,
                 task,
@@ -125,8 +133,8 @@ pub(super) async fn place_in_docker(docker: &Client, service: &Service, recorded
     let Some(wanted) = specs::original_replicas(service) else {
         return Ok(());
     };
-    // An interrupted run may have grown the service already. Its last slot is repeated, because it may not be placed
-    // yet.
+    // A service that is still stopped starts from the beginning. Otherwise, an interrupted run has already grown it,
+    // and its last slot is repeated, because that task may not be placed yet.
     let first_slot = if specs::has_stop_constraint(&service.spec.task_template) {
         0
     } else {
@@ -144,7 +152,8 @@ pub(super) async fn place_in_docker(docker: &Client, service: &Service, recorded
         edit_service(docker, service, &grow).await?;
         let is_placed = async || Ok(count_placed_tasks(docker, service).await? >= slot);
         if let Err(error) = wait_until("the task is placed", is_placed).await {
-            // The waiting task would start on an empty volume once another node is active.
+            // The waiting task would start on an empty volume once another node is active, so the service is stopped
+            // again. Its replicas are restored first, because the stop saves them in a label.
             let stop_again = |spec: &mut Value| {
                 enable_in_docker(spec, Some(wanted));
                 specs::stop_in_docker(spec);

@@ -7,8 +7,8 @@ use super::members::{ContainerMember, Members, ServiceMember};
 use crate::state::Record;
 use crate::step::System;
 
-/// Is told of each task and each run of a container that is ready now, by an ID. Returns whether it counts as ready
-/// yet.
+/// A callback that decides whether something has been ready for long enough. It gets the ID of each task, or of each
+/// run of a container, that is ready now.
 pub(super) type Stability<'a> = &'a mut dyn FnMut(String) -> bool;
 
 /// Why one member is not ready. A failure sorts first, because it is the likely cause of the others.
@@ -23,27 +23,33 @@ pub(super) fn unready(members: &Members, record: &Record, is_stable: Stability<'
     let ready_before = |id: &String| record.ready.get(id).copied().unwrap_or(0);
     let mut problems = Vec::new();
     for recorded in &record.group.services {
-        problems.extend(match members.service(&recorded.name) {
+        let problem = match members.service(&recorded.name) {
             Some(member) => service_problem(member, ready_before(&recorded.id), is_stable),
             None => missing(members.system, &recorded.name),
-        });
+        };
+        if let Some(problem) = problem {
+            problems.push(problem);
+        }
     }
-    for recorded in record
-        .group
-        .containers
-        .iter()
-        .filter(|recorded| ready_before(&recorded.id) > 0)
-    {
-        problems.extend(match members.container(&recorded.host, &recorded.name) {
+    for recorded in &record.group.containers {
+        let was_ready = ready_before(&recorded.id) > 0;
+        if !was_ready {
+            continue;
+        }
+        let problem = match members.container(&recorded.host, &recorded.name) {
             Some(member) => container_problem(member, is_stable),
             None => missing(members.system, &recorded.name),
-        });
+        };
+        if let Some(problem) = problem {
+            problems.push(problem);
+        }
     }
     match problems.into_iter().min()? {
         Problem::Failed(description) | Problem::Waiting(description) => Some(description),
     }
 }
 
+/// Returns the problem, if it is one, of a member that does not exist in `system`.
 fn missing(system: System, name: &str) -> Option<Problem> {
     match system {
         // What someone has removed from Docker is not waited for.

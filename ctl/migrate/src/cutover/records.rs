@@ -2,6 +2,9 @@
 //!
 //! A group that is still in Docker is described anew by every run. A group that has *left* Docker keeps its record,
 //! because Docker no longer has the tasks that showed where its data is.
+//!
+//! A group consists of services and standalone containers, its *members*, and their volumes. The volumes that no member
+//! uses form a group without members.
 
 use std::collections::BTreeMap;
 
@@ -37,6 +40,7 @@ pub(super) fn refresh(stored: &[Record], groups: &[Group], inventory: &Inventory
                 continue;
             }
         }
+        // A group that has left Docker keeps its stored record, which `records` already has.
         if let Some(owner) = departed.name_of(&group) {
             if departed.lacks_member_of(&group) {
                 conflicts.push(grown_group(owner));
@@ -87,12 +91,16 @@ impl<'a> Departed<'a> {
         Some(&departed.name)
     }
 
+    /// Returns whether `group` has a member that belongs to no departed group, and so is new in Docker.
     fn lacks_member_of(&self, group: &Group) -> bool {
         group.member_ids().any(|id| !self.by_member.contains_key(id))
     }
 
-    /// Removes the volumes that have already moved from the group of unused ones. A volume with a templated name looks
-    /// unused once its task has stopped. If earlier groups of unused volumes have left, this one gets the next number.
+    /// Removes the volumes that have already moved from `unused`, the group without members. They can appear there
+    /// because a volume with a templated name looks unused once its task has stopped.
+    ///
+    /// If earlier groups of unused volumes have left Docker, this also appends a number to the group's name to keep it
+    /// unique.
     fn keep_only_new_volumes(&self, unused: &mut Group) {
         let has_moved = |host: &str, name: &str| self.groups.iter().any(|group| group.has_volume(host, name));
         unused.volumes.retain(|volume| !has_moved(&volume.host, &volume.name));

@@ -9,10 +9,12 @@ use shoal_api::types::{Service, TaskSpec};
 use shoal_client::Client;
 use shoal_console::error::Error;
 
-/// Stops a service in Docker, also a global one, and keeps `docker service scale` from starting it.
+/// A placement constraint that no node meets. It stops even a global service in Docker, and keeps `docker service
+/// scale` from starting a replicated one.
 pub(super) const STOP_CONSTRAINT: &str = "node.id==moved-to-shoal";
 
-/// Has the replicas of a service in Docker, from its stop until it is restored. It is empty for a global service.
+/// The label that holds the original number of replicas of a service in Docker, from its stop until it is restored. Its
+/// value is empty for a global service.
 pub(super) const REPLICAS_LABEL: &str = "shoal-migration.replicas";
 
 /// A change of a spec.
@@ -61,8 +63,11 @@ pub(super) fn remove_label(spec: &mut Value, key: &str) {
 }
 
 pub(super) fn has_stop_constraint(spec: &TaskSpec) -> bool {
-    let mut constraints = spec.placement.iter().flat_map(|placement| &placement.constraints);
-    constraints.any(|constraint| constraint == STOP_CONSTRAINT)
+    let Some(placement) = &spec.placement else { return false };
+    placement
+        .constraints
+        .iter()
+        .any(|constraint| constraint == STOP_CONSTRAINT)
 }
 
 /// Returns the replicas in the spec, or `None` unless the service is a replicated one.
@@ -86,6 +91,7 @@ pub(super) fn original_replicas(service: &Service) -> Option<u64> {
     Some(stored.unwrap_or(current))
 }
 
+/// Stops a service: moves its number of replicas to [`REPLICAS_LABEL`], and adds [`STOP_CONSTRAINT`].
 pub(super) fn stop_in_docker(spec: &mut Value) {
     let mut stored_replicas = String::new();
     if let Some(replicas) = spec.pointer_mut("/Mode/Replicated/Replicas") {
@@ -99,7 +105,8 @@ pub(super) fn stop_in_docker(spec: &mut Value) {
     *constraints = json!(all);
 }
 
-/// Lets Docker run the service again. `replicas` is `None` for a global service. The label of the stop stays.
+/// Lets Docker run the service again. `replicas` is `None` for a global service. [`REPLICAS_LABEL`] stays, until the
+/// caller has restored the service completely.
 pub(super) fn enable_in_docker(spec: &mut Value, replicas: Option<u64>) {
     if let Some(Value::Array(constraints)) = spec.pointer_mut("/TaskTemplate/Placement/Constraints") {
         constraints.retain(|constraint| constraint != STOP_CONSTRAINT);

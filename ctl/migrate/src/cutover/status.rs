@@ -31,6 +31,8 @@ pub async fn status(fleet: &Fleet) -> Result<Vec<GroupStatus>, Error> {
 impl GroupStatus {
     fn of(record: Record) -> Self {
         let has_failed = !record.failure.is_empty();
+        // A group that fails or is reverted in the middle of a move turns around without leaving its phase at once. So
+        // `Stopping` and `Starting` can belong to either direction.
         let (state, activity) = match record.phase {
             Phase::Docker if record.is_reverted => ("docker", "reverted"),
             Phase::Docker => ("docker", ""),

@@ -1,8 +1,10 @@
 //! Copies a group's volumes between the two systems, each on its own host, with `shoald copy-volumes`.
 //!
-//! The copy is made in passes: some while the group serves, and a final one after it has stopped. A volume is
-//! overwritten only if it or its source was created for this group. Docker's is overwritten only if nothing has written
-//! to it since the move.
+//! The copy is made in passes: some while the group serves, and a final one after it has stopped.
+//!
+//! Two checks protect unrelated data. A volume is overwritten only if its label, or that of its source, shows that the
+//! migration has created it for this group. And Docker's volume is overwritten only if nothing has written to it since
+//! the group moved to Shoal.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -47,7 +49,7 @@ struct HostCopier {
     session: Option<Session>,
     /// The host's Unix time after the last pass.
     copied_at: Option<f64>,
-    /// The volumes that exist in both systems, by name. One that needs no copy has no directories.
+    /// The volumes that [`prepare`] has handled, by name. The value is `None` for a volume that needs no copy.
     prepared: BTreeMap<String, Option<Directories>>,
 }
 
@@ -84,7 +86,8 @@ impl Copier {
 }
 
 impl HostCopier {
-    /// Makes the final pass, or live passes until one is short.
+    /// Makes the final pass once. A live pass is repeated until one is short, so that little is left for the final
+    /// pass, during which the group is down.
     async fn copy(&mut self, host: &SurveyedHost, from: System, group: &Group, pass: Pass) -> Result<(), Error> {
         for GroupVolume { name, .. } in group.volumes_on(host.name()) {
             if !self.prepared.contains_key(name) {
@@ -141,6 +144,7 @@ pub(super) async fn check_unwritten(fleet: &Fleet, record: &Record) -> Result<()
             continue;
         };
         let path = quote(&volume.mountpoint);
+        // This prints the first file whose status has changed since the copy, or nothing.
         let find_newer_file = format!("find {path} -mindepth 1 -newerct @{time} -print -quit");
         let found = host.connection.run("examine Docker's volume", &find_newer_file).await?;
         if !found.is_empty() {
